@@ -20,7 +20,7 @@ from PIL import Image
 from playwright.sync_api import Browser, Page, sync_playwright
 
 from apiserver.cluster import AsyncLocalCluster, LocalCluster, ObjectCommands
-from tests.apiserver.dashboard.broken_shop import open_broken_shop
+from tests.apiserver.dashboard.broken_shop import create_broken_shop
 
 HELLO = """
 apiVersion: apps/v1
@@ -127,7 +127,7 @@ def record_gif(screen: ScreenshotSession, file: Path) -> None:
     reduced[0].save(file, save_all=True, append_images=reduced[1:], duration=[*durations, 3000], loop=0, optimize=True)
 
 
-def take_lesson(screen: ScreenshotSession) -> None:
+def capture_lesson(screen: ScreenshotSession) -> None:
     """Takes pictures of three pods: at rest, in a rollout, beside a crashing pod, and with a lost node."""
     kube = screen.kube
     screen.apply(HELLO + SERVICE)
@@ -149,10 +149,10 @@ def take_lesson(screen: ScreenshotSession) -> None:
         page.keyboard.press("Escape")
         page.get_by_role("region", name="Services").get_by_role("button", name="hello").click()
         screen.take("service", page)
-    take_lost_node(screen, "lost-node", LAPTOP)
+    capture_lost_node(screen, "lost-node", LAPTOP)
 
 
-def take_lost_node(screen: ScreenshotSession, name: str, size: tuple[int, int]) -> None:
+def capture_lost_node(screen: ScreenshotSession, name: str, size: tuple[int, int]) -> None:
     """Takes a picture with one failed node and one cordoned node."""
     screen.kube.node("node-1").fail()
     screen.kube.patch("node/node-2", {"spec": {"unschedulable": True}})
@@ -161,15 +161,15 @@ def take_lost_node(screen: ScreenshotSession, name: str, size: tuple[int, int]) 
         screen.take(name, page)
 
 
-def take_problems(screen: ScreenshotSession, pods: int, nodes: int) -> None:
+def capture_problems(screen: ScreenshotSession, pods: int, nodes: int) -> None:
     """Takes pictures of ten problems: as they appear, with one of them selected, and with a lost node."""
     name = f"{pods}-pods-{nodes}-nodes"
-    open_broken_shop(screen.kube, pods)
+    create_broken_shop(screen.kube, pods)
     screen.take_all(name)
     with screen.page(PROJECTOR) as page:
         page.get_by_role("region", name="problems").get_by_role("button", name="deployment/checkout").click()
         screen.take(f"{name}-selected", page)
-    take_lost_node(screen, f"{name}-lost-node", PROJECTOR)
+    capture_lost_node(screen, f"{name}-lost-node", PROJECTOR)
 
 
 def main(directory: Path) -> None:
@@ -179,10 +179,10 @@ def main(directory: Path) -> None:
         with open_session(browser, directory, nodes=3) as screen:
             record_gif(screen, directory / "dashboard.gif")
         with open_session(browser, directory, nodes=3, time="manual") as screen:
-            take_lesson(screen)
+            capture_lesson(screen)
         for pods, nodes in product((3, 22, 200), (3, 20)):
             with open_session(browser, directory, nodes=nodes, time="manual") as screen:
-                take_problems(screen, pods, nodes)
+                capture_problems(screen, pods, nodes)
         browser.close()
 
 

@@ -24,8 +24,8 @@ from kvcluster.terminal import echo
 
 KUBECONFIG = Path(".kvcluster/kubeconfig")
 """The default kubeconfig path of `apiserver up`. If it is in use, the next cluster gets kubeconfig-2, and so on."""
-SLOW_S = 0.5
-"""A command that takes longer names the members that are down, because it may be waiting for a failover."""
+SLOW_COMMAND_S = 0.5
+"""After this time, a command prints the members that are down, because it may be waiting for a failover."""
 GRACE_S = 10.0
 """How long a command waits for an unresponsive API server, which may only be overloaded."""
 
@@ -75,7 +75,7 @@ def run_on_cluster(
             if health.outage and (needs_store or not health.has_responded):
                 raise ClusterError(health.outage)
             notice = asyncio.get_running_loop().call_later(
-                SLOW_S, _print_notices, health.down_members if needs_store else []
+                SLOW_COMMAND_S, _print_notices, health.down_members if needs_store else []
             )
             try:
                 return await command(client)

@@ -12,7 +12,7 @@ from apiserver.cli.junit import Case, Failure, format_suite
 from apiserver.cluster import Finding, Manifest
 from apiserver.diagnosis.verdicts import Verdict
 
-SIGNS = {Verdict.READY: "✅", Verdict.NOT_READY: "❌", Verdict.UNKNOWN: "❔"}
+VERDICT_ICONS = {Verdict.READY: "✅", Verdict.NOT_READY: "❌", Verdict.UNKNOWN: "❔"}
 
 
 def to_text(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
@@ -95,7 +95,7 @@ def _count(number: int, noun: str) -> str:
 
 def to_markdown(title: str, manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
     """Returns a Markdown heading, and a table with a row for each finding."""
-    lines = [f"### {SIGNS[find_verdict(findings)]} {_code_span(title)}", "", summarize(manifests, findings), ""]
+    lines = [f"### {VERDICT_ICONS[find_verdict(findings)]} {_code_span(title)}", "", summarize(manifests, findings), ""]
     if findings:
         lines += ["| Problem | Object | File | Why |", "|---|---|---|---|"]
     for problem, manifest, message, *_ in findings:

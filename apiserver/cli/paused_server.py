@@ -1,6 +1,6 @@
-"""Finds out whether a local server is paused, as after Ctrl-Z or SIGSTOP.
+"""Detects whether a local server is paused, as after Ctrl-Z or SIGSTOP.
 
-The kernel accepts connections for a paused process, so a client cannot tell it from an overloaded one. Linux can.
+The kernel accepts connections for a paused process, so to a client it looks overloaded. On Linux, /proc has its state.
 """
 
 from __future__ import annotations

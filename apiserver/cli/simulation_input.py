@@ -1,4 +1,4 @@
-"""Reads the files of `apiserver scheduler simulate`, and notes what becomes of documents that are not used as they are."""
+"""Reads the files of `apiserver scheduler simulate`, and notes which documents are expanded, modified or ignored."""
 
 from __future__ import annotations
 
@@ -100,8 +100,8 @@ def _select_objects(found: SimulationInput, node_files: list[Path], pod_files: l
             message = f"there is no pod or built-in workload in {', '.join(map(str, pod_files))}"
             raise UsageError(f"{message}, only {contents}" if contents else message)
         keys = set(map(key_of, given))
-        left_out = [obj for obj in objects if _has_pods(obj) and key_of(obj) not in keys]
-        found.note("ignored, because their file is given to --nodes but not to --pods", left_out)
+        ignored = [obj for obj in objects if _has_pods(obj) and key_of(obj) not in keys]
+        found.note("ignored, because their file is given to --nodes but not to --pods", ignored)
         objects = [*(obj for obj in objects if not _has_pods(obj)), *given]
     unique: dict[tuple[str, Key] | int, Object] = {}
     replaced = []

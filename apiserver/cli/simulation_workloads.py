@@ -33,7 +33,7 @@ API_VERSIONS = {
 MAX_PODS = 50_000
 """The maximum number of pods that all workloads together expand into. More are a usage error."""
 REVISION = "simulated"
-"""Stands for the hash of the pod template in the labels of pods."""
+"""A placeholder for the hash of the pod template in the labels of pods."""
 
 Key = tuple[str, str, str]
 
@@ -78,12 +78,12 @@ def expand_workloads(workloads: Objects, pods: Objects, nodes: Objects) -> list[
 
 
 class _Expander:
-    """Knows the existing pods of each workload, and how many pods may still be created."""
+    """Tracks the existing pods of each workload, and how many pods may still be created."""
 
     def __init__(self, workloads: Objects, pods: Objects, nodes: Objects) -> None:
         self._nodes = nodes
         self._keys = {key_of(each) for each in workloads}
-        self._room = MAX_PODS
+        self._remaining_pods = MAX_PODS
         self._owned: dict[Key, Objects] = {}
         for obj in [*filter(is_active, pods), *workloads]:
             for owner in _owners(obj):
@@ -93,15 +93,15 @@ class _Expander:
         workload, warnings = _decode(given)
         owned = self._owned.get(key_of(given), [])
         existing = [each for each in owned if each["kind"] == "Pod"]
-        if reason := self._why_idle(workload, owned):
+        if reason := self._find_skip_reason(workload, owned):
             return Expansion([], "; ".join([f"{describe(given)}: no new pods, because {reason}", *warnings]))
         replaced = tuple(existing) if _is_rollout(given, existing) else ()
         existing = [] if replaced else existing
         pods = []
         for pod in _missing_pods(workload, existing, self._nodes):
-            if not self._room:
+            if not self._remaining_pods:
                 raise UsageError(f"{describe(given)}: the workloads have more than {MAX_PODS:,} pods")
-            self._room -= 1
+            self._remaining_pods -= 1
             pods.append(pod)
         note = f"{describe(given)}: {len(pods)} {'pod' if len(pods) == 1 else 'pods'}{_explain_count(workload, pods)}"
         if existing:
@@ -112,8 +112,8 @@ class _Expander:
         claims = tuple(claim for ordinal in ordinals for claim in stateful_pods.build_claims(workload, ordinal))
         return Expansion(pods, "; ".join([note, *warnings]), claims, replaced)
 
-    def _why_idle(self, workload: Object, owned: Objects) -> str:
-        """Returns why the workload gets no pods whatever its size, or ""."""
+    def _find_skip_reason(self, workload: Object, owned: Objects) -> str:
+        """Returns why the workload gets no pods regardless of its replicas, or ""."""
         kind = workload["kind"]
         if is_deleting(workload):
             return "it is being deleted"

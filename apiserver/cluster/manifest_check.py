@@ -225,12 +225,12 @@ def _is_created_later(problem: Problem, manifests: Sequence[Manifest]) -> bool:
 def _to_finding(manifest: Manifest, problem: Problem, manifests: Sequence[Manifest]) -> Finding:
     if problem.severity is Severity.WARNING:
         return Finding("warning", manifest, problem.message, is_mistake=False)
-    if problem.severity is Severity.UNKNOWN or _is_undecidable(manifest, problem):
+    if problem.severity is Severity.UNKNOWN or _is_readiness_unknown(manifest, problem):
         return Finding("unknown", manifest, problem.message, is_mistake=False, is_unknown=True)
     return _unready_finding(manifest, problem.message, manifests)
 
 
-def _is_undecidable(manifest: Manifest, problem: Problem) -> bool:
+def _is_readiness_unknown(manifest: Manifest, problem: Problem) -> bool:
     """Whether an object is only unready because it needs more time, or a process that this cluster does not run."""
     has_default_status = is_custom(problem.object) and "status" not in manifest.object  # the default of its CRD
     needs_server = problem.kind == "APIService" and problem.reason == "FailedDiscoveryCheck"

@@ -25,7 +25,7 @@ from apiserver.diagnosis.verdicts import Problem, Severity
 
 MAX_ROWS = 50
 MAX_KEYS = 1000
-"""The most objects and pods in a row; the rest is omitted. The diagram never shows more pods individually."""
+"""The maximum number of objects and pods in a row; the rest is omitted. The diagram never shows more pods individually."""
 MIN_MERGED = 3
 """This many objects with the same reason and detail share a row, such as the workloads of a failed node."""
 
@@ -37,7 +37,7 @@ def summarize_problems(problems: Iterable[Problem], unlisted: Sequence[str] = ()
     """
     shown = [each for each in problems if not each.obstacle.is_progressing]
     shown.sort(key=lambda each: list(Severity).index(each.severity))
-    groups = _merge_alike(shown)
+    groups = _group_by_cause(shown)
     seen: Counter[str] = Counter()
     rows = []
     for group in groups[:MAX_ROWS]:
@@ -55,12 +55,12 @@ def summarize_problems(problems: Iterable[Problem], unlisted: Sequence[str] = ()
     }
 
 
-def _merge_alike(problems: Iterable[Problem]) -> list[list[Problem]]:
-    alike: defaultdict[tuple[str, str, str], list[Problem]] = defaultdict(list)
+def _group_by_cause(problems: Iterable[Problem]) -> list[list[Problem]]:
+    by_cause: defaultdict[tuple[str, str, str], list[Problem]] = defaultdict(list)
     for each in problems:
-        alike[each.severity, each.reason, each.detail].append(each)
+        by_cause[each.severity, each.reason, each.detail].append(each)
     groups = []
-    for group in alike.values():
+    for group in by_cause.values():
         groups += [group] if len(group) >= MIN_MERGED else [[each] for each in group]
     return groups
 

@@ -48,7 +48,7 @@ class UnwatchedObjects:
     def diagnose(self) -> Diagnosis:
         """Diagnoses the watched objects together with those of the last poll.
 
-        An object that is newer than that poll gets no warning about its references: their targets may be as new.
+        An object that is newer than that poll gets no warning about its references: their targets may be newer too.
         """
         self.has_changed = False
         watched = {kind: objects.values() for kind, objects in self._watched.items()}

@@ -11,7 +11,7 @@ from kvcluster.client import connect, prefix_end
 from kvcluster.errors import KvClusterError
 
 PAGE_KEYS = 5000
-"""The number of keys that are listed, and at most deleted, with one request."""
+"""The maximum number of keys that one request lists or deletes."""
 
 
 async def delete_keys(plan: Plan) -> int:

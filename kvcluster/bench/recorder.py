@@ -26,9 +26,9 @@ MAX_ERROR_MESSAGES = 100
 EARLY_S = 0.02
 """The tolerance for a tick that fires just before a whole second: timers have a resolution of a millisecond."""
 MIN_ROW_S = 0.5
-"""The shortest last row of a timeline. The rate of a shorter one would be noise."""
-MAX_OVERHANG_S = 0.1
-"""If a worker's row reaches less than this into the next second, its maximum does not count there."""
+"""The minimum duration of a timeline's last row. The rate of a shorter row would be noise."""
+MIN_OVERLAP_S = 0.1
+"""If a worker's row overlaps the next second by less than this, its maximum latency is not counted in that second."""
 OTHER_ERRORS = "(other errors)"
 PERCENTILES = (("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("p99.99", 99.99))
 
@@ -171,8 +171,8 @@ def _merge_timelines(timelines: Sequence[Sequence[Mapping[str, Any]]]) -> list[d
             fraction = 1.0 if is_last else (ends[index] - row["s"]) / row["span_s"]
             now = {name: round(row[name] * fraction) - assigned[name] for name in assigned}
             # A tick that is a little late must not repeat a spike in the next second.
-            is_overhang = row["s"] < starts[index] - EARLY_S and row_end_s - starts[index] < MAX_OVERHANG_S
-            _add(merged[index], {**row, "max_ms": row["p50_ms"]} if is_overhang else row, **now)
+            is_short_overlap = row["s"] < starts[index] - EARLY_S and row_end_s - starts[index] < MIN_OVERLAP_S
+            _add(merged[index], {**row, "max_ms": row["p50_ms"]} if is_short_overlap else row, **now)
             assigned = {name: assigned[name] + now[name] for name in assigned}
             if is_last:
                 break

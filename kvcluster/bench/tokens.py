@@ -1,6 +1,6 @@
 """Authenticates the load tester's calls, and renews the auth token when the server rejects it.
 
-A call with an expired token has no effect, so it is sent again with the new token. Its latency includes the renewal, as
+A call with an expired token has no effect, so it is retried with the new token. Its latency includes the renewal, as
 with etcd's client.
 
 Upstream: client/v3/retry_interceptor.go (refreshToken).
@@ -20,7 +20,7 @@ from kvcluster.wire import ClientConnection, Outcome
 AUTHENTICATE = "/etcdserverpb.Auth/Authenticate"
 TOKEN_MESSAGES = frozenset(error.message for error in TOKEN_ERRORS)
 MAX_RETRIES = 5
-"""How often one call is sent again. A new token can expire, or permissions can change, before the call arrives."""
+"""The maximum number of retries of one call. A new token can expire, or permissions can change, before the call arrives."""
 
 Done = Callable[[Outcome], object]
 

@@ -283,7 +283,7 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any]) -> tuple[list[di
 
 
 def _write(runs: list[dict[str, Any]], output: Mapping[str, Any]) -> int:
-    """Writes the report to stdout, and the requested files. Of several runs, only the JSON file has all."""
+    """Writes the report to stdout, and the requested files. With several runs, only the JSON file has them all."""
     from kvcluster.bench.report import build_csv, build_html, build_text, draw_png, encode_json, median_run, spread_text
 
     result = median_run(runs)

@@ -48,11 +48,11 @@ def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) ->
     name_a, name_b = (a.name, b.name) if a.name != b.name else (str(a), str(b))
     comparison = compare(Side(name_a, read_runs(a)), Side(name_b, read_runs(b)))
     echo(compare_text(comparison), end="")
-    gate = {} if comparison.objections else {str(each): each.failure(comparison) for each in conditions}
+    gate = {} if comparison.validity_errors else {str(each): each.failure(comparison) for each in conditions}
     if html is not None:
         html.write_text(compare_html(comparison, gate), encoding="utf-8")
-    if conditions and comparison.objections:
-        return fail(f"--fail-if has no verdict: {comparison.objections[0]}", 2)
+    if conditions and comparison.validity_errors:
+        return fail(f"--fail-if has no verdict: {comparison.validity_errors[0]}", 2)
     for condition, failure in gate.items():
         if failure is None:
             echo(f"Passed: {condition} is false.")

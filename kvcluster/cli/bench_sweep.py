@@ -60,7 +60,7 @@ SWEEP_OUTPUT: dict[str, Flag] = {
     "csv_file": (OutputFile, None, "Write the steps as CSV."),
     "no_progress": (bool, False, "Do not print each step."),
 }
-GROUPS_HELP = "URLs of one cluster, separated by commas, optionally after NAME=. Repeat the flag for a curve each."
+GROUPS_HELP = "URLs of one cluster, separated by commas, optionally after NAME=. Repeat the flag for more curves."
 
 
 def _make_command(workload: str, help_text: str, fields: dict[str, Flag]) -> Callable[..., None]:
@@ -129,7 +129,7 @@ async def _run(plans: list[tuple[str, Any]], settings: Any, report: dict[str, An
     from kvcluster.bench.permissions import check_permissions
     from kvcluster.bench.workers import STOPPED_BY_USER
 
-    if not output["dask"]:  # a wrong address should not be found only after the sweeps before it
+    if not output["dask"]:  # detects a wrong address before the first sweep starts
         for _, plan in plans[1:]:
             await check_permissions(plan)
     curves: list[Any] = []
@@ -180,7 +180,7 @@ def _address(plan: Any) -> str:
 
 
 def _name_curves(plans: list[tuple[str, Any]], curves: list[Any]) -> list[str]:
-    """Names each curve as the user did, or else after its server. Equal names get the address."""
+    """Returns each curve's given name, or else that of its server. Duplicate names get the address appended."""
     names = [
         name or (curve.steps[0].result.server_version if curve.steps else "") or _address(plan)
         for (name, plan), curve in zip(plans, curves, strict=False)

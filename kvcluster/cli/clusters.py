@@ -25,7 +25,7 @@ from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
 from kvcluster.cli.typer_flags import with_parameters
 from kvcluster.cluster import (
     BASE_PORT,
-    OWN_FLAGS,
+    RESERVED_FLAGS,
     LogReader,
     ProcessCluster,
     StateDir,
@@ -163,7 +163,7 @@ def up(
         credentials = _read_credentials(user, password)
         try:
             flags, _ = parse_flags(context.args, {})
-            for name in OWN_FLAGS:
+            for name in RESERVED_FLAGS:
                 if name != "data-dir" and flags[name] != FLAGS[name][0]:
                     raise ConfigError(f"--{name} differs between members; `up` sets it")
             cluster = ProcessCluster(
@@ -185,17 +185,17 @@ def up(
             echo(_describe_started(started), file=sys.stderr if json else sys.stdout)
         await show_status(cluster, as_json=json)
         if not json:
-            _print_usage(cluster, state_dir, is_copy=bool(from_snapshot and not flags["data-dir"]))
+            _print_usage(cluster, state_dir, is_temporary=bool(from_snapshot and not flags["data-dir"]))
         return 0
 
     _run(command, TERMINATE_S)
 
 
-def _print_usage(cluster: ProcessCluster, state_dir: Path | None, *, is_copy: bool) -> None:
-    """Prints how to connect to the cluster and how to stop it. `is_copy`: its data is a temporary copy of a snapshot."""
+def _print_usage(cluster: ProcessCluster, state_dir: Path | None, *, is_temporary: bool) -> None:
+    """Prints how to connect to the cluster and how to stop it. `is_temporary`: its data is a temporary copy of a snapshot."""
     state_dir_flag = "" if state_dir is None else f" --state-dir {shlex.quote(str(state_dir))}"
     lost = "" if cluster.data_dir else "; the data is in memory only"
-    if is_copy:
+    if is_temporary:
         lost = "; changes are lost, and the snapshot is not modified"
     echo(_to_shell(cluster.environment()))
     echo(f"kvcluster down{state_dir_flag}   # stops it{lost}")

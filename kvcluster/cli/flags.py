@@ -134,7 +134,7 @@ def is_default(name: str, value: Value) -> bool:
 
 
 def check_unsupported(location: str, name: str, raw: str) -> None:
-    """Raises ConfigError if a flag in IGNORED or REJECTED turns on a feature that users would miss."""
+    """Raises ConfigError if a flag in IGNORED or REJECTED enables an unsupported feature that clients can observe."""
     if name in REJECTED and raw not in OFF:
         raise ConfigError(f"{location}: {REJECTED[name]}")
     if name == "feature-gates":

@@ -34,7 +34,7 @@ from kvcluster.terminal import echo, new_console
 
 REFRESH_S = 0.5
 MAX_LIVE_EVENTS = 100
-"""Limit on the events below a live table. The newest are shown, as many as fit into the terminal."""
+"""The maximum number of events below a live table. The newest are shown, as many as fit into the terminal."""
 SHOWN_IN_STATE = ("the process has exited", "the process is paused", NoLeaderError.message)
 """Errors that the STATE column already shows, so they need no line below the table."""
 _STYLES = {"leader": "bold green", "follower": "green", "learner": "yellow"}

@@ -91,7 +91,7 @@ _NEVER_PROPOSED = (errors.NoLeaderError, errors.ProposalDroppedError)
 
 
 def is_endpoint_failure(error: BaseException) -> bool:
-    """Returns whether the error concerns the member and not the request, so that another member may do better."""
+    """Returns whether the error concerns the member and not the request, so that another member may succeed."""
     if isinstance(error, ClientClosedError):
         return False
     return isinstance(error, (ConnectionLostError, TimeoutError, *_UNAVAILABLE, *_NEVER_PROPOSED))

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from kvcluster.cluster.aio import AsyncCluster
     from kvcluster.cluster.compactor import build_compactor, run_compactor
     from kvcluster.cluster.logs import LogReader
-    from kvcluster.cluster.member_specs import OWN_FLAGS
+    from kvcluster.cluster.member_specs import RESERVED_FLAGS
     from kvcluster.cluster.processes import BASE_PORT, ProcessCluster
     from kvcluster.cluster.roles import ROLES, resolve_roles
     from kvcluster.cluster.status import (

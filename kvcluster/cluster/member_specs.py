@@ -31,7 +31,7 @@ from kvcluster.errors import ConfigError
 from kvcluster.process.listening import listen_tcp
 from kvcluster.process.user_files import read_file
 
-OWN_FLAGS = (
+RESERVED_FLAGS = (
     *("name", "data-dir", "initial-cluster", "initial-cluster-state", "listen-client-urls", "advertise-client-urls"),
     *("listen-peer-urls", "initial-advertise-peer-urls", "peer-secret-file", "config-file"),
 )
@@ -81,7 +81,7 @@ class MemberPlanner:
             directory,
             cluster_data_dir(Path(member.flags["data-dir"])) if "data-dir" in member.flags else None,
             urlsplit(member.peer_url).hostname or "",
-            {name: value for name, value in member.flags.items() if name not in OWN_FLAGS},
+            {name: value for name, value in member.flags.items() if name not in RESERVED_FLAGS},
         )
 
     @property

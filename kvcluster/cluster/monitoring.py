@@ -20,7 +20,7 @@ TIMEOUT_S = 5.0
 
 
 class PublishedStatus(NamedTuple):
-    """The part of a member's status that everyone may read."""
+    """The fields of a member's status that can be read without authentication."""
 
     id: int
     leader: int
@@ -58,7 +58,7 @@ async def read_published_status(url: str, tls: TlsConfig) -> PublishedStatus:
 
 
 async def check_linearizable_read(url: str, tls: TlsConfig) -> None:
-    """Lets the member with that client URL perform a linearizable read. Raises ClusterError if it fails."""
+    """Runs a linearizable read on the member with that client URL. Raises ClusterError if it fails."""
     async with _open_session(url, tls) as session, session.get("/readyz/linearizable_read") as response:
         if not response.ok:
             raise ClusterError((await response.text()).strip())

@@ -50,7 +50,7 @@ def resolve_roles(names: Sequence[str], rows: Sequence[MemberStatus], *, down_st
 
 
 def _find_candidates(rows: Sequence[MemberStatus]) -> dict[str, list[str]]:
-    """Returns the names of the members in each role. A deposed leader that does not know it yet has none."""
+    """Returns the names of the members in each role. A stale leader has no role."""
     leaders = sorted((row for row in rows if row.state == "leader"), key=lambda row: row.term)
     followers = sorted((row for row in rows if row.state == "follower"), key=lambda row: -row.term)
     return {"leader": [row.name for row in leaders[-1:]], "follower": [row.name for row in followers]}

@@ -34,7 +34,7 @@ class MemberStatus(NamedTuple):
 
     Attributes:
         state: leader, follower, learner, no leader, no response, paused or exited; unknown if it responds but
-            withholds its status.
+            denies access to its status.
         lag: The number of log entries that are committed on some member but not yet applied on this one.
         alarms: The active alarms: NOSPACE, CORRUPT.
         error: The member's errors, or why its process exited, if the log says so.

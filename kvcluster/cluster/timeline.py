@@ -15,7 +15,7 @@ from kvcluster.cluster.logs import LogLine
 from kvcluster.cluster.status import MemberStatus
 
 MAX_EVENTS = 1000
-"""Limit on the events that are kept. The oldest are dropped."""
+"""The maximum number of events to keep. The oldest are dropped."""
 MIN_OUTAGE_S = 0.2
 """A shorter time without a leader is not reported: the members measure it in ticks of 0.1 s, by default."""
 
@@ -38,7 +38,7 @@ class TimelineEvent(NamedTuple):
 
 
 class Timeline:
-    """Builds a timeline from log lines and status rows. Give it the log lines up to a status before that status."""
+    """Builds a timeline from log lines and status rows. Before adding a status, add the log lines that precede it."""
 
     def __init__(self) -> None:
         self._events: deque[TimelineEvent] = deque(maxlen=MAX_EVENTS)

@@ -2,5 +2,5 @@
 
 varints        protobuf varints
 packed         in-memory compression of values
-status_marker  the field by which Status says that the server is kvcluster
+status_marker  the field of StatusResponse that identifies the server as kvcluster
 """

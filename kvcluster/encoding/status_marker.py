@@ -1,6 +1,6 @@
-"""The field that a member appends to its StatusResponse, to say that it is not the etcd whose version it reports.
+"""The field that a member appends to its StatusResponse, to identify itself as kvcluster rather than etcd.
 
-etcd's clients ignore it, like any unknown field. The load tester names the server by it.
+etcd's clients ignore it, like any unknown field. The load tester uses it to name the server in reports.
 """
 
 from __future__ import annotations

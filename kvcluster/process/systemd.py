@@ -1,4 +1,4 @@
-"""Tells systemd that a service of `Type=notify` is ready. The protocol is that of sd_notify(3): one datagram."""
+"""Notifies systemd that a service of `Type=notify` is ready. The protocol is that of sd_notify(3): one datagram."""
 
 from __future__ import annotations
 

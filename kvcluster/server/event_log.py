@@ -1,7 +1,7 @@
 """Logs the events of a member: elections, membership changes, snapshots, alarms, lost peers and slow applies.
 
 A member is pure and cannot log. So its driver calls `EventLog`, which compares the member's state with what it saw
-before: at each tick, and at once when the leader or the term changes. No request pays for this.
+before: at each tick, and at once when the leader or the term changes. This adds no cost to requests.
 
 kvcluster/cluster/timeline.py parses these messages.
 
@@ -87,7 +87,7 @@ class EventLog:
         return "" if self.measure_silence_s is None else _describe_silence(self.measure_silence_s(self._leader))
 
     def _quorum_silence(self) -> str:
-        """Describes for how long this member has not heard from enough voters to form a quorum with them."""
+        """Describes the time since this member last had contact with a quorum."""
         voters = self._member.membership.voters
         if self.measure_silence_s is None or not voters:
             return ""

@@ -18,7 +18,7 @@ from kvcluster.server.event_log import EventLog
 
 @dataclass(slots=True)
 class _Peer:
-    heard_s: float
+    last_contact_s: float
     """The monotonic time at which `received_bytes` was last seen to grow."""
     received_bytes: int = 0
     missed_ticks: int = 0
@@ -48,21 +48,21 @@ class PeerMonitor:
         peer = self._peers.get(id)
         if peer is None or peer.received_bytes != self._transport.received_bytes[id]:
             return 0.0
-        return time.monotonic() - peer.heard_s
+        return time.monotonic() - peer.last_contact_s
 
     def _observe(self, id: int, peer: _Peer) -> None:
         member = self._member
         received_bytes = self._transport.received_bytes[id]
-        was_heard = received_bytes != peer.received_bytes
-        if was_heard:
-            peer.received_bytes, peer.heard_s = received_bytes, time.monotonic()
+        has_received = received_bytes != peer.received_bytes
+        if has_received:
+            peer.received_bytes, peer.last_contact_s = received_bytes, time.monotonic()
         is_expected = member.leader in (id, member.id)
-        peer.missed_ticks = peer.missed_ticks + 1 if is_expected and not was_heard else 0
+        peer.missed_ticks = peer.missed_ticks + 1 if is_expected and not has_received else 0
         is_up = self._transport.is_up(id)
         if peer.is_active and (not is_up or peer.missed_ticks >= member.config.election_ticks):
             peer.is_active, peer.was_lost = False, True
             reason = f"no message for {self.measure_silence_s(id):.1f} s" if is_up else "the connection is closed"
             self._events.on_peer_lost(id, reason)
-        elif not peer.is_active and is_up and (was_heard or not peer.was_lost):
+        elif not peer.is_active and is_up and (has_received or not peer.was_lost):
             peer.is_active = True
             self._events.on_peer_active(id, was_lost=peer.was_lost)

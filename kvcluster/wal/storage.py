@@ -93,7 +93,7 @@ class DiskStorage:
         self.has_disk_alarm = _DISK_ALARM in names
         """Whether the NOSPACE alarm is due to a full disk. `set_disk_alarm` sets it, and it survives a restart."""
         self.snapshot_cost_bytes: Callable[[], int] = lambda: MAX_LOG_BYTES
-        """Set by the driver. Estimates the work of a new snapshot; one that is cheaper than its size is taken earlier."""
+        """Set by the driver. Estimates the cost of a new snapshot in bytes. A cost below its size makes it due earlier."""
 
         recent = self._recent = MemoryStorage(voters, learners)
         recent.load(found.hard_state, *found.previous, found.entries, found.snapshot)

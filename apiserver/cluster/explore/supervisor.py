@@ -84,7 +84,7 @@ class Supervisor:
         self._directory.cleanup()
 
     def now_s(self) -> float:
-        """Returns the time in seconds on a clock that stands still while the operator waits for a CPU.
+        """Returns the time in seconds on a clock that is paused while the operator waits for a CPU.
 
         Timeouts use it, so that a busy host does not change a verdict.
         """

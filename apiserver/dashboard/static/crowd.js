@@ -20,13 +20,13 @@ class Square extends Component {
   }
 }
 
-export function Crowd({ nodes, byNode, stopped = {}, lit }) {
+export function Crowd({ nodes, byNode, stopped = {}, highlighted }) {
   const squares = nodes.map(([id, { name, zone = '', ...node }]) => {
     const pods = byNode.get(name) || []
     const marks = { ready: 0, waiting: 0, problem: 0 }
     for (const { pod } of pods) marks[pod.mark] += 1
     const { ready, waiting, problem: failing } = marks
-    return { id, name, zone, outage: outageOf(node, stopped[name]), isCordoned: node.isCordoned, isDim: Boolean(lit) && !pods.some((each) => lit.has(each.id)), pods: pods.length, ready, waiting, failing }
+    return { id, name, zone, outage: outageOf(node, stopped[name]), isCordoned: node.isCordoned, isDim: Boolean(highlighted) && !pods.some((each) => highlighted.has(each.id)), pods: pods.length, ready, waiting, failing }
   })
   const full = Math.max(1, ...squares.map(({ pods }) => pods))
   const zones = [...Map.groupBy(squares, ({ zone }) => zone)].sort()

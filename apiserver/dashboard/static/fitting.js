@@ -1,6 +1,6 @@
 // Chooses the largest size of pods at which all nodes and pods fit into the diagram without scrolling.
 
-// The sizes, largest first, each with the most pods and nodes that it is tried for. dashboard.css describes them.
+// The sizes, largest first, each with its maximum number of pods and nodes. dashboard.css describes them.
 // On a phone, where the page may grow, only these limits apply.
 const SIZES = [
   { name: 'cards', pods: 16, nodes: 9 },

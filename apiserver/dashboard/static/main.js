@@ -20,7 +20,7 @@ const clock = (time) => new Date(1000 * time).toTimeString().slice(0, 8)
 
 class Dashboard extends Component {
   timeline = new Timeline()
-  state = { isTable: false, open: '', lit: null, selected: '' }
+  state = { isTable: false, open: '', highlighted: null, selected: '' }
 
   componentDidMount() {
     this.timeline.onUpdate = () => this.drawSoon()
@@ -77,18 +77,18 @@ class Dashboard extends Component {
     const isMany = objects.length > MAX_LARGE_CHIPS
     const chips = (isMany ? objects.toSorted((one, other) => rank(one) - rank(other)) : objects).map(([key, object]) => {
       const level = levels.get(key)
-      const light = () => {
+      const highlight = () => {
         const { pods = timeline.list('Pod').filter(([, pod]) => pod.workload === key).map(([id]) => id) } = object
-        this.setState({ lit: pods && new Set(pods) })
+        this.setState({ highlighted: pods && new Set(pods) })
       }
-      const dark = () => this.setState({ lit: null })
+      const clearHighlight = () => this.setState({ highlighted: null })
       return html`<li key=${key}><button data-key=${key} class=${`chip ${level ? `is-${level}` : object.isWhole ? '' : 'short'}`} style=${{ '--colour': kinds === WORKLOADS ? colourOf(key) : null }}
-        onMouseEnter=${light} onMouseLeave=${dark} onFocus=${light} onBlur=${dark}>${object.name} <span class="count">${object.count}</span>${level && html`<${Icon} level=${level} />`}</button></li>`
+        onMouseEnter=${highlight} onMouseLeave=${clearHighlight} onFocus=${highlight} onBlur=${clearHighlight}>${object.name} <span class="count">${object.count}</span>${level && html`<${Icon} level=${level} />`}</button></li>`
     })
     return html`<section aria-label=${title}><h2>${title}</h2>${chips.length ? html`<ul class=${`chips ${isMany ? 'small' : ''}`}>${chips}</ul>` : html`<p>none</p>`}</section>`
   }
 
-  render(_, { isTable, open, lit, selected }) {
+  render(_, { isTable, open, highlighted, selected }) {
     const { timeline } = this
     const { changes, position, outage, problems, rejected, store } = timeline
     const lines = changes.slice(Math.max(0, position - MAX_LINES), position)
@@ -97,7 +97,7 @@ class Dashboard extends Component {
     const rows = problems?.rows || []
     const current = isPast ? [] : rows
     const levels = new Map(current.toReversed().flatMap(({ objects, level }) => objects.map(({ key }) => [key, level])))
-    const concerned = new Set(current.flatMap(({ level, pods }) => (level === 'problem' ? pods : [])))
+    const affected = new Set(current.flatMap(({ level, pods }) => (level === 'problem' ? pods : [])))
     const chosen = rows.find(({ id }) => id === selected)?.pods
     return html`<header>
         <h1>Cluster</h1>
@@ -110,7 +110,7 @@ class Dashboard extends Component {
       <main onClick=${this.open}>
         ${rows.length > 0 && html`<${Problems} problems=${problems} selected=${selected} isPast=${isPast} onSelect=${(id, then) => this.setState({ selected: id }, then)} />`}
         ${!timeline.isKnown ? html`<p>Reading the cluster…</p>` : isTable ? html`<${Tables} timeline=${timeline} />`
-          : html`<${Picture} timeline=${timeline} change=${changes[position - 1]} concerned=${concerned} lit=${lit || (chosen?.length ? new Set(chosen) : null)} />`}
+          : html`<${Picture} timeline=${timeline} change=${changes[position - 1]} affected=${affected} highlighted=${highlighted || (chosen?.length ? new Set(chosen) : null)} />`}
         <aside>
           ${this.renderChips('Workloads', WORKLOADS, levels)}
           ${this.renderChips('Services', ['Service'], levels)}

@@ -18,7 +18,7 @@ function Bar({ label, value, all }) {
 
 const sum = (pods, field) => pods.reduce((all, { pod }) => all + pod[field], 0)
 
-function NodeBox({ id, node, stopped, pods, lit }) {
+function NodeBox({ id, node, stopped, pods, highlighted }) {
   const { name, isCordoned } = node
   const outage = outageOf(node, stopped)
   const devices = pods.flatMap(({ pod }) => pod.devices)
@@ -30,7 +30,7 @@ function NodeBox({ id, node, stopped, pods, lit }) {
     <div class="agents">${Object.entries(NODE_COMPONENTS).map(([part, title]) =>
       html`<button class="part" data-key=${`${part}/${name}`} tabindex="-1" title=${title} aria-label=${`${title} of ${name}`}>${title}</button>`)}</div>
     ${devices.length > 0 && html`<p title=${devices.join(', ')}>${devices.length} ${devices.length > 1 ? 'devices' : 'device'} in use</p>`}
-    <${Pods} pods=${pods} lit=${lit} />
+    <${Pods} pods=${pods} highlighted=${highlighted} />
   </section>`
 }
 
@@ -59,7 +59,7 @@ function ControlPlane({ store: { members, stopped = {} }, change }) {
   </section>`
 }
 
-// Renders the diagram. `concerned` has the keys of the pods that belong to a problem, and `lit` those to highlight.
+// Renders the diagram. `affected` has the keys of the pods that belong to a problem, and `highlighted` those to highlight.
 export class Picture extends Component {
   resizes = new ResizeObserver(() => fit(this.element, this.counts))
 
@@ -88,10 +88,10 @@ export class Picture extends Component {
     event.preventDefault()
   }
 
-  render({ timeline, change, concerned, lit }) {
+  render({ timeline, change, affected, highlighted }) {
     const { store } = timeline
     const pods = timeline.list('Pod').map(([id, pod]) =>
-      ({ id, pod, workload: timeline.find(pod.workload), isBroken: pod.mark === 'problem' || (pod.mark !== 'ready' && concerned.has(id)) }))
+      ({ id, pod, workload: timeline.find(pod.workload), isBroken: pod.mark === 'problem' || (pod.mark !== 'ready' && affected.has(id)) }))
     const byNode = Map.groupBy(pods, ({ pod }) => pod.node)
     const known = timeline.list('Node')
     // Pods outlive a deleted Node for a while. Users who may list pods but not nodes see only the node names.
@@ -103,11 +103,11 @@ export class Picture extends Component {
     return html`<div class=${`picture ${nodes.length > MANY_NODES ? 'many' : ''}`} ref=${this.keepElement} onKeyDown=${this.onKeyDown}>
       <${ControlPlane} store=${store} change=${change} />
       <div class="nodes">
-        <section class=${`queue ${waiting.length ? '' : 'empty'}`} aria-label="pods without a node"><h3>No node yet</h3><${Pods} pods=${waiting.slice(0, MAX_WAITING)} lit=${lit} />
+        <section class=${`queue ${waiting.length ? '' : 'empty'}`} aria-label="pods without a node"><h3>No node yet</h3><${Pods} pods=${waiting.slice(0, MAX_WAITING)} highlighted=${highlighted} />
           ${waiting.length > MAX_WAITING && html`<p>and ${waiting.length - MAX_WAITING} more</p>`}</section>
-        ${isCrowd ? html`<${Crowd} nodes=${nodes} byNode=${byNode} stopped=${store.stopped} lit=${lit} />`
+        ${isCrowd ? html`<${Crowd} nodes=${nodes} byNode=${byNode} stopped=${store.stopped} highlighted=${highlighted} />`
           : html`<div class="grid" style=${{ '--columns': countColumns(nodes.length) }}>${nodes.map(([id, node]) =>
-            html`<${NodeBox} key=${id} id=${id} node=${node} stopped=${store.stopped?.[node.name]} pods=${byNode.get(node.name) || []} lit=${lit} />`)}</div>`}
+            html`<${NodeBox} key=${id} id=${id} node=${node} stopped=${store.stopped?.[node.name]} pods=${byNode.get(node.name) || []} highlighted=${highlighted} />`)}</div>`}
       </div>
     </div>`
   }

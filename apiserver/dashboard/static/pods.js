@@ -6,33 +6,33 @@ import { colourOf, count } from './objects.js'
 const isOld = (pod, workload) => Boolean(pod.version && workload?.version && pod.version !== workload.version)
 
 // Returns the suffix of a pod's name after its workload's name.
-const endOf = (name, workload) => (workload && name.startsWith(`${workload.name}-`) ? name.split('-').at(-1) : '')
+const suffixOf = (name, workload) => (workload && name.startsWith(`${workload.name}-`) ? name.split('-').at(-1) : '')
 
-// `alike` is the number of broken pods in this list with the same workload and state, or 0 if this is not the first.
-function Pod({ id, pod, workload, isBroken, alike, light }) {
+// `similar` is the number of broken pods in this list with the same workload and state, or 0 if this is not the first.
+function Pod({ id, pod, workload, isBroken, similar, emphasis }) {
   const old = isOld(pod, workload)
   const extras = [pod.restarts && count(pod.restarts, 'restart'), old && 'old version'].filter(Boolean).map((each) => `, ${each}`).join('')
-  const end = endOf(pod.name, workload)
-  return html`<li class=${isBroken ? `broken ${alike ? 'first' : ''}` : ''}><button data-key=${id} tabindex="-1" style=${{ '--colour': colourOf(pod.workload) }}
-    title=${`${pod.name}: ${pod.label}${extras}`} aria-label=${`pod ${pod.name}, ${pod.label}${extras}`} class=${`pod ${pod.mark} ${old ? 'old' : ''} ${light}`}>
-    <span class="name"><b>${end ? workload.name : pod.name}</b> <span class="end">${end}</span>${alike > 1 && html`<span class="alike">×${alike}</span>`}</span>
+  const end = suffixOf(pod.name, workload)
+  return html`<li class=${isBroken ? `broken ${similar ? 'first' : ''}` : ''}><button data-key=${id} tabindex="-1" style=${{ '--colour': colourOf(pod.workload) }}
+    title=${`${pod.name}: ${pod.label}${extras}`} aria-label=${`pod ${pod.name}, ${pod.label}${extras}`} class=${`pod ${pod.mark} ${old ? 'old' : ''} ${emphasis}`}>
+    <span class="name"><b>${end ? workload.name : pod.name}</b> <span class="end">${end}</span>${similar > 1 && html`<span class="similar">×${similar}</span>`}</span>
     <small>${pod.label}<span class="extras">${extras}</span></small></button></li>`
 }
 
 const isSame = (one, other) => other && Object.keys(one).every((field) => one[field] === other[field])
 
-// Renders `pods`, which are {id, pod, workload, isBroken}, with the broken ones first. `lit` has the keys to highlight.
+// Renders `pods`, which are {id, pod, workload, isBroken}, with the broken ones first. `highlighted` has the keys to highlight.
 export class Pods extends Component {
-  shouldComponentUpdate({ pods, lit }) {
+  shouldComponentUpdate({ pods, highlighted }) {
     const { props } = this
-    return lit !== props.lit || pods.length !== props.pods.length || !pods.every((each, n) => isSame(each, props.pods[n]))
+    return highlighted !== props.highlighted || pods.length !== props.pods.length || !pods.every((each, n) => isSame(each, props.pods[n]))
   }
 
-  render({ pods, lit }) {
+  render({ pods, highlighted }) {
     const groups = Map.groupBy(pods.filter(({ isBroken }) => isBroken), ({ pod }) => `${pod.workload} ${pod.label}`)
-    const firsts = [...groups.values()].map((group) => ({ ...group[0], alike: group.length }))
+    const firsts = [...groups.values()].map((group) => ({ ...group[0], similar: group.length }))
     const repeated = [...groups.values()].flatMap((group) => group.slice(1))
     return html`<ul class="pods">${[...firsts, ...repeated, ...pods.filter(({ isBroken }) => !isBroken)].map((each) =>
-      html`<${Pod} key=${each.id} ...${each} light=${!lit ? '' : lit.has(each.id) ? 'lit' : 'dim'} />`)}</ul>`
+      html`<${Pod} key=${each.id} ...${each} emphasis=${!highlighted ? '' : highlighted.has(each.id) ? 'highlighted' : 'dim'} />`)}</ul>`
   }
 }

@@ -48,7 +48,7 @@ class Reference(NamedTuple):
     """A reference from one object to another.
 
     Attributes:
-        field: The field that users know it by, such as "secretKeyRef".
+        field: The field's name in messages, such as "secretKeyRef".
         group: The target's API group; None if `kind` is a built-in kind that the field implies.
         namespace: The target's namespace, if its kind is namespaced; "" if the reference does not determine it.
         keys: The keys that a Secret or ConfigMap must have.
@@ -66,7 +66,7 @@ class Reference(NamedTuple):
     port: str | int | None
 
 
-def _under(prefix: str, fields: Iterable[_Field]) -> tuple[_Field, ...]:
+def _with_prefix(prefix: str, fields: Iterable[_Field]) -> tuple[_Field, ...]:
     return tuple(field._replace(path=f"{prefix}.{field.path}") for field in fields)
 
 
@@ -99,13 +99,13 @@ _VOLUME = (
     _Field("projected.sources.configMap.name", "ConfigMap", Need.PODS),
     _Field("projected.sources.secret.name", "Secret", Need.PODS),
     _Field("persistentVolumeClaim.claimName", "PersistentVolumeClaim", Need.PODS),
-    *_under("ephemeral.volumeClaimTemplate.spec", _PVC_SPEC),
+    *_with_prefix("ephemeral.volumeClaimTemplate.spec", _PVC_SPEC),
 )
 _POD_SPEC = (
-    *_under("initContainers", _CONTAINER),
-    *_under("containers", _CONTAINER),
-    *_under("ephemeralContainers", _CONTAINER),
-    *_under("volumes", _VOLUME),
+    *_with_prefix("initContainers", _CONTAINER),
+    *_with_prefix("containers", _CONTAINER),
+    *_with_prefix("ephemeralContainers", _CONTAINER),
+    *_with_prefix("volumes", _VOLUME),
     _Field("imagePullSecrets.name", "Secret"),
     _Field("priorityClassName", "PriorityClass", Need.PODS),
     _Field("resourceClaims.resourceClaimName", "ResourceClaim", Need.PODS),
@@ -113,8 +113,8 @@ _POD_SPEC = (
     _Field("runtimeClassName", "RuntimeClass", Need.PODS),
     _Field("serviceAccountName", "ServiceAccount", Need.PODS),
 )
-_POD_TEMPLATE = _under("template.spec", (*_POD_SPEC, _Field("nodeName", "Node")))
-_WORKLOAD = _under("spec", _POD_TEMPLATE)
+_POD_TEMPLATE = _with_prefix("template.spec", (*_POD_SPEC, _Field("nodeName", "Node")))
+_WORKLOAD = _with_prefix("spec", _POD_TEMPLATE)
 _BACKEND = (_Field("service.name", "Service", Need.OBJECT), _Field("resource.name"))
 _BINDING = (_Field("roleRef.name"), _Field("subjects.name"))
 _DEVICE_CLAIM = (_Field("spec.devices.requests.*.deviceClassName", "DeviceClass"),)
@@ -123,7 +123,7 @@ _WEBHOOKS = (_Field("webhooks.clientConfig.service.name", "Service"),)
 REFERENCE_FIELDS: Mapping[str, Sequence[_Field]] = {
     "APIService": (_Field("spec.service.name", "Service"),),
     "ClusterRoleBinding": _BINDING,
-    "CronJob": _under("spec.jobTemplate", _WORKLOAD),
+    "CronJob": _with_prefix("spec.jobTemplate", _WORKLOAD),
     "CustomResourceDefinition": (_Field("spec.conversion.webhook.clientConfig.service.name", "Service"),),
     "DaemonSet": _WORKLOAD,
     "Deployment": _WORKLOAD,
@@ -133,8 +133,8 @@ REFERENCE_FIELDS: Mapping[str, Sequence[_Field]] = {
         _Field("spec.metrics.object.describedObject.name"),
     ),
     "Ingress": (
-        *_under("spec.defaultBackend", _BACKEND),
-        *_under("spec.rules.http.paths.backend", _BACKEND),
+        *_with_prefix("spec.defaultBackend", _BACKEND),
+        *_with_prefix("spec.rules.http.paths.backend", _BACKEND),
         _Field("spec.ingressClassName", "IngressClass"),
         _Field("spec.tls.secretName", "Secret"),
     ),
@@ -143,22 +143,22 @@ REFERENCE_FIELDS: Mapping[str, Sequence[_Field]] = {
     "MutatingAdmissionPolicyBinding": (_Field("spec.policyName", "MutatingAdmissionPolicy"),),
     "MutatingWebhookConfiguration": _WEBHOOKS,
     "PersistentVolume": (
-        *_under("spec", _VOLUME_SECRETS),
+        *_with_prefix("spec", _VOLUME_SECRETS),
         _Field("spec.volumeAttributesClassName", "VolumeAttributesClass"),
     ),
-    "PersistentVolumeClaim": _under("spec", _PVC_SPEC),
-    "Pod": _under("spec", _POD_SPEC),
+    "PersistentVolumeClaim": _with_prefix("spec", _PVC_SPEC),
+    "Pod": _with_prefix("spec", _POD_SPEC),
     "PodTemplate": _POD_TEMPLATE,
     "ReplicaSet": _WORKLOAD,
     "ReplicationController": _WORKLOAD,
     "ResourceClaim": _DEVICE_CLAIM,
-    "ResourceClaimTemplate": _under("spec", _DEVICE_CLAIM),
+    "ResourceClaimTemplate": _with_prefix("spec", _DEVICE_CLAIM),
     "RoleBinding": _BINDING,
     "ServiceAccount": (_Field("imagePullSecrets.name", "Secret"), _Field("secrets.name", "Secret")),
     "StatefulSet": (
         *_WORKLOAD,
         _Field("spec.serviceName", "Service"),
-        *_under("spec.volumeClaimTemplates.spec", _PVC_SPEC),
+        *_with_prefix("spec.volumeClaimTemplates.spec", _PVC_SPEC),
     ),
     "ValidatingAdmissionPolicyBinding": (_Field("spec.policyName", "ValidatingAdmissionPolicy"),),
     "ValidatingWebhookConfiguration": _WEBHOOKS,
@@ -171,7 +171,7 @@ _KUBELET_RESOURCES = {
 
 
 def find_references(kind: str, obj: Object) -> Iterator[Reference]:
-    """Yields the references of an object of a built-in kind. An empty name is no reference."""
+    """Yields the references of an object of a built-in kind. Empty names are skipped."""
     namespace = obj["metadata"].get("namespace", "")
     for field in REFERENCE_FIELDS.get(kind, ()):
         *parents, last = field.path.split(".")

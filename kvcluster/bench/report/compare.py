@@ -16,7 +16,7 @@ from kvcluster.bench.report.metrics import METRICS, format_number, metrics_of
 SAME = 0.02
 """The tolerance within which a ratio counts as 1: runs of the same server differ by more than that."""
 MIN_RUNS = 2
-MAY_DIFFER = frozenset({
+IGNORED_FIELDS = frozenset({
     "endpoints", "ca_file", "cert_file", "key_file", "insecure_skip_verify", "kubeconfig", "token_file", "server_pids",
     "prefix", "namespace", "seed", "workers", "clock", "timeout_s",
 })  # fmt: skip
@@ -77,18 +77,20 @@ class Row(NamedTuple):
 
 
 class Comparison(NamedTuple):
-    """Two compared sides. `objections` are the reasons why the rows have no verdict."""
+    """Two compared sides. `validity_errors` are the reasons why the rows have no verdict."""
 
     a: Side
     b: Side
     rows: list[Row]
-    objections: list[str]
+    validity_errors: list[str]
 
     def notes(self) -> list[str]:
         """Returns the sentences that explain the table."""
         notes = []
         if len(self.a.runs) + len(self.b.runs) > 2:
-            legend = "" if self.objections else f"; same: the spreads overlap, or the medians are within {SAME:.0%}"
+            legend = (
+                "" if self.validity_errors else f"; same: the spreads overlap, or the medians are within {SAME:.0%}"
+            )
             notes.append(f"Median (lowest – highest) of {len(self.a.runs)} and {len(self.b.runs)} runs{legend}.")
         for side in (self.a, self.b):
             if any(run.get("generator", {}).get("saturated") for run in side.runs):
@@ -98,12 +100,12 @@ class Comparison(NamedTuple):
 
 def compare(a: Side, b: Side) -> Comparison:
     """Compares the metrics that all runs of both sides have."""
-    objections = [*_find_different_settings([*a.runs, *b.runs]), *_find_unusable_runs(a), *_find_unusable_runs(b)]
-    if few := [side.name for side in (a, b) if len(side.runs) < MIN_RUNS]:
-        objections.append(f"there is only one run in {' and in '.join(few)}; measure with --runs 5")
+    validity_errors = [*_find_different_settings([*a.runs, *b.runs]), *_find_unusable_runs(a), *_find_unusable_runs(b)]
+    if single_run_sides := [side.name for side in (a, b) if len(side.runs) < MIN_RUNS]:
+        validity_errors.append(f"there is only one run in {' and in '.join(single_run_sides)}; measure with --runs 5")
     spreads_a, spreads_b = _spreads(a.runs), _spreads(b.runs)
     rows = [_compare_spreads(name, spreads_a[name], spreads_b[name]) for name in spreads_a if name in spreads_b]
-    return Comparison(a, b, [row._replace(verdict="") for row in rows] if objections else rows, objections)
+    return Comparison(a, b, [row._replace(verdict="") for row in rows] if validity_errors else rows, validity_errors)
 
 
 def _find_different_settings(runs: Runs) -> Iterator[str]:
@@ -112,7 +114,7 @@ def _find_different_settings(runs: Runs) -> Iterator[str]:
         yield f"the workloads differ: {' and '.join(workloads)}"
         return
     plans = [run.get("plan", {}) for run in runs]
-    for name in dict.fromkeys(name for plan in plans for name in plan if name not in MAY_DIFFER):
+    for name in dict.fromkeys(name for plan in plans for name in plan if name not in IGNORED_FIELDS):
         values = [plan[name] for plan in plans if name in plan]
         if other := [value for value in values if value != values[0]]:
             yield f"the workloads differ: {name} is {values[0]} and {other[0]}"
@@ -156,7 +158,7 @@ def compare_text(comparison: Comparison) -> str:
         ).rstrip()
         for cell in cells
     ]
-    lines += [*comparison.notes(), *(f"No verdict: {objection}." for objection in comparison.objections)]
+    lines += [*comparison.notes(), *(f"No verdict: {error}." for error in comparison.validity_errors)]
     return "\n".join(lines) + "\n"
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from html import escape
 
-from kvcluster.bench.report.compare import MAY_DIFFER, Comparison, Row, Side
+from kvcluster.bench.report.compare import IGNORED_FIELDS, Comparison, Row, Side
 from kvcluster.bench.report.html import build_page
 from kvcluster.bench.report.metrics import describe_environment
 from kvcluster.bench.report.plots import BLUE, GREY, ORANGE
@@ -17,7 +17,7 @@ STRIP_WIDTH = 160
 def compare_html(comparison: Comparison, gate: Mapping[str, str | None]) -> str:
     """Renders the page. `gate` maps each --fail-if condition to its failure, or to None if it passed."""
     a, b = comparison.a, comparison.b
-    fragments = [f'<p class="bad">No verdict: {escape(objection)}.</p>' for objection in comparison.objections]
+    fragments = [f'<p class="bad">No verdict: {escape(error)}.</p>' for error in comparison.validity_errors]
     fragments += [
         f'<p class="bad">Failed: {escape(failure)}.</p>' if failure else f"<p>Passed: {escape(condition)} is false.</p>"
         for condition, failure in gate.items()
@@ -58,7 +58,7 @@ def _describe_side(side: Side) -> list[str]:
     run = side.runs[0]
     plan = run.get("plan", {})
     origin = " · ".join(filter(None, (", ".join(plan.get("endpoints", [])), run.get("started_at"), run.get("tool"))))
-    settings = ", ".join(f"{name}={value}" for name, value in plan.items() if name not in MAY_DIFFER)
+    settings = ", ".join(f"{name}={value}" for name, value in plan.items() if name not in IGNORED_FIELDS)
     return [
         f"<h2>{escape(side.name)}</h2>",
         *(f'<p class="note">{escape(line)}</p>' for line in (origin, *describe_environment(run))),

@@ -98,7 +98,7 @@ def _cards(result: Mapping[str, Any]) -> list[tuple[str, str]]:
         if watch.get("compacted"):
             cards.append((f"{watch['compacted']:,}", METRICS["compacted"].title))
         if "catch_up_ms" in (watch.get("scenario") or {}):
-            cards.append((f"{format_number(watch['scenario']['catch_up_ms'])} ms", "time to catch up"))
+            cards.append((f"{format_number(watch['scenario']['catch_up_ms'])} ms", "catch-up time"))
     return cards
 
 

@@ -18,7 +18,7 @@ MARKERS: dict[str, dict[str, Any]] = {
     "failed": {"marker": "x", "markersize": 7, "markeredgewidth": 1.6},
     "inconclusive": {"marker": "^", "markersize": 7, "markerfacecolor": "none"},
 }
-LABELS = {"sustained": "sustained", "failed": "not sustained", "inconclusive": "no result (load generator)"}
+LABELS = {"sustained": "sustained", "failed": "not sustained", "inconclusive": "inconclusive (load generator)"}
 
 
 def draw_knee_png(report: Json, path: Path) -> None:

@@ -34,7 +34,7 @@ _OPERATORS: dict[str, Callable[[float, float], bool]] = {
 _PATTERN = re.compile(r"\s*([A-Za-z][\w.]*)\s*(>=|<=|==|!=|>|<)\s*([-+]?\d+(?:\.\d*)?(?:[eE][-+]?\d+)?)\s*")
 
 LATENCIES = ("mean", "p50", "p90", "p99", "p99.9", "p99.99", "max")
-BUSY_HOST = 0.1
+BUSY_HOST_WAIT_SHARE = 0.1
 """The host counts as busy if the generator waited for a CPU for more than this fraction of the time."""
 REQUIRED_FIELDS = ("workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
 
@@ -49,8 +49,8 @@ class Metric(NamedTuple):
 
 SCENARIO_METRICS: dict[str, Metric] = {
     "backlog": Metric("backlog before the catch-up", "events", ""),
-    "catch_up_p50_ms": Metric("time to catch up, p50", "ms", "less"),
-    "catch_up_ms": Metric("time to catch up, slowest watcher", "ms", "less"),
+    "catch_up_p50_ms": Metric("catch-up time, p50", "ms", "less"),
+    "catch_up_ms": Metric("catch-up time, slowest watcher", "ms", "less"),
     "not_caught_up": Metric("watchers that did not catch up", "", "less"),
     "unaffected_p99_ms": Metric("latency of unaffected watchers, p99", "ms", "less"),
     "compaction_ms": Metric("duration of the compaction", "ms", "less"),
@@ -74,7 +74,7 @@ METRICS: dict[str, Metric] = {
     "duplicates": Metric("events delivered twice", "", "less"),
     "out_of_order": Metric("events out of order", "", "less"),
     "compacted": Metric("watchers cancelled by compaction", "", "less"),
-    "compacted_events": Metric("events missed by compaction", "", "less"),
+    "compacted_events": Metric("events missed due to compaction", "", "less"),
     **SCENARIO_METRICS,
 }
 
@@ -111,13 +111,13 @@ def describe_environment(result: Mapping[str, Any]) -> list[str]:
 
 
 def advise_on_generator(generator: Mapping[str, Any]) -> str | None:
-    """Returns how the load generator limited a result and what helps, or None if it did not."""
+    """Returns a warning with a remedy if the load generator limited the result; otherwise None."""
     waited_share = generator.get("waited_share", 0.0)
     if generator.get("saturated"):
         # More workers need free cores, and a worker that waits for a CPU shows that there are none.
-        remedy = "an idle host, or one with more cores" if waited_share > BUSY_HOST else "more --workers"
+        remedy = "an idle host, or one with more cores" if waited_share > BUSY_HOST_WAIT_SHARE else "more --workers"
         return f"The generator is saturated: the server may be faster than this. Use {remedy}."
-    if waited_share > BUSY_HOST:
+    if waited_share > BUSY_HOST_WAIT_SHARE:
         return "The host is busy: the generator often waited for a CPU. Use an idle host for exact latencies."
     return None
 

@@ -60,7 +60,7 @@ def _timeline(result: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     rows: list[Mapping[str, Any]] = [{"span_s": 1.0, **row} for row in result["timeline"]]
     watch = result.get("watch") or {}
     if watch.get("scenario") and not watch["lost"] and not result["interrupted"]:
-        # A put that a leader change has dropped times out after the load has ended. That wait is no drop in throughput.
+        # A put that a leader change has dropped times out after the load has ended. That is not a drop in throughput.
         end_s = max(watch["delivering_s"], result["plan"]["duration_s"])
         return [row for row in rows if row["s"] + row["span_s"] / 2 < end_s] or rows
     return rows

@@ -15,7 +15,7 @@ def describe_scenario(scenario: Mapping[str, Any]) -> str:
 
 
 def watch_warnings(watch: Mapping[str, Any]) -> list[str]:
-    """Returns the sentences that a reader must see to interpret the metrics of a watch benchmark."""
+    """Returns the warnings that are needed to interpret the metrics of a watch benchmark."""
     warnings = []
     if watch.get("compacted"):
         warnings.append(
@@ -30,7 +30,7 @@ def watch_warnings(watch: Mapping[str, Any]) -> list[str]:
                 f"{format_number(scenario['not_caught_up'])} watchers had not caught up when the run ended."
             )
         elif watch["compacted"]:
-            warnings.append("A watcher that was cancelled before it caught up has no time to catch up.")
+            warnings.append("No catch-up time is measured for a watcher that was cancelled before it caught up.")
         if scenario["generator_saturated"]:
             warnings.append("The generator was saturated during the catch-up: the server may be faster than this.")
     return warnings

@@ -51,7 +51,7 @@ def format_knee(report: Json, curve: Json) -> str:
 
 
 def _explain_knee(report: Json, curve: Json) -> list[str]:
-    """Returns sentences on why the search ended where it did."""
+    """Returns the lines that explain why the search ended at this load."""
     results = {step["load"]: step["result"] for step in curve["steps"]}
     lines = []
     if curve["knee"] is not None and (result := results[curve["knee"]])["watch"]:
@@ -62,7 +62,7 @@ def _explain_knee(report: Json, curve: Json) -> list[str]:
     limit = curve["limit"]
     if limit is None:
         return [*lines, "The sweep reached its highest load. Raise --max."]
-    outcome = "failed" if limit["verdict"] == "failed" else "is no result"
+    outcome = "failed" if limit["verdict"] == "failed" else "is inconclusive"
     lines.append(f"{limit['load']:,} {load_unit(report)} {outcome}: {'; '.join(limit['reasons'])}.")
     if advice := advise_on_generator(results[limit["load"]]["generator"]):
         lines.append(advice)

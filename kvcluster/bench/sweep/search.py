@@ -2,7 +2,7 @@
 
     double the load until a step is not sustained ─▶ bisect between the highest sustained load and the lowest other one
 
-If the first step is not sustained, the load is halved until one is. An inconclusive step is repeated once, because the host
+If the first step is not sustained, the load is halved until one is. An inconclusive step is retried once, because the host
 may have been busy for a moment. If it stays inconclusive, the search continues below it, and the knee is only a lower bound.
 """
 
@@ -38,7 +38,7 @@ class Search(NamedTuple):
     Attributes:
         start: The first load.
         maximum: The highest load to try.
-        precision: The search stops when the bracket is at most this fraction of its lower end wide.
+        precision: The search stops when the bracket's width is at most this fraction of its lower bound.
         granularity: All loads are multiples of it, including `start` and `maximum`.
     """
 

@@ -29,7 +29,7 @@ class Sweep:
             "val-size" (bytes).
         start: The first load. 0: the value in the plan, or a rate of 100.
         maximum: The highest load to try. 0: a rate of 1,000,000, 100,000 watchers, or 256 KiB.
-        precision: The search stops when it knows the knee to within this fraction.
+        precision: The search stops when the knee is known to within this fraction.
         max_steps: The search stops after this number of steps.
 
     Raises:

@@ -7,18 +7,18 @@ from dataclasses import dataclass
 from typing import Any
 
 from kvcluster.bench.plan import PlanError
-from kvcluster.bench.report.metrics import BUSY_HOST, FailCondition, format_number, metrics_of
+from kvcluster.bench.report.metrics import BUSY_HOST_WAIT_SHARE, FailCondition, format_number, metrics_of
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import Verdict
 from kvcluster.bench.sweep.settings import offered_rate
 
-ACHIEVED = 0.95
+MIN_ACHIEVED_SHARE = 0.95
 """The fraction of the offered rate that a step must achieve. The rest allows for requests in flight at its end."""
 WATCH_ERRORS = {
     "lost": "lost events",
     "duplicates": "duplicate events",
     "out_of_order": "events out of order",
-    "compacted_events": "events missed by compaction",
+    "compacted_events": "events missed due to compaction",
     "not_caught_up": "watchers that did not catch up",
 }
 
@@ -30,7 +30,7 @@ class Step:
     Attributes:
         load: The rate, the number of watchers, or the size of values in bytes.
         verdict: "sustained" if the offered rate was achieved, nothing failed or was lost, and the SLO was met.
-            "inconclusive" if the step says nothing about the server, mostly because the generator was saturated.
+            "inconclusive" if the step did not measure the server, usually because the generator was saturated.
             Otherwise "failed".
         reasons: Why the step was not sustained.
         achieved_rate: Completed operations per second; for watches, writes per second whose events were delivered.
@@ -52,12 +52,12 @@ def evaluate_step(load: int, result: Result, slo: Sequence[FailCondition]) -> St
     """Returns the step with its verdict. Raises PlanError if the workload does not have a metric of the SLO."""
     failures = _find_errors(result)
     if not result.interrupted:
-        failures += _find_missed_rate(result) + _find_missed_slo(result, slo)
-    doubt = _find_doubt(result, slo, has_failed=bool(failures))
+        failures += _find_rate_shortfall(result) + _find_slo_violations(result, slo)
+    inconclusive_reason = _find_inconclusive_reason(result, slo, has_failed=bool(failures))
     return Step(
         load=load,
-        verdict="inconclusive" if doubt else "failed" if failures else "sustained",
-        reasons=[doubt, *failures] if doubt else failures,
+        verdict="inconclusive" if inconclusive_reason else "failed" if failures else "sustained",
+        reasons=[inconclusive_reason, *failures] if inconclusive_reason else failures,
         achieved_rate=round(_achieved_rate(result), 1),
         result=result,
     )
@@ -82,15 +82,15 @@ def _find_errors(result: Result) -> list[str]:
     return found + [f"{metrics[name]:,} {title}" for name, title in WATCH_ERRORS.items() if metrics.get(name)]
 
 
-def _find_missed_rate(result: Result) -> list[str]:
+def _find_rate_shortfall(result: Result) -> list[str]:
     offered, achieved = offered_rate(result.plan), _achieved_rate(result)
     rounding = 1 / result.plan.duration_s  # at a low rate, one operation is more than the tolerance
-    if achieved and achieved >= min(ACHIEVED * offered, offered - rounding):
+    if achieved and achieved >= min(MIN_ACHIEVED_SHARE * offered, offered - rounding):
         return []
     return [f"achieved {achieved / offered:.0%} of the rate"]
 
 
-def _find_missed_slo(result: Result, slo: Sequence[FailCondition]) -> list[str]:
+def _find_slo_violations(result: Result, slo: Sequence[FailCondition]) -> list[str]:
     metrics = metrics_of(result.to_json())
     for condition in slo:
         if condition.metric not in metrics:
@@ -102,11 +102,11 @@ def _find_missed_slo(result: Result, slo: Sequence[FailCondition]) -> list[str]:
     ]
 
 
-def _find_doubt(result: Result, slo: Sequence[FailCondition], *, has_failed: bool) -> str | None:
-    """Returns why the step says nothing about the server, or None."""
+def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, has_failed: bool) -> str | None:
+    """Returns why the step is inconclusive, or None."""
     if result.generator["saturated"]:
         waited_share = result.generator["waited_share"]
-        waiting = f" (waited for a CPU {waited_share:.0%} of the time)" if waited_share > BUSY_HOST else ""
+        waiting = f" (waited for a CPU {waited_share:.0%} of the time)" if waited_share > BUSY_HOST_WAIT_SHARE else ""
         return f"generator saturated{waiting}"
     if offered_rate(result.plan) * result.plan.duration_s < 1:
         return "too short for one operation: raise --duration"

@@ -7,7 +7,7 @@ payload       decodes WatchResponses without protobuf, for speed
 deliveries    measures latency, lag and skew; counts lost, duplicate and reordered events
 phases        synchronizes the warm-up and the measurement between writer and readers
 writer        sends the puts
-history       the revisions of the puts, to tell compacted events from lost ones
+history       the revisions of the puts, to distinguish compacted events from lost ones
 stream        creates and resumes the watchers of one stream
 reader        runs the watchers
 scenario      schedules outages of watchers, compactions and leader changes; scenario_reader measures the catch-up

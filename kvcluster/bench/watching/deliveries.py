@@ -91,7 +91,7 @@ class Deliveries:
         for revision in batch.revisions:
             if revision > watchers.lasts[number]:
                 watchers.lasts[number] = revision
-            elif watchers.counts[number] >= self._count_due(watchers, number):
+            elif watchers.counts[number] >= self._count_expected(watchers, number):
                 self.duplicates += 1
                 continue
             else:
@@ -99,7 +99,7 @@ class Deliveries:
             watchers.counts[number] += 1
         return batch.count > 0
 
-    def _count_due(self, watchers: Watchers, number: int) -> int:
+    def _count_expected(self, watchers: Watchers, number: int) -> int:
         """Counts the events that this process has seen and that a watcher should have, given its last revision."""
         selects, end, due = watchers.selects(number), watchers.lasts[number] + 1, 0
         for key, seen in self._revisions_of.items():

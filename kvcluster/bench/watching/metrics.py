@@ -18,7 +18,7 @@ from kvcluster.bench.watching.deliveries import Deliveries
 
 PartialResult = Mapping[str, Any]
 MIN_SATURATED_S = 0.05
-"""A catch-up that is shorter than this says nothing about the generator's CPU use."""
+"""The minimum duration of a catch-up for which the generator's CPU use is meaningful."""
 COUNTERS = ("watchers", "streams", "delivered", "responses", "expected", "lost", "duplicates", "out_of_order", "compacted",
             "compacted_events", "puts")  # fmt: skip
 
@@ -58,7 +58,7 @@ def merge(partial_results: Sequence[PartialResult]) -> dict[str, Any]:
 def _merge_scenario(partial_results: Sequence[PartialResult]) -> dict[str, Any] | None:
     """Builds the "scenario" block, or returns None if the run has no scenario.
 
-    The times to catch up are missing unless every watcher that was not cancelled has caught up, and at least one has. So a
+    The catch-up times are missing unless every watcher that was not cancelled has caught up, and at least one has. So a
     condition on them cannot pass by mistake.
     """
     affected = [partial_result for partial_result in partial_results if "catch_up" in partial_result]

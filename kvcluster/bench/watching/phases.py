@@ -116,7 +116,7 @@ async def _wait_for_missing_events(context: WorkerContext, deliveries: Deliverie
     loop = asyncio.get_running_loop()
     seen, since_s = -1, loop.time()
     plan = context.plan
-    # In a scenario, a long silence may be the server's time to catch up, which is to be measured.
+    # In a scenario, a long silence may be the server's catch-up time, which is to be measured.
     running_quiet_s = plan.timeout_s if plan.scenarios else min(QUIET_S, plan.timeout_s)
     while missing():
         if deliveries.events != seen:

@@ -172,7 +172,7 @@ class Reader(EventReader):
     def _missing(self, written: WriteReport) -> int:
         history = self._history_of(written)
         return sum(
-            max(history.expect(stream.number(watch_id)) - _count_settled(history, stream, watch_id), 0)
+            max(history.expect(stream.number(watch_id)) - _count_received_or_skipped(history, stream, watch_id), 0)
             for stream, watch_id in self._watchers()
         )
 
@@ -183,7 +183,7 @@ class Reader(EventReader):
         history, lost = self._history_of(written), 0
         for stream, watch_id in self._watchers():
             passed = history.count(stream.number(watch_id), range(stream.next_revision(watch_id)))
-            lost += max(passed - _count_settled(history, stream, watch_id), 0)
+            lost += max(passed - _count_received_or_skipped(history, stream, watch_id), 0)
         return lost
 
     def _count_compacted_watchers(self) -> int:
@@ -203,6 +203,6 @@ def _count_skipped(history: History, stream: WatchStream, watch_id: int) -> int:
     return sum(history.count(stream.number(watch_id), revisions) for revisions in skipped) if skipped else 0
 
 
-def _count_settled(history: History, stream: WatchStream, watch_id: int) -> int:
+def _count_received_or_skipped(history: History, stream: WatchStream, watch_id: int) -> int:
     """Counts the events that a watcher has received or skipped."""
     return stream.watchers.counts[watch_id] + _count_skipped(history, stream, watch_id)

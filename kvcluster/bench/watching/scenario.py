@@ -2,7 +2,7 @@
 
     progress   0 ────────────── 0.5 - outage ────────────── 0.5 ─────────────────────────────────────▶ 1
                old-revision:    reconnect: disconnect       compaction, then leader-change, then "catch_up":
-               not connected    slow: throttle              the watchers return, and their time to catch up is measured
+               not connected    slow: throttle              the watchers return, and their catch-up time is measured
 
 So a compaction happens while the watchers of another scenario are behind. The readers' side is in scenario_reader.py.
 """
@@ -57,7 +57,7 @@ class ScenarioRunner:
             self._midpoint_task = asyncio.ensure_future(self._run_midpoint())
 
     async def finish(self) -> None:
-        """Returns when all steps are complete. If the run is stopped before, tells the readers that no step follows."""
+        """Returns when all steps are complete. If the run is stopped earlier, notifies the readers that no step follows."""
         if not self._context.stop.is_set():
             await self._complete_steps()
         if not any(step["name"] == "catch-up" for step in self._steps):

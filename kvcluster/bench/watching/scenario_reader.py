@@ -1,4 +1,4 @@
-"""The watchers that a scenario affects: they fall behind, return, and measure their time to catch up.
+"""The watchers that a scenario affects: they fall behind, return, and measure their catch-up time.
 
 The writer announces the steps (scenario.py). A watcher has caught up when the server has confirmed it, and it has received all
 events that were written before "catch_up". A watcher that compaction cancels has no such time, because it skips these events.
@@ -155,7 +155,7 @@ class SlowReader(ScenarioReader):
 
 
 class UnaffectedReader(Reader):
-    """A reader that the scenario leaves alone. Its latencies show what the affected watchers cost the others."""
+    """A reader that the scenario does not affect. Its latencies show the impact of the affected watchers on others."""
 
     def extra(self) -> dict[str, Any]:
         return {**super().extra(), "unaffected": self._context.recorder.partial_result()}

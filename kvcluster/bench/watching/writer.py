@@ -30,13 +30,13 @@ STOP_GRACE_S = 1.0
 
 
 class ProgressListener(Protocol):
-    """Follows the measured phase (scenario.py)."""
+    """Receives the progress of the measured phase (scenario.py)."""
 
     def advance(self, progress: float) -> None:
         """Called before each put, with the fraction of the phase that has passed."""
 
     async def finish(self) -> None:
-        """Called after the last put. The readers learn of the end of the phase when it returns."""
+        """Called after the last put. When it returns, the readers are notified that the phase has ended."""
 
 
 class TimestampWriter:
@@ -79,7 +79,7 @@ class TimestampWriter:
         self._revisions[number] = revision
 
     def acknowledged_puts(self) -> tuple[int, list[int]]:
-        """Returns the number of puts until now, and those of them that have failed or are in flight."""
+        """Returns the number of puts so far, and those that have failed or are in flight."""
         return self.puts, [*self.failed, *self._in_flight]
 
     def partial_result(self) -> dict[str, Any]:

@@ -8,7 +8,7 @@ from tests.builders import Object, container, deployment, pod_spec, pvc, request
 HEALTHY = ("web", "api", "catalog", "auth")
 
 
-def open_broken_shop(kube: LocalCluster, pods: int) -> None:
+def create_broken_shop(kube: LocalCluster, pods: int) -> None:
     """Creates 3 pods, or 10 and more, with ten problems. The cluster needs a virtual clock."""
     kube.pods("app=cart").out_of_memory()
     crashing = max(1, pods // 25)

@@ -17,7 +17,7 @@ import pytest
 
 from apiserver.client import is_ready, key_of
 from apiserver.cluster import AsyncLocalCluster, LocalCluster
-from tests.apiserver.dashboard.broken_shop import open_broken_shop
+from tests.apiserver.dashboard.broken_shop import create_broken_shop
 from tests.builders import deployment, pod, service
 from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
@@ -320,7 +320,7 @@ def test_a_crash_loop_shows_restarts_and_exit_code(page, kube):
 )
 def test_ten_problems_and_all_pods_are_inside_the_viewport(tab, pods, nodes):
     with LocalCluster(nodes=nodes, time="manual", seed=1) as kube:
-        open_broken_shop(kube, pods)
+        create_broken_shop(kube, pods)
         tab.set_viewport_size({"width": 1920, "height": 1080})
         open_live(tab, url_of(kube))
         sync_api.expect(find_problem(tab, "/")).to_have_count(10)
@@ -354,7 +354,7 @@ def test_a_cordoned_node_does_not_look_like_a_failed_one(page, kube):
     sync_api.expect(cordoned).not_to_have_css("border-color", failed.evaluate("n => getComputedStyle(n).borderColor"))
 
 
-def test_the_pods_of_a_deleted_node_stay_in_sight_and_name_it(page, kube):
+def test_the_pods_of_a_deleted_node_stay_visible_and_name_it(page, kube):
     kube.apply(pod("orphan", nodeName="node-1"))
     kube.wait("pod/orphan", "Ready")
     kube.node("node-1").fail()
@@ -376,7 +376,7 @@ def test_a_service_with_a_problem_is_not_green(page, kube):
     sync_api.expect(bad).not_to_have_css("color", good.evaluate("count => getComputedStyle(count).color"))
 
 
-def test_old_and_new_pods_of_a_rollout_are_told_apart(page, kube):
+def test_old_and_new_pods_of_a_rollout_are_distinguished(page, kube):
     kube.apply(WEB)
     page.get_by_role("button", name="web 2/2").wait_for()
     kube.apply(WEB.replace("web:1", "web:404"))

@@ -171,9 +171,11 @@ async def test_the_reports_have_the_knee_of_each_curve():
         "curves": [{"name": name, **curve.to_json()} for name, curve in curves.items()]
     }
     text = build_sweep_text(report)
-    assert "fast: at least 300 writes/s" in text and "325 writes/s is no result: generator saturated." in text
+    assert "fast: at least 300 writes/s" in text and "325 writes/s is inconclusive: generator saturated." in text
     assert "<slow>: 50 writes/s" in text and "53 writes/s failed: p99_ms is 500." in text
     assert "down: no step was sustained\n    The sweep was interrupted: Connection refused." in text
     assert len(build_sweep_csv(report).splitlines()) == 1 + sum(len(curve.steps) for curve in curves.values())
     page = build_sweep_html(report, draw_knee_svg(report))
-    assert "knee ≥ 300" in page and "knee 50" in page and "no result (load generator)" in page and "<slow>" not in page
+    assert (
+        "knee ≥ 300" in page and "knee 50" in page and "inconclusive (load generator)" in page and "<slow>" not in page
+    )

@@ -111,7 +111,7 @@ async def test_old_revision_is_the_first_one_after_the_warm_up():
         result = (await run_plan(plan)).to_json()
     assert faults_of(result) == (0, 0, 0) and result["watch"]["delivered"] == WATCHERS * PUTS
     assert result["watch"]["scenario"]["backlog"] >= WATCHERS * PUTS // 2
-    assert failure("catch_up_ms > 0", result) and "time to catch up, slowest watcher" in build_text(result)
+    assert failure("catch_up_ms > 0", result) and "catch-up time, slowest watcher" in build_text(result)
 
 
 async def test_timeline_does_not_end_with_the_length_of_the_warm_up():

@@ -423,5 +423,5 @@ def test_the_dashboard_shows_what_a_kubeconfig_allows(tab, tmp_path):
             tab.get_by_text("You may not see: Node").wait_for()
             # Without heartbeats from its server, the dashboard would not show the cluster as live.
             with urlopen(f"{url}events", timeout=WAIT_S) as lines:
-                beats = [next(line for line in lines if b'"store"' in line) for _ in range(2)]
-            assert all(json.loads(beat)["store"] == {} for beat in beats)
+                stores = (message["store"] for message in map(json.loads, lines) if "store" in message)
+                assert [next(stores), next(stores)] == [{}, {}]

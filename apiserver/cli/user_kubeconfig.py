@@ -12,7 +12,7 @@ from apiserver.cli.running import fail
 from apiserver.cluster import build_kubeconfig, write_kubeconfig
 from apiserver.server import Credentials
 from apiserver.server.assembly import CertDir
-from kvcluster.security.pki import PkiError, issue_client
+from kvcluster.security.pki import PkiError, issue_client, make_kubeconfig_key
 
 
 def run_kubeconfig(server: str, cert_dir: Path, user: str, groups: list[str], out: Path | None) -> int:
@@ -26,7 +26,7 @@ def run_kubeconfig(server: str, cert_dir: Path, user: str, groups: list[str], ou
             return fail(
                 f"--cert-dir {cert_dir}: there is no ca.crt with its ca.key; start the API server with --cert-dir", 2
             )
-        issued = issue_client(authority, user, groups, for_kubeconfig=True)
+        issued = issue_client(authority, user, groups, key=make_kubeconfig_key())
         server_name = directory.server_name(urlsplit(server).hostname or "")
         credentials = Credentials(
             directory.ca_bundle(authority), certificate=issued.certificate, key=issued.key, server_name=server_name

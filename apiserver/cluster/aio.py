@@ -66,6 +66,7 @@ if TYPE_CHECKING:  # a cluster loads its components when it starts
     from apiserver.server import ApiServer
     from kvcluster import AsyncCluster
     from kvcluster.cluster import MemberStatus
+    from kvcluster.security.pki import PrivateKey
 
 SETTLE_S = 2.0
 """The maximum real time that controllers get to process the objects of `apply` before the start returns."""
@@ -285,13 +286,18 @@ class AsyncLocalCluster:
         """
         if not user:
             return build_kubeconfig(self.url, self.credentials)
+        return self._build_user_kubeconfig(user, groups)
+
+    def _build_user_kubeconfig(self, user: str, groups: Sequence[str], key: PrivateKey | None = None) -> dict[str, Any]:
+        """Builds the kubeconfig of a user. Users that share a `key` can authenticate as each other."""
         if self._access.is_open:
             document = build_kubeconfig(self.url)
             document["users"][0]["user"] = {"as": user, **({"as-groups": list(groups)} if groups else {})}
             return document
-        from kvcluster.security.pki import KeyPair, issue_client
+        from kvcluster.security.pki import KeyPair, issue_client, make_kubeconfig_key
 
-        issued = issue_client(KeyPair(*self._api_server.signing_key_pair()), user, groups, for_kubeconfig=True)
+        authority = KeyPair(*self._api_server.signing_key_pair())
+        issued = issue_client(authority, user, groups, key=key or make_kubeconfig_key())
         return build_kubeconfig(
             self.url, self.credentials._replace(token="", certificate=issued.certificate, key=issued.key)
         )

@@ -35,7 +35,7 @@ LEAF_DAYS = 365
 BACKDATE = datetime.timedelta(minutes=5)
 """How long certificates are backdated, to tolerate clock skew between clients and servers."""
 
-_PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
+PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 _PEM = serialization.Encoding.PEM
 _SERVING_SUBJECT = [(NameOID.ORGANIZATION_NAME, "kvcluster"), (NameOID.COMMON_NAME, "kube-apiserver")]
 _USAGES = {
@@ -99,19 +99,22 @@ def issue_serving(authority: KeyPair, names: Sequence[str]) -> KeyPair:
     return _issue(authority, key, _SERVING_SUBJECT, "server auth", _build_sans(names))
 
 
-def issue_client(authority: KeyPair, user: str, groups: Sequence[str] = (), *, for_kubeconfig: bool = False) -> KeyPair:
-    """Creates a certificate for a client.
+def make_kubeconfig_key() -> PrivateKey:
+    """Creates a client's key for a kubeconfig. It is RSA, because Java clients (fabric8, and so Spark) assume that."""
+    return rsa.generate_private_key(65537, 2048)
 
-    With `for_kubeconfig` the key is RSA, because Java clients (fabric8, and so Spark) assume that in a kubeconfig.
-    """
+
+def issue_client(
+    authority: KeyPair, user: str, groups: Sequence[str] = (), *, key: PrivateKey | None = None
+) -> KeyPair:
+    """Creates a certificate for a client, with a new key unless `key` is given."""
     subject = [*((NameOID.ORGANIZATION_NAME, group) for group in groups), (NameOID.COMMON_NAME, user)]
-    key = rsa.generate_private_key(65537, 2048) if for_kubeconfig else ec.generate_private_key(ec.SECP256R1())
-    return _issue(authority, key, subject, "client auth", None)
+    return _issue(authority, key or ec.generate_private_key(ec.SECP256R1()), subject, "client auth", None)
 
 
 def _issue(
     authority: KeyPair,
-    key: _PrivateKey,
+    key: PrivateKey,
     subject: list[Any],
     usage: str,
     sans: x509.SubjectAlternativeName | None,
@@ -177,7 +180,7 @@ def _general_name(name: str) -> x509.GeneralName:
         return x509.DNSName(name)
 
 
-def _private_pem(key: _PrivateKey) -> bytes:
+def _private_pem(key: PrivateKey) -> bytes:
     return key.private_bytes(_PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
 
 

@@ -19,6 +19,7 @@ from kvcluster.security.pki import (
     issue_serving,
     load_pair,
     make_ca,
+    make_kubeconfig_key,
     parse_request,
     sign_request,
     write_pair,
@@ -50,7 +51,7 @@ def strict_context(protocol: int, own: KeyPair, directory: Path) -> ssl.SSLConte
 
 @pytest.mark.parametrize(
     "client",
-    [issue_client(AUTHORITY, "ada"), issue_client(AUTHORITY, "ada", for_kubeconfig=True), signed_request()],
+    [issue_client(AUTHORITY, "ada"), issue_client(AUTHORITY, "ada", key=make_kubeconfig_key()), signed_request()],
     ids=["client", "kubeconfig", "signed request"],
 )
 def test_strict_servers_and_clients_accept_the_certificates(client: KeyPair, tmp_path: Path):

@@ -28,6 +28,7 @@ from apiserver.cluster.explore.runs import BaseRun, FaultRun, OperatorProfile, R
 from apiserver.cluster.explore.scenario import Kube, Scenario
 from apiserver.cluster.explore.supervisor import PortConflictError
 from kvcluster.process.loop_thread import AsyncFacade
+from kvcluster.security.pki import make_kubeconfig_key
 
 REFERENCES = 3
 SUSPECT_S = 5.0
@@ -87,7 +88,8 @@ def _check_subject(
         )
     if not isinstance(patience, int | float) or not 0 < patience < inf:
         raise ValueError(f"patience {patience!r}: it must be a number of seconds above 0")
-    return Subject(scenario, [*map(str, operator)], {name: str(value) for name, value in env.items()}, patience)
+    variables = {name: str(value) for name, value in env.items()}
+    return Subject(scenario, [*map(str, operator)], variables, patience, make_kubeconfig_key())
 
 
 def _check_kinds(faults: Collection[FaultKind] | None) -> list[str]:

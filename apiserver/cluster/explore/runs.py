@@ -27,6 +27,7 @@ from apiserver.cluster.explore.scenario import READS, STEPS, WAITS, Call, Kube, 
 from apiserver.cluster.explore.supervisor import Supervisor
 from apiserver.errors import StatusError
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from kvcluster.security.pki import PrivateKey
 
 POLL_S = 0.02
 SLOW_POLL_S = 0.2
@@ -51,12 +52,16 @@ HOT_REQUESTS = 500
 
 
 class Subject(NamedTuple):
-    """The settings that all runs share: the arguments of `explore` with the same names."""
+    """What all runs share: the arguments of `explore` with the same names, and the operator's private key.
+
+    The client certificates of all its processes have this key, because a new one costs 45 ms of CPU time.
+    """
 
     scenario: Scenario
     operator: Sequence[str]
     env: Mapping[str, str]
     patience: float
+    key: PrivateKey
 
 
 class OperatorProfile(NamedTuple):
@@ -119,7 +124,7 @@ class BaseRun:
         self._began_s = monotonic()
         await cluster.reset()
         async with StateRecorder(cluster) as self._recorder:
-            self._operator = Supervisor(cluster, self._subject.operator, self._subject.env)
+            self._operator = Supervisor(cluster, self._subject.operator, self._subject.env, self._subject.key)
             try:
                 self._injection = inject(self._fault, cluster.fault_injector.faults, self._operator)
                 self._operator.start()

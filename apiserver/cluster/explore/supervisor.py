@@ -17,6 +17,7 @@ from apiserver.server.auth.user import MASTERS
 from apiserver.server.fault_injection import ClientActivity, LoggedRequest
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from kvcluster.process.private_dir import PrivateDir
+from kvcluster.security.pki import PrivateKey
 from kvcluster.terminal import sanitize
 
 if TYPE_CHECKING:
@@ -54,7 +55,9 @@ class Supervisor:
         changed_s: When `note_change` was last called, by `now_s`.
     """
 
-    def __init__(self, cluster: AsyncLocalCluster, command: Sequence[str], env: Mapping[str, str]) -> None:
+    def __init__(
+        self, cluster: AsyncLocalCluster, command: Sequence[str], env: Mapping[str, str], key: PrivateKey
+    ) -> None:
         self._prefix = f"operator-{next(_run_numbers)}-"
         self.users = f"{self._prefix}*"
         self.requests: list[LoggedRequest] = []
@@ -65,6 +68,7 @@ class Supervisor:
         self._cluster = cluster
         self._command = command
         self._env = env
+        self._key = key
         self._repeats: Counter[tuple[str, str]] = Counter()
         self._is_change = ChangeFilter()
         self._process_numbers = itertools.count(1)
@@ -114,7 +118,7 @@ class Supervisor:
             return
         user = f"{self._prefix}{next(self._process_numbers)}"
         self._activity = self._cluster.fault_injector.track(user)
-        kubeconfig = self._cluster.kubeconfig(user, [MASTERS])
+        kubeconfig = self._cluster._build_user_kubeconfig(user, [MASTERS], self._key)
         self._process = OperatorProcess(self._command, self._env, kubeconfig, Path(self._directory.name), self._log)
         self._earlier_cpu_wait_s = self._cpu_wait_s
         self._restart_s = None

@@ -241,10 +241,10 @@ class AccessControl:
         """Returns the administrator's credentials: a client certificate if the server can issue one, otherwise a token."""
         if not identity.authority or self._config.client_ca_file:
             return Credentials(identity.ca, self.admin_token)
-        from kvcluster.security.pki import KeyPair, issue_client
+        from kvcluster.security.pki import KeyPair, issue_client, make_kubeconfig_key
 
         authority = KeyPair(identity.authority, identity.authority_key)
-        admin = issue_client(authority, ADMIN_NAME, ADMIN_GROUPS, for_kubeconfig=True)
+        admin = issue_client(authority, ADMIN_NAME, ADMIN_GROUPS, key=make_kubeconfig_key())
         return Credentials(identity.ca, "", admin.certificate, admin.key)
 
     def proxy_certificate(self, identity: ServerIdentity) -> bytes:

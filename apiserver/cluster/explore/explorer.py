@@ -12,7 +12,7 @@ from time import monotonic
 
 from apiserver.cluster.explore.comparison import ExpectedState, ReferencesDisagreeError
 from apiserver.cluster.explore.masks import Masks
-from apiserver.cluster.explore.plan import is_write, plan_faults, select_faults
+from apiserver.cluster.explore.plan import is_write, order_for_execution, plan_faults, select_faults
 from apiserver.cluster.explore.pool import ClusterPool
 from apiserver.cluster.explore.progress import Progress, show_progress
 from apiserver.cluster.explore.results import (
@@ -164,8 +164,8 @@ class _Schedule:
         self._alone: set[BaseRun] = set()
 
     def run(self, plan: Sequence[PlannedFault], on_progress: Progress) -> list[Run]:
-        """Returns the final result for each fault."""
-        new = deque(map(_Case, plan))
+        """Returns the final result for each fault, in the order of the plan."""
+        new = deque(map(_Case, order_for_execution(plan)))
         outcomes: dict[PlannedFault, Run] = {}
         while new or self._begun:
             while self._pool.has_capacity and (case := self._choose(new)):

@@ -15,6 +15,8 @@ from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 WRITES = ("create", "update", "patch", "delete", "deletecollection")
 REVIEW_GROUPS = ("authentication.k8s.io", "authorization.k8s.io")
 """The API groups of TokenReviews and access reviews, whose create requests persist nothing."""
+REQUEST_ERRORS: tuple[FaultKind, ...] = ("lost-response", "500", "429", "409")
+"""The kinds of faults after which a correct operator may wait for a retry timer."""
 
 
 class Trace(NamedTuple):
@@ -78,6 +80,11 @@ def select_faults(faults: Sequence[PlannedFault], ids: Iterable[str]) -> list[Pl
             raise ExplorationError(f"this scenario has no run with the id {wanted}{hint}")
         selected.append(found)
     return selected
+
+
+def order_for_execution(faults: Iterable[PlannedFault]) -> list[PlannedFault]:
+    """Returns the faults with REQUEST_ERRORS first, so that their retry timers expire during the other runs."""
+    return sorted(faults, key=lambda fault: fault.kind not in REQUEST_ERRORS)
 
 
 def _occurrence_variants(fault: PlannedFault, wanted: str) -> Iterator[PlannedFault]:

@@ -8,7 +8,7 @@ import pytest
 
 from apiserver import AsyncLocalCluster, Client
 from apiserver.client import ResourceName
-from apiserver.cluster.explore.plan import Trace, plan_faults
+from apiserver.cluster.explore.plan import Trace, order_for_execution, plan_faults
 
 
 @pytest.fixture
@@ -67,3 +67,11 @@ async def test_random_names_give_the_same_points_in_all_references(cluster: Asyn
         await operator.create("secrets", named(chosen))
         traces.append(take_trace(cluster))
     assert plan("kill", *traces) == ["kill:create:configmaps:web-%:1", "kill:create:secrets:%:1"]
+
+
+async def test_faults_that_may_start_a_retry_timer_run_first(cluster: AsyncLocalCluster, operator: Client):
+    for name in "ab":
+        await operator.create("configmaps", named(name))
+    faults = order_for_execution(plan_faults([take_trace(cluster)], ["kill", "429"]))
+    expected = [f"{kind}:create:configmaps:{name}:1" for kind in ("429", "kill") for name in "ab"]
+    assert [fault.id for fault in faults] == expected

@@ -332,7 +332,7 @@ class FaultRun(BaseRun):
         return self._fault.kind == "down" or await self._is_idle()
 
     async def _seems_to_await_timer(self) -> bool:
-        if monotonic() - self._began_s > 3 * self._profile.duration_s + UNWATCHED_S:
+        if self._operator.now_s() - self._began_s > 3 * self._profile.duration_s + UNWATCHED_S:
             return True
         operator = self._operator
         if not operator.has_connected or operator.unchanged_s < BRIEF_S + 2 * self._profile.pause_s:

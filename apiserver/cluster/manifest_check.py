@@ -2,8 +2,9 @@
 
     CRDs, namespaces ─► quotas, limits ─► policies ─► webhooks ─► everything else ─► WAIT_S of the cluster's time
 
-A rejected object is retried after the others, because it may depend on one of them. Simulated nodes run the pods, and
-every PVC gets a PersistentVolume. The clock is virtual, so nothing waits in real time.
+A rejected object is retried after the others, because it may depend on one of them. Simulated nodes run the pods,
+every PVC gets a PersistentVolume, and every Ingress with a class gets an address. The clock is virtual, so nothing
+waits in real time.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from apiserver.client import (
 from apiserver.cluster.aio import AsyncLocalCluster
 from apiserver.cluster.objects import ObjectCommands
 from apiserver.diagnosis.dangling import DANGLING
-from apiserver.diagnosis.dependents import NO_POD
+from apiserver.diagnosis.dependents import NO_POD, has_address, has_class
 from apiserver.diagnosis.ineffective import NO_ENDPOINTS
 from apiserver.diagnosis.known_objects import is_custom
 from apiserver.diagnosis.loading import diagnose
@@ -48,6 +49,7 @@ APPLY_ORDER = (
 )
 """The kinds that affect the admission of other objects, in the order in which they are applied."""
 VOLUME_DRIVER = "volumes.kvcluster"
+INGRESS_ADDRESS = "192.0.2.1"
 CERT_MANAGER = "cert-manager.io/"
 _FOR_SECRETS = re.compile("Secret|Certificate")
 _MISSING = re.compile(r'(?P<kind>secret|configmap|(?<=missing: )service) "(?P<name>[^"]+)" not found')
@@ -162,6 +164,7 @@ async def check_manifests(
     """
     applied, findings = await _apply(cluster, manifests)
     manifests_of = {obj["metadata"]["uid"]: manifest for manifest, obj in applied}
+    await _provide_addresses(cluster)
     for _ in range(int(WAIT_S / STEP_S)):  # wait even if all objects are ready: a container may crash later
         await _provide_volumes(cluster)
         await cluster.clock.advance(STEP_S)
@@ -322,6 +325,15 @@ async def _apply(
         if any(found.problem == "rejected" for found in findings[number]):
             await apply(number)
     return applied, [found for number in range(len(manifests)) for found in findings[number]]
+
+
+async def _provide_addresses(cluster: AsyncLocalCluster) -> None:
+    """Gives an address to each Ingress that has a class, as its ingress controller would."""
+    for ingress in await cluster.objects.list("ingresses"):
+        if has_class(ingress) and not has_address(ingress):
+            name, namespace = ingress["metadata"]["name"], ingress["metadata"]["namespace"]
+            status = {"loadBalancer": {"ingress": [{"ip": INGRESS_ADDRESS}]}}
+            await cluster.objects.set_status(f"ingress/{name}", status, namespace=namespace)
 
 
 async def _provide_volumes(cluster: AsyncLocalCluster) -> None:

@@ -10,6 +10,7 @@ deletions       explains what blocks a deletion
 checks          mistakes in a spec that the status does not show
 dangling        references whose target does not exist
 targets         reads the objects that references may name
+ports           warnings about Services, probes and hooks whose port no container declares
 ineffective     warnings about Services, NetworkPolicies, PDBs and DaemonSets that are valid but unlikely to work
 readiness       the states of pods and workloads, in kubectl's terms
 crashes         how a container crashed: its exit code, or the binary that could not be started

@@ -10,10 +10,11 @@ from apiserver.diagnosis.ineffective import (
     check_daemon_nodes,
     check_endpoints,
     check_evictions,
+    check_pdb_overlap,
     check_policy_selector,
-    check_target_ports,
 )
 from apiserver.diagnosis.known_objects import KnownObjects
+from apiserver.diagnosis.ports import check_probe_ports, check_target_ports
 from apiserver.diagnosis.verdicts import Obstacle
 from apiserver.objects.placement import REFERENCE_FIELDS
 
@@ -23,9 +24,11 @@ Check = Callable[[KnownObjects, str, Object], Iterable[Obstacle]]
 CHECKS: tuple[Check, ...] = (
     check_references,
     check_target_ports,
+    check_probe_ports,
     check_endpoints,
     check_policy_selector,
     check_evictions,
+    check_pdb_overlap,
     check_daemon_nodes,
 )
 """Every warning is reported. A problem is reported only if the object's status shows no other."""

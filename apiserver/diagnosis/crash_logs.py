@@ -14,7 +14,7 @@ from contextlib import aclosing
 from typing import NamedTuple
 
 from apiserver.client import Client, Object
-from apiserver.diagnosis.crashes import Crash, list_crashes
+from apiserver.diagnosis.crashes import Crash, is_simulated, list_crashes
 from apiserver.diagnosis.verdicts import Problem
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.terminal import sanitize_line
@@ -139,7 +139,6 @@ async def _read_last_line(client: Client, pod: Object, crash: Crash) -> str:
                 last = " ".join(_COLOR.sub("", line).split()) or last
     except (StatusError, ServerUnreachableError, TimeoutError):
         return ""
-    is_simulated = crash.terminated.get("containerID", "").startswith("simulated://")
-    if last.startswith(_LOG_UNAVAILABLE) or (is_simulated and last == f"{crash.container} started"):
+    if last.startswith(_LOG_UNAVAILABLE) or (is_simulated(crash.terminated) and last == f"{crash.container} started"):
         return ""  # the node wrote this line, not the container
     return sanitize_line(last if len(last) <= MAX_LINE_CHARS else f"{last[:MAX_LINE_CHARS]}…")

@@ -53,3 +53,8 @@ def list_crashes(pod: Object) -> list[Crash]:
     status = pod.get("status") or {}
     containers = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
     return [crash for each in containers if not each.get("ready") and (crash := find_crash(each))]
+
+
+def is_simulated(status: Object) -> bool:
+    """Whether the status of a container, or its `terminated` state, comes from a simulated node."""
+    return str(status.get("containerID", "")).startswith("simulated://")

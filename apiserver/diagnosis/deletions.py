@@ -12,6 +12,8 @@ TERMINATING = "Terminating"
 PVC_PROTECTION = "kubernetes.io/pvc-protection"
 AUTOMATIC_FINALIZERS = ("foregroundDeletion", "batch.kubernetes.io/job-tracking", PVC_PROTECTION)
 """Finalizers that Kubernetes removes by itself, as soon as other objects are gone or updated."""
+MAX_NAMED = 3
+"""How many blocking objects are named. The others are counted."""
 
 
 def explain_deletion(known: KnownObjects, kind: str, obj: Object) -> Obstacle:
@@ -19,12 +21,11 @@ def explain_deletion(known: KnownObjects, kind: str, obj: Object) -> Obstacle:
     blockers = [each for each in _find_dependents(known, kind, obj) if is_deleting(each[1])]
     blockers.sort(key=lambda each: (not is_blocked(each[1]), not _finalizers(each[1]), name_of(each[1], each[0])))
     if blockers:
-        blocker_kind, blocker = blockers[0]
-        cause = f"has the finalizers {_finalizers(blocker)}" if _finalizers(blocker) else "is still terminating"
-        more = f"; {len(blockers) - 1} more objects remain" if blockers[2:] else ""
-        explanation = f"{blocker_kind.lower()}/{blocker['metadata']['name']} {cause}{more}"
+        causes = [_describe_blocker(*each) for each in blockers[:MAX_NAMED]]
+        if more := len(blockers[MAX_NAMED:]):
+            causes.append("1 more object remains" if more == 1 else f"{more} more objects remain")
         pods = tuple(each for each_kind, each in blockers if each_kind == "Pod")
-        return Obstacle(DELETING, explanation, blocker, reason=TERMINATING, pods=pods)
+        return Obstacle(DELETING, "; ".join(causes), blockers[0][1], reason=TERMINATING, pods=pods)
     causes = [f"finalizers remain: {_finalizers(obj)}"] if _finalizers(obj) else []
     if kind == "Namespace":
         causes += [each.get("message", "") for each in list_conditions(obj) if each["status"] == "True"]
@@ -38,6 +39,11 @@ def is_blocked(obj: Object) -> bool:
     return is_deleting(obj) and any(
         each not in AUTOMATIC_FINALIZERS for each in obj["metadata"].get("finalizers") or ()
     )
+
+
+def _describe_blocker(kind: str, obj: Object) -> str:
+    cause = f"has the finalizers {_finalizers(obj)}" if _finalizers(obj) else "is still terminating"
+    return f"{kind.lower()}/{obj['metadata']['name']} {cause}"
 
 
 def _finalizers(obj: Object) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from apiserver.client import Object, find_condition, is_deleting, is_ready
+from apiserver.diagnosis.conditions import status_of
 from apiserver.diagnosis.dangling import check_references, find_target
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects, order_by_age
 from apiserver.diagnosis.readiness import SCALED, describe_unready_state
@@ -14,6 +15,7 @@ from apiserver.objects.placement import Need, find_references
 
 Explain = Callable[[str, Object], Obstacle | None]
 """ReadinessExplainer.explain: given a kind and an object, returns the obstacle to its readiness."""
+NO_ADDRESS = "it has no address"
 NO_BALANCER = "it has no load balancer"
 NO_POD = "it selects no pod"
 ADAPTER_FAILURES = ("FailedGetExternalMetric", "FailedGetObjectMetric", "FailedGetPodsMetric")
@@ -103,7 +105,7 @@ def _explain_service(known: KnownObjects, explain: Explain, service: Object) -> 
             return obstacle
         if not any(map(is_ready, pods)) and (cause := explain("Pod", max(pods, key=order_by_age))):
             return cause._replace(state=f"0 of {len(pods)} pods are ready", pods=tuple(pods))
-    if spec.get("type") == "LoadBalancer" and not (service["status"].get("loadBalancer") or {}).get("ingress"):
+    if spec.get("type") == "LoadBalancer" and not has_address(service):
         return Obstacle(NO_BALANCER, known.last_event(service), service)
     return None
 
@@ -128,9 +130,15 @@ def explain_named_ports(service: Object, pods: Sequence[Object]) -> Obstacle | N
     return None
 
 
+def list_containers(pod: Object) -> list[Object]:
+    """Returns the containers and init containers of a pod or a pod template."""
+    spec = pod.get("spec") or {}
+    return [*(spec.get("containers") or ()), *(spec.get("initContainers") or ())]
+
+
 def list_container_ports(pod: Object) -> Iterator[Object]:
     """Yields the ports that the containers of a pod or a pod template declare."""
-    for container in (*pod["spec"]["containers"], *(pod["spec"].get("initContainers") or ())):
+    for container in list_containers(pod):
         yield from container.get("ports") or ()
 
 
@@ -151,7 +159,26 @@ def _explain_targets(known: KnownObjects, explain: Explain, kind: str, obj: Obje
 
 
 def _explain_ingress(known: KnownObjects, explain: Explain, ingress: Object) -> Obstacle | None:
-    return _explain_targets(known, explain, "Ingress", ingress)
+    """Without an address or a warning Event, an Ingress is unknown: some ingress controllers publish no address."""
+    if cause := _explain_targets(known, explain, "Ingress", ingress):
+        return cause
+    if has_address(ingress):
+        return None
+    if failure := known.last_event(ingress):
+        return Obstacle(NO_ADDRESS, failure, ingress)
+    explanation = "no ingress controller has reported on it" + ("" if has_class(ingress) else ", and it has no class")
+    return Obstacle(NO_ADDRESS, explanation, ingress, Severity.UNKNOWN)
+
+
+def has_address(obj: Object) -> bool:
+    """Whether the load balancer of a Service or an Ingress has an address."""
+    return bool((status_of(obj).get("loadBalancer") or {}).get("ingress"))
+
+
+def has_class(ingress: Object) -> bool:
+    """Whether an Ingress selects an ingress controller. Admission has already filled in the default class."""
+    annotations = ingress["metadata"].get("annotations") or {}
+    return bool(ingress["spec"].get("ingressClassName") or annotations.get("kubernetes.io/ingress.class"))
 
 
 def _explain_hpa(known: KnownObjects, explain: Explain, hpa: Object) -> Obstacle | None:

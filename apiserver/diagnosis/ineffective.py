@@ -7,15 +7,7 @@ from collections.abc import Iterator
 
 from apiserver.client import Object, find_condition
 from apiserver.diagnosis.conditions import explain_staleness, status_of
-from apiserver.diagnosis.dependents import (
-    CREATORS,
-    NO_POD,
-    explain_named_ports,
-    list_container_ports,
-    select_templates,
-    selector_of_service,
-    template_of,
-)
+from apiserver.diagnosis.dependents import CREATORS, NO_POD, template_of
 from apiserver.diagnosis.known_objects import KnownObjects, is_custom
 from apiserver.diagnosis.readiness import SERVICE_NAME
 from apiserver.diagnosis.verdicts import Obstacle, Severity
@@ -25,28 +17,6 @@ NO_ENDPOINTS = "it has no endpoints"
 ENDPOINT_KINDS = ("Endpoints", "EndpointSlice")
 APP_LABELS = ("app", "app.kubernetes.io/name", "k8s-app")
 """The usual labels for the name of an application, which are easily confused."""
-
-
-def check_target_ports(known: KnownObjects, kind: str, service: Object) -> Iterator[Obstacle]:
-    """Warns about a numeric targetPort that no selected container declares, if they declare any port.
-
-    A named targetPort is checked here only while the Service has no pods. Once it has pods, that is a problem.
-    """
-    if kind != "Service" or (selector := selector_of_service(service)) is None:
-        return
-    spec, namespace = service["spec"], service["metadata"]["namespace"]
-    pods = known.select_pods(namespace, selector)
-    templates = pods or [template for _, _, template in select_templates(known, namespace, selector)]
-    if templates and not pods and (obstacle := explain_named_ports(service, templates)):
-        yield obstacle._replace(severity=Severity.WARNING)
-    declared = sorted({port["containerPort"] for each in templates for port in list_container_ports(each)})
-    for port in spec.get("ports") or ():
-        target = port.get("targetPort")
-        is_placeholder = spec.get("clusterIP") == "None" and target == port["port"]  # nothing forwards this port
-        if declared and isinstance(target, int) and target not in declared and not is_placeholder:
-            explanation = f"no container declares port {target}, only {', '.join(map(str, declared))}"
-            state = f"its port {port['port']} may have the wrong targetPort"
-            yield Obstacle(state, explanation, service, Severity.WARNING, "undeclared targetPort", pods=tuple(pods))
 
 
 def needs_manual_endpoints(kind: str, obj: Object) -> bool:
@@ -124,6 +94,20 @@ def check_evictions(_: KnownObjects, kind: str, pdb: Object) -> Iterator[Obstacl
     elif 0 < expected <= desired:
         explanation = f"{desired} of {expected} pods must stay available, which blocks node drains"
         yield Obstacle("it allows no eviction", explanation, pdb, Severity.WARNING)
+
+
+def check_pdb_overlap(known: KnownObjects, kind: str, pdb: Object) -> Iterator[Obstacle]:
+    """Warns about a PDB that shares a pod with another. The API server rejects every eviction of such a pod."""
+    if kind != "PodDisruptionBudget":
+        return
+    name = pdb["metadata"]["name"]
+    pods = known.select_pods(pdb["metadata"]["namespace"], label_selector_of(pdb["spec"].get("selector")))
+    shared = [pod for pod in pods if known.pdb_names(pod) - {name}]
+    if shared:
+        other = min(each for pod in shared for each in known.pdb_names(pod) - {name})
+        explanation = f"poddisruptionbudget/{other} also selects them, which blocks node drains"
+        state = "its pods cannot be evicted" if len(shared) == len(pods) else "some of its pods cannot be evicted"
+        yield Obstacle(state, explanation, pdb, Severity.WARNING, "overlapping PDBs", pods=tuple(shared))
 
 
 def check_daemon_nodes(known: KnownObjects, kind: str, daemon_set: Object) -> Iterator[Obstacle]:

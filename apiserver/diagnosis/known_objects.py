@@ -9,7 +9,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
 from apiserver.client import Object, controller_of, is_finished
-from apiserver.objects.meta import LabelSelector
+from apiserver.objects.meta import LabelSelector, label_selector_of
 from apiserver.objects.placement import Reference
 
 if TYPE_CHECKING:
@@ -82,7 +82,8 @@ class Targets(NamedTuple):
     """The objects that references may name, beyond those of RESOURCES. They are not diagnosed.
 
     Attributes:
-        objects: The objects by kind. A missing kind is unknown. A Secret or ConfigMap may have a list of its `keys`.
+        objects: The objects by kind. A missing kind is unknown. A Secret or ConfigMap may have a list of its `keys`,
+            and a Secret its `type`.
         namespace: The only namespace that was listed; None if all were.
         references: The references that `objects` were read for. The target of a newer one may be newer, too.
     """
@@ -206,6 +207,18 @@ class KnownObjects:
         found = defaultdict(list)
         for kind, obj in self:
             found[obj["metadata"].get("namespace", "")].append((kind, obj))
+        return found
+
+    def pdb_names(self, pod: Object) -> set[str]:
+        """Returns the names of the PDBs that select a pod."""
+        return self._pdb_names.get(pod["metadata"]["uid"], set())
+
+    @cached_property
+    def _pdb_names(self) -> dict[str, set[str]]:
+        found = defaultdict(set)
+        for pdb in self.of_kind("PodDisruptionBudget"):
+            for pod in self.select_pods(pdb["metadata"]["namespace"], label_selector_of(pdb["spec"].get("selector"))):
+                found[pod["metadata"]["uid"]].add(pdb["metadata"]["name"])
         return found
 
     def warnings(self, obj: Object) -> dict[str, str]:

@@ -23,7 +23,14 @@ from apiserver.diagnosis.dangling import is_redundant
 from apiserver.diagnosis.deletions import DELETING, TERMINATING, explain_deletion, is_blocked
 from apiserver.diagnosis.dependents import EXPLAIN
 from apiserver.diagnosis.known_objects import NO_TARGETS, WORKLOADS, KnownObjects, Targets, has_rules, is_custom
-from apiserver.diagnosis.readiness import PAUSED, SCALED, describe_unready_state, explain_pod, find_pod_reason
+from apiserver.diagnosis.readiness import (
+    PAUSED,
+    SCALED,
+    describe_unready_state,
+    drop_outdated_warnings,
+    explain_pod,
+    find_pod_reason,
+)
 from apiserver.diagnosis.verdicts import NOT_OBSERVED, Diagnosis, Obstacle, Problem, Severity
 from apiserver.objects.meta import is_condition_true
 
@@ -198,13 +205,13 @@ class ReadinessExplainer:
             return self._explain_missing_node(pod, "it is lost")
         if cause := self._explain_node_of(pod, state):
             return cause
-        warnings = self._known.warnings(pod)
+        warnings = drop_outdated_warnings(pod, self._known.warnings(pod))
         explanation, reason = explain_pod(pod, warnings), find_pod_reason(pod, warnings)
         for volume in pod["spec"].get("volumes") or ():
             name = (volume.get("persistentVolumeClaim") or {}).get("claimName", "")
             claim = self._known.find("PersistentVolumeClaim", namespace, name)
             if claim is not None and (cause := self.explain("PersistentVolumeClaim", claim)) and cause.explanation:
-                explanation = f"{explanation} persistentvolumeclaim/{name} is {cause}"
+                explanation = f"{explanation.removesuffix('.')}. persistentvolumeclaim/{name} is {cause}"
                 detail = Problem("PersistentVolumeClaim", claim, cause).detail
                 return Obstacle(state, explanation, claim, reason=reason, detail=detail)
         return Obstacle(state, explanation, pod, reason=reason)

@@ -22,6 +22,10 @@ STARTING = ("", "ContainerCreating", "PodInitializing")
 """Generic waiting reasons that do not identify the cause. An Event has the details."""
 WAITING = re.compile("Pending|ContainerCreating|PodInitializing|SchedulingGated|Running|NotReady|Init:[0-9]+/[0-9]+")
 """The values of the STATUS column for pods that only need more time."""
+SANDBOX_EVENTS = ("FailedAttachVolume", "FailedCreatePodSandBox", "FailedMount", "NetworkNotReady")
+"""The reasons of warning Events that keep a pod from starting its first container."""
+UNRELATED_EVENTS = ("DNSConfigForming", "MultiplePodDisruptionBudgets")
+"""The reasons of warning Events that never keep a pod from becoming ready."""
 PAUSED = "its rollout is paused"
 _PREEMPTION = re.compile(r"(?<=\.) ([^.]*preemption: .*|not found)$", re.S)
 """The preemption suffix of the scheduler's message for an unschedulable pod."""
@@ -83,6 +87,16 @@ def _is_rolled_out(kind: str, spec: Object, status: Object, desired: int) -> boo
     if strategy.get("type") != "RollingUpdate":
         return True
     return bool(updated >= desired - (strategy.get("rollingUpdate") or {}).get("partition", 0))
+
+
+def drop_outdated_warnings(pod: Object, warnings: dict[str, str]) -> dict[str, str]:
+    """Returns the warnings that can explain a pod's present state. An Event outlives its cause by an hour."""
+    outdated = [*UNRELATED_EVENTS]
+    if pod["spec"].get("nodeName"):
+        outdated.append("FailedScheduling")
+    if (pod.get("status") or {}).get("phase") == "Running":
+        outdated += SANDBOX_EVENTS
+    return {reason: message for reason, message in warnings.items() if reason not in outdated}
 
 
 def explain_pod(pod: Object, warnings: dict[str, str]) -> str:

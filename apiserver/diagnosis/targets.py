@@ -1,7 +1,7 @@
 """Reads the objects that references may name, for dangling.py.
 
 Only the kinds that are referenced are listed, and only their metadata, except for PersistentVolumes. A Secret or
-ConfigMap is read only if a reference names one of its keys, and its values are discarded at once.
+ConfigMap is read only if a reference needs one of its keys or its type, and its values are discarded at once.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ async def load_targets(client: Client, namespace: str | None, referrers: Iterabl
         kinds.add("PersistentVolume")  # volumes show whether a class or a data source is needed
     if any(needs_manual_endpoints(kind, obj) for kind, obj in referrers):
         kinds.update(ENDPOINT_KINDS)
-    keyed = {(each.kind, each.namespace, each.name) for each in references if each.keys}
+    keyed = {(each.kind, each.namespace, each.name) for each in references if each.keys or each.types}
     found: dict[str, list[Object]] = {}
     slots = asyncio.Semaphore(MAX_CONCURRENT_READS)
 
@@ -48,6 +48,7 @@ async def load_targets(client: Client, namespace: str | None, referrers: Iterabl
             with suppress(StatusError):
                 whole = await client.get(_resource_of(kind), metadata["name"], metadata["namespace"])
                 target["keys"] = [*(whole.get("data") or ()), *(whole.get("binaryData") or ())]
+                target["type"] = whole.get("type", "")
 
     await asyncio.gather(*map(read_kind, sorted(kinds - RESOURCES.keys())))
     await asyncio.gather(

@@ -37,11 +37,15 @@ class _Field(NamedTuple):
     Attributes:
         path: The path of the field. Lists are traversed, and "*" matches every field of an object.
         kind: The target's kind; "" if the fields `kind` and `apiGroup` or `apiVersion` beside the name have it.
+        keys: The keys that every target must have.
+        types: The types of which a Secret must have one, the usual one first; () if any will do.
     """
 
     path: str
     kind: str = ""
     need: Need = Need.TOLERATED
+    keys: tuple[str, ...] = ()
+    types: tuple[str, ...] = ()
 
 
 class Reference(NamedTuple):
@@ -52,6 +56,7 @@ class Reference(NamedTuple):
         group: The target's API group; None if `kind` is a built-in kind that the field implies.
         namespace: The target's namespace, if its kind is namespaced; "" if the reference does not determine it.
         keys: The keys that a Secret or ConfigMap must have.
+        types: The types of which a Secret must have one; () if any will do.
         port: The name or number of the port that a Service must have.
     """
 
@@ -63,6 +68,7 @@ class Reference(NamedTuple):
     need: Need
     is_optional: bool
     keys: tuple[str, ...]
+    types: tuple[str, ...]
     port: str | int | None
 
 
@@ -101,12 +107,16 @@ _VOLUME = (
     _Field("persistentVolumeClaim.claimName", "PersistentVolumeClaim", Need.PODS),
     *_with_prefix("ephemeral.volumeClaimTemplate.spec", _PVC_SPEC),
 )
+_PULL_SECRETS = _Field(
+    "imagePullSecrets.name", "Secret", types=("kubernetes.io/dockerconfigjson", "kubernetes.io/dockercfg")
+)
+"""A kubelet silently ignores a pull secret of any other type."""
 _POD_SPEC = (
     *_with_prefix("initContainers", _CONTAINER),
     *_with_prefix("containers", _CONTAINER),
     *_with_prefix("ephemeralContainers", _CONTAINER),
     *_with_prefix("volumes", _VOLUME),
-    _Field("imagePullSecrets.name", "Secret"),
+    _PULL_SECRETS,
     _Field("priorityClassName", "PriorityClass", Need.PODS),
     _Field("resourceClaims.resourceClaimName", "ResourceClaim", Need.PODS),
     _Field("resourceClaims.resourceClaimTemplateName", "ResourceClaimTemplate", Need.PODS),
@@ -136,7 +146,7 @@ REFERENCE_FIELDS: Mapping[str, Sequence[_Field]] = {
         *_with_prefix("spec.defaultBackend", _BACKEND),
         *_with_prefix("spec.rules.http.paths.backend", _BACKEND),
         _Field("spec.ingressClassName", "IngressClass"),
-        _Field("spec.tls.secretName", "Secret"),
+        _Field("spec.tls.secretName", "Secret", keys=("tls.crt", "tls.key")),  # most controllers accept any type
     ),
     "IngressClass": (_Field("spec.parameters.name"),),
     "Job": _WORKLOAD,
@@ -154,7 +164,7 @@ REFERENCE_FIELDS: Mapping[str, Sequence[_Field]] = {
     "ResourceClaim": _DEVICE_CLAIM,
     "ResourceClaimTemplate": _with_prefix("spec", _DEVICE_CLAIM),
     "RoleBinding": _BINDING,
-    "ServiceAccount": (_Field("imagePullSecrets.name", "Secret"), _Field("secrets.name", "Secret")),
+    "ServiceAccount": (_PULL_SECRETS, _Field("secrets.name", "Secret")),
     "StatefulSet": (
         *_WORKLOAD,
         _Field("spec.serviceName", "Service"),
@@ -207,7 +217,8 @@ def _build_reference(field: _Field, label: str, name: str, parent: Object, names
         name=name,
         need=field.need,
         is_optional=bool(parent.get("optional")),
-        keys=tuple(each["key"] for each in (parent, *(parent.get("items") or ())) if each.get("key")),
+        keys=(*field.keys, *(each["key"] for each in (parent, *(parent.get("items") or ())) if each.get("key"))),
+        types=field.types,
         port=(port.get("name") or port.get("number")) if isinstance(port, dict) else port,
     )
 

@@ -62,8 +62,9 @@ async def read_dashboard(cluster: AsyncLocalCluster) -> list[dict]:
     """Returns the dashboard's rows, as soon as it has read the custom resources."""
     async with asyncio.timeout(WAIT_S), aclosing(stream_events(cluster.client())) as messages:
         async for message in messages:
-            if message.get("problems", {}).get("totals", {}).get("unknown"):
-                return message["problems"]["rows"]
+            rows = message.get("problems", {}).get("rows", [])
+            if any(each["name"].startswith("cache/") for row in rows for each in row["objects"]):
+                return rows
     raise AssertionError("the stream has ended")
 
 
@@ -81,9 +82,8 @@ def test_each_mistake_has_the_same_reason_everywhere(monkeypatch: pytest.MonkeyP
                 kube.wait(reference, lambda _: False, namespace=namespace or "default", timeout_s=0)
     assert len(EXPECTED) >= 30
     assert [each for each in EXPECTED if not any(matches(each, line) for line in lines)] == []
-    of_manifests = [line for line in lines if "persistentvolumeclaim/data-db-0" not in line]  # a StatefulSet's PVC
-    assert [line for line in of_manifests if not any(matches(each, line) for each in EXPECTED)] == []
-    assert sorted(map(format_finding, findings)) == sorted(of_manifests)
+    assert [line for line in lines if not any(matches(each, line) for each in EXPECTED)] == []
+    assert sorted(map(format_finding, findings)) == sorted(lines)
     assert sorted(each["text"] for row in rows for each in row["objects"]) == sorted(lines)
     shown = {each["name"]: (row["reason"], row["detail"], len(row["pods"])) for row in rows for each in row["objects"]}
     assert {name: shown[name] for name in DETAILS} == DETAILS

@@ -179,6 +179,54 @@ def test_a_pvc_that_is_being_deleted_names_the_pod_that_uses_it(kube: LocalClust
         kube.delete("pvc/data", timeout_s=0)
 
 
+@pytest.mark.parametrize(("count", "rest"), [(2, ""), (4, "; 1 more object remains"), (5, "; 2 more objects remain")])
+def test_a_terminating_namespace_names_or_counts_every_object_in_it(count: int, rest: str):
+    deleted = {"deletionTimestamp": "2026-01-01T00:00:00Z"}
+    namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "old", "uid": "old", **deleted}}
+    objects = [cache(f"c{i}", uid=str(i), namespace="old", finalizers=["a/b"], **deleted) for i in range(count)]
+    (problem,) = ReadinessExplainer({}, [namespace, *objects]).examine("Namespace", namespace)
+    named = "; ".join(f"cache/c{i} has the finalizers a/b" for i in range(min(count, 3)))
+    assert problem.message == f"it is being deleted: {named}{rest}"
+
+
+def warning_event(obj: Object, reason: str, message: str) -> Object:
+    involved = {"kind": obj["kind"], **{field: obj["metadata"][field] for field in ("namespace", "name", "uid")}}
+    fields = {"type": "Warning", "reason": reason, "message": message, "involvedObject": involved}
+    return {"apiVersion": "v1", "kind": "Event", "metadata": {"name": reason.lower()}, **fields}
+
+
+def test_an_outdated_or_unrelated_event_does_not_explain_a_pod(kube: LocalCluster):
+    (gated,) = kube.apply(pod(readinessGates=[{"conditionType": "example.com/lb"}]))
+    kube.advance(seconds=10)
+    reasons = ("FailedScheduling", "FailedMount", "MultiplePodDisruptionBudgets")
+    kube.apply([warning_event(gated, reason, "not the cause") for reason in reasons])
+    assert 'readiness gate "example.com/lb"' in kube.why("pod/p")
+
+
+def test_an_ingress_is_ready_only_with_an_address(kube: LocalCluster):
+    spec = {"ingressClassName": "alb", "defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}}
+    type_meta = {"apiVersion": "networking.k8s.io/v1", "metadata": {"name": "alb"}}
+    ingress, *_ = kube.apply([
+        {**type_meta, "kind": "Ingress", "spec": spec},
+        {**type_meta, "kind": "IngressClass", "spec": {"controller": "example.com/alb"}},
+        service("web"),
+    ])  # fmt: skip
+    assert kube.why("ingress/alb") == "unknown: it has no address: no ingress controller has reported on it"
+    kube.apply(warning_event(ingress, "FailedBuildModel", "no subnet was found"))
+    assert kube.why("ingress/alb") == "it has no address: no subnet was found"
+    kube.set_status("ingress/alb", {"loadBalancer": {"ingress": [{"hostname": "lb.example.com"}]}})
+    assert kube.why("ingress/alb") == ""
+
+
+def test_an_undeclared_probe_port_is_not_suspect_once_a_real_kubelet_has_probed_it(kube: LocalCluster):
+    probed = container(ports=[{"containerPort": 53}], readinessProbe={"httpGet": {"port": 8181}})
+    kube.apply(pod(containers=[probed]))
+    kube.advance(seconds=10)
+    assert kube.why("pod/p").endswith("may have the wrong port: no container declares port 8181, only 53")
+    on_real_node = json.loads(json.dumps(kube.get("pod/p")).replace("simulated://", "containerd://"))
+    assert ReadinessExplainer({"Pod": [on_real_node]}).diagnose().problems == []
+
+
 def test_each_format_of_try_says_what_is_unknown(kube: LocalCluster):
     manifests = [Manifest("all.yaml", obj) for obj in (CRD, cache(), config_map())]
     findings = kube._call(check_manifests, kube._inner, manifests)

@@ -113,3 +113,32 @@ spec:
   defaultBackend: {service: {name: legacy, port: {number: 443}}}
   rules:
   - http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: redirect, port: {name: use-annotation}}}}]}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: registry}, type: kubernetes.io/dockercfg, stringData: {.dockercfg: "{}"}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: opaque-tls}, stringData: {tls.crt: c, tls.key: k}}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: legacy}
+spec:
+  ingressClassName: alb
+  tls: [{secretName: opaque-tls}]
+  defaultBackend: {service: {name: web, port: {number: 80}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: manager, labels: {app: manager}}
+spec:
+  imagePullSecrets: [{name: registry}]
+  containers:
+  - name: manager
+    image: i
+    args: ["--health-probe-bind-address=:8081", "--metrics-bind-address=0.0.0.0:8443"]
+    ports: [{name: webhook, containerPort: 9443}]
+    startupProbe: {tcpSocket: {port: webhook}}
+    readinessProbe: {httpGet: {port: 8081}}
+    livenessProbe: {httpGet: {port: 15021}}
+  - {name: proxy, image: i, ports: [{containerPort: 15021}], livenessProbe: {tcpSocket: {host: 192.0.2.1, port: 53}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: metrics}, spec: {selector: {app: manager}, ports: [{port: 8443}]}}

@@ -153,3 +153,57 @@ apiVersion: resource.k8s.io/v1
 kind: ResourceClaimTemplate
 metadata: {name: gpu}
 spec: {spec: {devices: {requests: [{name: gpu, firstAvailable: [{name: a, deviceClassName: gpu.example.com}]}]}}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: opaque}, stringData: {tls.crt: c, key: k, .dockerconfigjson: "{}"}}
+---
+# warning: serviceaccount/puller: dangling reference in imagePullSecrets: secret "opaque" has the type Opaque, not kubernetes.io/dockerconfigjson
+{apiVersion: v1, kind: ServiceAccount, metadata: {name: puller}, imagePullSecrets: [{name: opaque}]}
+---
+# warning: ingress/keyless: dangling reference in tls: secret "opaque" has no key "tls.key"
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: keyless}
+spec:
+  ingressClassName: nginx
+  tls: [{secretName: opaque}]
+  defaultBackend: {service: {name: db, port: {number: 5432}}}
+---
+# warning: deployment/api: dangling reference in imagePullSecrets: secret "opaque" has the type Opaque, not kubernetes.io/dockerconfigjson
+# warning: deployment/api: the readinessProbe of container "c" may have the wrong port: no container declares port 80, only 8080, 9090
+# warning: deployment/api: the livenessProbe of container "c" cannot run: the container has no port "admin"
+# warning: deployment/api: the preStop of container "c" cannot run: the container has no port "htpp"
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: api}
+spec:
+  replicas: 2
+  selector: {matchLabels: {app: api}}
+  template:
+    metadata: {labels: {app: api, tier: backend}}
+    spec:
+      imagePullSecrets: [{name: opaque}]
+      containers:
+      - name: c
+        image: i
+        ports: [{name: http, containerPort: 8080}]
+        readinessProbe: {grpc: {port: 80}}
+        livenessProbe: {httpGet: {port: admin}}
+        lifecycle: {preStop: {httpGet: {port: htpp}}}
+      - {name: sidecar, image: i, ports: [{name: admin, containerPort: 9090}]}
+---
+# warning: deployment/standby: the startupProbe of container "c" cannot run: the container has no port "http"
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: standby}
+spec:
+  replicas: 0
+  selector: {matchLabels: {app: standby}}
+  template:
+    metadata: {labels: {app: standby}}
+    spec: {containers: [{name: c, image: i, startupProbe: {tcpSocket: {port: http}}}]}
+---
+# warning: poddisruptionbudget/api: its pods cannot be evicted: poddisruptionbudget/backend also selects them, which blocks node drains
+{apiVersion: policy/v1, kind: PodDisruptionBudget, metadata: {name: api}, spec: {minAvailable: 1, selector: {matchLabels: {app: api}}}}
+---
+# warning: poddisruptionbudget/backend: its pods cannot be evicted: poddisruptionbudget/api also selects them, which blocks node drains
+{apiVersion: policy/v1, kind: PodDisruptionBudget, metadata: {name: backend}, spec: {minAvailable: 1, selector: {matchLabels: {tier: backend}}}}

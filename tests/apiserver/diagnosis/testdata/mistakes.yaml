@@ -59,6 +59,12 @@ kind: Pod
 metadata: {name: probed}
 spec: {containers: [{name: main, image: "web:1", readinessProbe: {httpGet: {port: web}}}]}
 ---
+# pod/never-started: …Startup probe errored …couldn't find port: web in container main
+apiVersion: v1
+kind: Pod
+metadata: {name: never-started}
+spec: {containers: [{name: main, image: "web:1", startupProbe: {tcpSocket: {port: web}}}]}
+---
 # pod/gated: …readiness gate "example.com/lb"…
 apiVersion: v1
 kind: Pod
@@ -359,6 +365,12 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: wrong-port}
 spec: {defaultBackend: {service: {name: sound, port: {number: 8080}}}}
+---
+# unknown: ingress/classless: it has no address: no ingress controller has reported on it, and it has no class
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: classless}
+spec: {defaultBackend: {service: {name: sound, port: {number: 80}}}}
 ---
 # horizontalpodautoscaler/lost: its target is missing: deployment "suond" not found
 apiVersion: autoscaling/v2

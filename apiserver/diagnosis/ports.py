@@ -1,0 +1,103 @@
+"""Warns about Services, probes and lifecycle hooks that use a port which no container declares.
+
+A port name must be declared. A number need not be, because a process may listen on any port. It is only suspect if the
+pod declares other ports, and does not mention it in a command, an argument or an environment variable.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from apiserver.client import Object, is_ready
+from apiserver.diagnosis.crashes import is_simulated
+from apiserver.diagnosis.dangling import is_exempt
+from apiserver.diagnosis.dependents import (
+    explain_named_ports,
+    list_container_ports,
+    list_containers,
+    select_templates,
+    selector_of_service,
+    template_of,
+)
+from apiserver.diagnosis.known_objects import WORKLOADS, KnownObjects
+from apiserver.diagnosis.readiness import describe_unready_state
+from apiserver.diagnosis.verdicts import Obstacle, Severity
+
+PROBES = ("startupProbe", "readinessProbe", "livenessProbe")
+HOOKS = ("postStart", "preStop")
+NETWORK_ACTIONS = ("httpGet", "tcpSocket", "grpc")
+_READINESS_PROBES = ("startupProbe", "readinessProbe")
+
+
+def check_target_ports(known: KnownObjects, kind: str, service: Object) -> Iterator[Obstacle]:
+    """Warns about a suspect numeric targetPort.
+
+    A named targetPort is checked here only while the Service has no pods. Once it has pods, that is a problem.
+    """
+    if kind != "Service" or (selector := selector_of_service(service)) is None:
+        return
+    spec, namespace = service["spec"], service["metadata"]["namespace"]
+    pods = known.select_pods(namespace, selector)
+    templates = pods or [template for _, _, template in select_templates(known, namespace, selector)]
+    if templates and not pods and (obstacle := explain_named_ports(service, templates)):
+        yield obstacle._replace(severity=Severity.WARNING)
+    for port in spec.get("ports") or ():
+        target = port.get("targetPort")
+        is_placeholder = spec.get("clusterIP") == "None" and target == port["port"]  # nothing forwards this port
+        if isinstance(target, int) and not is_placeholder and (explanation := _explain_number(target, templates)):
+            state = f"its port {port['port']} may have the wrong targetPort"
+            yield Obstacle(state, explanation, service, Severity.WARNING, "undeclared targetPort", pods=tuple(pods))
+
+
+def check_probe_ports(known: KnownObjects, kind: str, obj: Object) -> Iterator[Obstacle]:
+    """Warns about the port of a probe or lifecycle hook, in a pod or a pod template.
+
+    A kubelet looks up a port name only in the probe's own container, and skips a probe whose port it cannot find. A
+    startup or readiness probe then keeps the pod unready, which its status reports. A liveness probe has no effect.
+    """
+    if kind not in WORKLOADS or is_exempt(kind, obj):
+        return
+    template = obj if kind == "Pod" else template_of(kind, obj)
+    for container, field, action in _list_network_actions(template):
+        port, subject = action.get("port"), f'the {field} of container "{container["name"]}"'
+        if isinstance(port, str):
+            is_declared = any(each.get("name") == port for each in container.get("ports") or ())
+            if not is_declared and not (field in _READINESS_PROBES and describe_unready_state(kind, obj)):
+                explanation = f'the container has no port "{port}"'
+                yield Obstacle(f"{subject} cannot run", explanation, obj, Severity.WARNING, f"unknown {field} port")
+        elif port and not action.get("host") and (explanation := _explain_number(port, [template])):
+            pods = [obj] if kind == "Pod" else [each for name, each in known.descendants(obj) if name == "Pod"]
+            if field in HOOKS or not any(_passes_probes(known, pod) for pod in pods):
+                state, reason = f"{subject} may have the wrong port", f"undeclared {field} port"
+                yield Obstacle(state, explanation, obj, Severity.WARNING, reason, pods=tuple(pods))
+
+
+def _list_network_actions(pod: Object) -> Iterator[tuple[Object, str, Object]]:
+    """Yields (container, field, action) for each probe and lifecycle hook that connects to a port."""
+    for container in list_containers(pod):
+        for field in (*PROBES, *HOOKS):
+            handler = (container if field in PROBES else container.get("lifecycle") or {}).get(field) or {}
+            yield from ((container, field, handler[name]) for name in NETWORK_ACTIONS if handler.get(name))
+
+
+def _passes_probes(known: KnownObjects, pod: Object) -> bool:
+    """Whether a kubelet has shown that the probes of a pod work. A simulated node connects to no port."""
+    containers = (pod.get("status") or {}).get("containerStatuses") or ()
+    has_failed = known.warnings(pod).get("Unhealthy", "").startswith("Liveness")
+    return is_ready(pod) and not has_failed and not any(map(is_simulated, containers))
+
+
+def _explain_number(port: int, pods: Sequence[Object]) -> str:
+    """Returns why a port number is suspect for these pods or pod templates; "" if it is not."""
+    declared = sorted({each["containerPort"] for pod in pods for each in list_container_ports(pod)})
+    if not declared or port in declared or any(_mentions(each, port) for pod in pods for each in list_containers(pod)):
+        return ""
+    return f"no container declares port {port}, only {', '.join(map(str, declared))}"
+
+
+def _mentions(container: Object, port: int) -> bool:
+    """Whether a container may be configured to listen on a port, as with `--health-probe-bind-address=:8081`."""
+    values = (each.get("value") or "" for each in container.get("env") or ())
+    words = " ".join((*(container.get("command") or ()), *(container.get("args") or ()), *values))
+    return re.search(rf"(?<![\w.]){port}(?![\w.])", words) is not None

@@ -16,7 +16,7 @@ from apiserver.cli.background import open_dir
 from apiserver.cli.clients import KNOWN_ERRORS, connect
 from apiserver.cli.paused_server import find_paused_server
 from apiserver.client import Client, load_kubeconfig
-from apiserver.diagnosis.health import UNRESPONSIVE, Health, check_health
+from apiserver.diagnosis.health import GRACE_S, Health, check_health, confirm_health
 from kvcluster.cli.running import run_command
 from kvcluster.cluster import ClusterError, is_alive
 from kvcluster.process.private_dir import is_locked
@@ -26,8 +26,6 @@ KUBECONFIG = Path(".kvcluster/kubeconfig")
 """The default kubeconfig path of `apiserver up`. If it is in use, the next cluster gets kubeconfig-2, and so on."""
 SLOW_COMMAND_S = 0.5
 """After this time, a command prints the members that are down, because it may be waiting for a failover."""
-GRACE_S = 10.0
-"""How long a command waits for an unresponsive API server, which may only be overloaded."""
 
 
 def find_kubeconfig(explicit: Path | None = None) -> Path:
@@ -49,15 +47,15 @@ def find_kubeconfig(explicit: Path | None = None) -> Path:
     return found[0].absolute()
 
 
-async def wait_for_health(client: Client, url: str) -> Health:
-    """Checks the control plane at `url`. An unresponsive API server is reported, and gets GRACE_S more to respond."""
+async def wait_for_health(client: Client, url: str, *, needs_store: bool = True) -> Health:
+    """Checks the control plane at `url`. A suspected outage is reported at once, and gets GRACE_S to end."""
     if (pid := find_paused_server(url)) is not None:
         return Health({}, f"the API server is paused; `kill -CONT {pid}` resumes it", has_responded=False)
     health = await check_health(client)
-    if health.outage != UNRESPONSIVE:
+    if not health.suspicion or (health.has_responded and not needs_store):
         return health
-    _print_notices([f"{UNRESPONSIVE}; waiting {GRACE_S:g} s more"])
-    return await check_health(client, GRACE_S)
+    _print_notices([f"{health.suspicion}; waiting {GRACE_S:g} s more"])
+    return await confirm_health(client, health, GRACE_S)
 
 
 def run_on_cluster(
@@ -71,7 +69,7 @@ def run_on_cluster(
     async def run() -> int:
         path = find_kubeconfig(kubeconfig)
         async with connect(path) as client:
-            health = await wait_for_health(client, load_kubeconfig(path).server)
+            health = await wait_for_health(client, load_kubeconfig(path).server, needs_store=needs_store)
             if health.outage and (needs_store or not health.has_responded):
                 raise ClusterError(health.outage)
             notice = asyncio.get_running_loop().call_later(

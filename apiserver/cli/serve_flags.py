@@ -16,6 +16,7 @@ from typing import Annotated, Any, Literal, NamedTuple, get_args, get_origin
 from apiserver.cli.upstream_flags import UPSTREAM_FLAGS, ValueType
 from apiserver.config import IP_ADDRESS, ApiServerConfig
 from apiserver.features import RELEASES
+from kvcluster.client import TlsConfig
 from kvcluster.configuration.go_flags import format_flags, parse_bool, parse_int, read_flags
 from kvcluster.configuration.settings import (
     LIST,
@@ -129,6 +130,11 @@ class ServeOptions(NamedTuple):
             creates_default_accounts=self.default_service_accounts,
         )
         return with_tls(config, is_required=self.secure_port is not None)
+
+    @property
+    def etcd_tls(self) -> TlsConfig:
+        """The TLS settings for the store's endpoints."""
+        return TlsConfig(self.etcd_cafile, self.etcd_certfile, self.etcd_keyfile)
 
     @property
     def release(self) -> str:

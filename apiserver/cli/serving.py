@@ -23,7 +23,6 @@ from apiserver.server import ApiServer
 from apiserver.server.http import Extension
 from kvcluster.cli.running import UsageError
 from kvcluster.client import Client as KvClient
-from kvcluster.client import TlsConfig
 from kvcluster.errors import KvClusterError
 from kvcluster.terminal import echo
 from kvcluster.timing.virtual_clock import Time, VirtualClock
@@ -46,7 +45,7 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
         _check_options(options)
         async with AsyncExitStack() as stack:
             store = await _host_store(options, clock or "real", stack) if options.for_envtest else None
-            client = store.client() if store else await kvcluster.connect(options.etcd_servers, tls=_store_tls(options))
+            client = store.client() if store else await kvcluster.connect(options.etcd_servers, tls=options.etcd_tls)
             stack.push_async_callback(client.close)
             kv = _with_prefix(client, options.etcd_prefix)
             with usage_errors():
@@ -77,10 +76,6 @@ def _import_aiohttp() -> None:
         del os.environ["SSL_CERT_FILE"]
     else:
         os.environ["SSL_CERT_FILE"] = ca_file
-
-
-def _store_tls(options: ServeOptions) -> TlsConfig:
-    return TlsConfig(options.etcd_cafile, options.etcd_certfile, options.etcd_keyfile)
 
 
 def _with_prefix(kv: KvClient, prefix: str) -> KvClient:
@@ -147,7 +142,8 @@ def _build_control(options: ServeOptions, server: ApiServer, kv: KvClient) -> Ex
     from apiserver.cluster import Records, StoreControl, forward_request
 
     socket = options.control_socket
-    control = partial(forward_request, socket) if socket else StoreControl(kv, _store_tls(options)).handle
+    store = StoreControl(options.etcd_servers, options.etcd_tls)
+    control = partial(forward_request, socket) if socket else store.handle
     return Records(server.registry, kv, lambda: Client(server.in_process_transport())).with_fallback(control)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
@@ -12,6 +12,7 @@ from apiserver.scheduler import SchedulerConfig
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from kvcluster.client import Client as KvClient
+from kvcluster.cluster import MemberStatus, endpoint_status
 from kvcluster.process.private_dir import write_private_file
 from kvcluster.timing.virtual_clock import Time
 
@@ -32,6 +33,12 @@ class ServedCluster(AsyncLocalCluster):
             host=config.host, port=config.port, access=config.access, server=config,
         )  # fmt: skip
         self._opened = kv, store
+        self._options = options
+
+    async def members(self) -> Sequence[MemberStatus]:
+        if self._store is not None:
+            return await super().members()
+        return await endpoint_status(self._options.etcd_servers, self._options.etcd_tls)
 
     async def _open_store(self) -> KvClient:
         kv, self._store = self._opened

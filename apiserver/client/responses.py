@@ -108,9 +108,14 @@ _REASONS = {
 }
 
 
+def _is_status(body: dict[str, Any]) -> bool:
+    """Whether a body is a Status. The timeout handler of kube-apiserver omits the kind."""
+    return body.get("kind") == "Status" or (body.get("status") == "Failure" and "metadata" in body)
+
+
 def build_status_error(code: int, status: Any, body: bytes) -> StatusError:
     """Returns the error in a Status body. For any other body, such as a proxy's error page, uses the HTTP status."""
-    if isinstance(status, dict) and status.get("kind") == "Status":
+    if isinstance(status, dict) and _is_status(status):
         return StatusError(
             status.get("code") or code,
             status.get("reason") or _REASONS.get(code, "Unknown"),

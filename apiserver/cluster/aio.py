@@ -521,9 +521,9 @@ class AsyncLocalCluster:
         assert self._kv is not None, "the cluster is not started"
         if self._store is not None:
             return await self._store.status()
-        from kvcluster.cluster import client_status
+        from kvcluster.cluster import endpoint_status
 
-        return await client_status(self._kv)
+        return await endpoint_status(self._etcd_servers)
 
     @property
     def clock(self) -> VirtualClock:

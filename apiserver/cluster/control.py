@@ -3,7 +3,8 @@
     GET  /kvcluster/members                  members: the store's members; time: "manual" if `advance` works;
                                              canChange: whether the commands below work; stopped: {NAME: "kill" or
                                              "pause"}; alarms: a line for each store alarm and each full disk;
-                                             down: such as ["m0 is paused"]; lostQuorum: a message, or ""
+                                             down: such as ["m0 is paused"]; lostQuorum: a message, or "";
+                                             mayBeSlow: whether that message rests only on timeouts
     POST /kvcluster/NAME/kill|pause|start    NAME: "scheduler", "controllers", a store member, a node, or a device of
                                              a simulated node, such as "node-0/gpu-3". "leader" and "follower" are
                                              store members, and the response has the member's name
@@ -32,15 +33,16 @@ from apiserver.objects.meta import decode_json, encode
 from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.upstreams import Upstream, open_session
-from kvcluster.client import Client, TlsConfig
+from kvcluster.client import TlsConfig
 from kvcluster.cluster import (
     ROLES,
     MemberStatus,
-    client_status,
     describe_alarms,
     describe_disks,
     describe_down_members,
     describe_lost_quorum,
+    endpoint_status,
+    may_be_slow,
     resolve_roles,
 )
 from kvcluster.errors import KvClusterError
@@ -83,6 +85,7 @@ class Control(ABC):
                     "alarms": describe_disks(rows) + describe_alarms(rows),
                     "down": describe_down_members(rows),
                     "lostQuorum": describe_lost_quorum(rows),
+                    "mayBeSlow": may_be_slow(rows),
                     "time": "manual" if self.has_clock else "real",
                     "canChange": self.can_change,
                     "stopped": self._stopped,
@@ -133,13 +136,13 @@ class StoreControl(Control):
 
     can_change = False
 
-    def __init__(self, client: Client, tls: TlsConfig = TlsConfig()) -> None:
+    def __init__(self, endpoints: Sequence[str], tls: TlsConfig = TlsConfig()) -> None:
         super().__init__()
-        self._client = client
+        self._endpoints = endpoints
         self._tls = tls
 
     async def members(self) -> Sequence[MemberStatus]:
-        return await client_status(self._client, self._tls)
+        return await endpoint_status(self._endpoints, self._tls)
 
     async def change(self, name: str, verb: str) -> None:
         raise ValueError(f"{name}: `apiserver {verb}` needs a cluster that `apiserver up` has started")

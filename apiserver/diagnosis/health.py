@@ -2,6 +2,9 @@
 
 Without a quorum, a request for objects hangs until the server's timeout of a minute. The requests of this module need no
 quorum, so the commands and the dashboard send them first.
+
+A timeout alone does not prove an outage, because the host may be overloaded. Such an outage is only suspected: it is
+shown at once, but a command fails only if it is confirmed or lasts for a grace period.
 """
 
 from __future__ import annotations
@@ -20,7 +23,12 @@ RESPONSE_TIMEOUT_S = 1.0
 """After this time without a response, the API server counts as unresponsive. It may be paused, or only overloaded."""
 MEMBERS_TIMEOUT_S = 5.0
 """How long an API server that responds may take to query the members of its store."""
+GRACE_S = 10.0
+"""How long a suspected outage may last before it counts."""
+RETRY_S = 0.1
 UNRESPONSIVE = "the API server does not respond"
+STORE_UNRESPONSIVE = "the API server gets no response from the store"
+NO_LEADER = "the store has no leader"
 
 
 class Health(NamedTuple):
@@ -42,21 +50,39 @@ class Health(NamedTuple):
         return [f"store member {each}" for each in self.store.get("down", ())]
 
     @property
+    def suspicion(self) -> str:
+        """What may be an outage, but may also be overload or a leader election; "" if the state is certain."""
+        if self.outage:
+            is_timeout = self.outage in (UNRESPONSIVE, STORE_UNRESPONSIVE) or self.store.get("mayBeSlow")
+            return self.outage if is_timeout else ""
+        roles = {each["role"] for each in self.store.get("members", ())}
+        return NO_LEADER if "no leader" in roles and not roles & {"leader", "follower", "unknown"} else ""
+
+    @property
     def problems(self) -> list[str]:
         """A line for the outage, or else for each member that is down; then one for each alarm."""
         return [*([self.outage] if self.outage else self.down_members), *self.store.get("alarms", ())]
 
 
 async def fetch_health(client: Client) -> Health:
-    """Asks the API server about its store, without a timeout. Raises StatusError or ServerUnreachableError."""
-    store = await query_server(client, "/kvcluster/members")
-    if not store.get("lostQuorum"):
-        return Health(store)
-    return Health(store, f"the store has {store['lostQuorum']}: {', '.join(store['down'])}")
+    """Asks the API server about its store, and confirms a suspicion. Raises StatusError or ServerUnreachableError."""
+    return await confirm_health(client, await _query_store(client, RESPONSE_TIMEOUT_S), GRACE_S)
+
+
+async def confirm_health(client: Client, health: Health, grace_s: float) -> Health:
+    """Checks again until the state is certain. A suspicion that lasts for `grace_s` becomes the outage."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(grace_s):
+            while health.suspicion:
+                await asyncio.sleep(RETRY_S)
+                health = await check_health(client, grace_s)
+    if health.store.get("lostQuorum"):
+        return health._replace(outage=_describe_lost_quorum(health.store, is_certain=True))
+    return health._replace(outage=health.outage or health.suspicion)
 
 
 async def check_health(client: Client, timeout_s: float = RESPONSE_TIMEOUT_S) -> Health:
-    """Like `fetch_health`, but a failure is reported as an outage. The API server has `timeout_s` to respond."""
+    """Checks once, and reports a failure as an outage. The API server has `timeout_s` to respond."""
     try:
         async with response_timeout(timeout_s):
             await _ping(client)
@@ -66,9 +92,9 @@ async def check_health(client: Client, timeout_s: float = RESPONSE_TIMEOUT_S) ->
         return _describe_unreachable(error)
     try:
         async with response_timeout(MEMBERS_TIMEOUT_S):
-            return await fetch_health(client)
+            return await _query_store(client, timeout_s)
     except TimeoutError:
-        return Health({}, "the API server gets no response from the store")
+        return Health({}, STORE_UNRESPONSIVE)
     except ServerUnreachableError as error:
         return _describe_unreachable(error)
     except StatusError as error:
@@ -79,7 +105,7 @@ async def find_outage(client: Client) -> str:
     """Returns which members are down if the store has no quorum; "" if it has one, or if that is unknown."""
     with suppress(StatusError, ServerUnreachableError, TimeoutError):
         async with response_timeout(MEMBERS_TIMEOUT_S):
-            return (await fetch_health(client)).outage
+            return (await _query_store(client, MEMBERS_TIMEOUT_S)).outage
     return ""
 
 
@@ -109,10 +135,29 @@ async def outage_timeout(client: Client, subject: str, timeout_s: float) -> Asyn
         raise TimeoutError(f"{subject} could not be read within {timeout_s:g} s: {outage}") from None
 
 
+async def _query_store(client: Client, timeout_s: float) -> Health:
+    """Asks for the store's members. If this server or this user has no such endpoint, /readyz gets `timeout_s`."""
+    store = await query_server(client, "/kvcluster/members")
+    if store.get("lostQuorum"):
+        return Health(store, _describe_lost_quorum(store, is_certain=not store.get("mayBeSlow")))
+    if store:
+        return Health(store)
+    try:
+        async with response_timeout(timeout_s):
+            response = await client.transport.request("GET", "/readyz")
+    except TimeoutError:
+        return Health({}, STORE_UNRESPONSIVE)
+    return Health({}, STORE_UNRESPONSIVE if b"[-]etcd failed" in response.body else "")
+
+
 async def _ping(client: Client) -> None:
     """Waits for any response of the API server, to a request that does not involve the store."""
     with suppress(StatusError):
         await client.raw("/version")
+
+
+def _describe_lost_quorum(store: Object, *, is_certain: bool) -> str:
+    return f"the store {'has' if is_certain else 'may have'} {store['lostQuorum']}: {', '.join(store['down'])}"
 
 
 def _describe_unreachable(error: ServerUnreachableError) -> Health:

@@ -17,10 +17,18 @@ from collections.abc import Sequence
 from typing import Any
 
 from kvcluster.client.channel import Channel, open_channel
-from kvcluster.client.endpoints import Endpoint
+from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.errors import WrongLoopError
 from kvcluster.process.tasks import cancel_tasks
+from kvcluster.security.tls import build_grpc_client_context
+
+
+def build_pool(endpoints: str | Sequence[str], tls: TlsConfig) -> ChannelPool:
+    """Returns a pool that has not connected yet. Raises ConfigError if an endpoint or a file is invalid."""
+    parsed = parse_endpoints(endpoints, is_tls=any(tls))
+    is_tls = any(endpoint.is_tls for endpoint in parsed)
+    return ChannelPool(parsed, build_grpc_client_context(**tls._asdict()) if is_tls else None)
 
 
 class ChannelPool:

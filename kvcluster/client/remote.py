@@ -21,14 +21,13 @@ from collections.abc import AsyncIterator, Awaitable, Sequence
 from kvcluster import pb
 from kvcluster.client.calls import UnaryCalls
 from kvcluster.client.channel import Channel
-from kvcluster.client.endpoints import TlsConfig, parse_endpoints
+from kvcluster.client.endpoints import TlsConfig
 from kvcluster.client.errors import TOKEN_ERRORS
 from kvcluster.client.interface import Watch, Watcher
-from kvcluster.client.pool import ChannelPool
+from kvcluster.client.pool import ChannelPool, build_pool
 from kvcluster.client.retry import call_with_retry, needs_leader
 from kvcluster.client.watch import WatchSession
 from kvcluster.errors import AuthNotEnabledError
-from kvcluster.security.tls import build_grpc_client_context
 
 _SNAPSHOT = "/etcdserverpb.Maintenance/Snapshot"
 
@@ -67,11 +66,7 @@ async def connect(
         ConnectionLostError: No endpoint accepted a connection in time.
         AuthFailedError: The user name or password is incorrect.
     """
-    parsed = parse_endpoints(endpoints, is_tls=any(tls or ()))
-    context = None
-    if any(endpoint.is_tls for endpoint in parsed):
-        context = build_grpc_client_context(**(tls or TlsConfig())._asdict())
-    client = RemoteClient(ChannelPool(parsed, context), timeout_s=timeout_s, user=user, password=password)
+    client = RemoteClient(build_pool(endpoints, tls or TlsConfig()), timeout_s=timeout_s, user=user, password=password)
     try:
         await client._find_channel()
         if user:

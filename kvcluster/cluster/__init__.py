@@ -25,18 +25,19 @@ from kvcluster.lazy import lazy_getattr
 if TYPE_CHECKING:
     from kvcluster.cluster.aio import AsyncCluster
     from kvcluster.cluster.compactor import build_compactor, run_compactor
+    from kvcluster.cluster.endpoints import endpoint_status
     from kvcluster.cluster.logs import LogReader
     from kvcluster.cluster.member_specs import RESERVED_FLAGS
     from kvcluster.cluster.processes import BASE_PORT, ProcessCluster
     from kvcluster.cluster.roles import ROLES, resolve_roles
     from kvcluster.cluster.status import (
         MemberStatus,
-        client_status,
         cluster_status,
         describe_alarms,
         describe_disks,
         describe_down_members,
         describe_lost_quorum,
+        may_be_slow,
     )
     from kvcluster.cluster.sync import Cluster
     from kvcluster.cluster.timeline import Timeline, TimelineEvent

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from kvcluster.client import Client, TlsConfig, UnaryCalls
+from kvcluster.client import TlsConfig, UnaryCalls
 from kvcluster.cluster.signals import is_running
 from kvcluster.cluster.state import MemberProcess, StateDir, is_paused
 from kvcluster.errors import KvClusterError, NoLeaderError, PermissionDeniedError, UserEmptyError
@@ -21,7 +21,12 @@ AUTH_ERRORS = (UserEmptyError, PermissionDeniedError)
 """The responses to a client without a user, or with the user in a certificate, if authentication is enabled."""
 _ALARM = re.compile(r"memberID:\d+ alarm:(\w+) ")
 _DISK_ERROR = re.compile(r"(?:^|; )disk: ([^;]+)")
-_DOWN = {"exited": "has exited", "paused": "is paused", "no response": "does not respond"}
+_DOWN = {
+    "exited": "has exited",
+    "paused": "is paused",
+    "unreachable": "refuses connections",
+    "no response": "does not respond",
+}
 _ADVICE = {
     "NOSPACE": "the store rejects writes. It recovers when a full disk has space again; "
     "otherwise compact or delete data, then run `etcdctl alarm disarm`",
@@ -33,7 +38,7 @@ class MemberStatus(NamedTuple):
     """One row of `kvcluster status`. The numbers are 0 if the member does not respond.
 
     Attributes:
-        state: leader, follower, learner, no leader, no response, paused or exited; unknown if it responds but
+        state: leader, follower, learner, no leader, no response, unreachable, paused or exited; unknown if it
             denies access to its status.
         lag: The number of log entries that are committed on some member but not yet applied on this one.
         alarms: The active alarms: NOSPACE, CORRUPT.
@@ -91,6 +96,18 @@ def describe_lost_quorum(rows: Sequence[MemberStatus]) -> str:
     return f"no quorum: {responding} of {len(voters)} members respond, {needed} {'is' if needed == 1 else 'are'} needed"
 
 
+def may_be_slow(rows: Sequence[MemberStatus]) -> bool:
+    """Whether a lost quorum rests only on members that did not respond in time, which may be overloaded.
+
+    It does not if a member that responds has no leader, or if too many members are known to be down.
+    """
+    if not describe_lost_quorum(rows) or any(row.state == "no leader" for row in rows):
+        return False
+    return not describe_lost_quorum(
+        [row._replace(state="unknown") if row.state == "no response" else row for row in rows]
+    )
+
+
 async def cluster_status(directory: StateDir) -> list[MemberStatus]:
     """Queries the status of each member. Raises ClusterError if there is no cluster."""
     return await query_members(directory.require_members())
@@ -119,31 +136,22 @@ async def _query_once(member: MemberProcess) -> tuple[MemberStatus, int]:
         return base._replace(alive=False, state="exited", error=_fatal_error(member) or "the process has exited"), 0
     if is_paused(member.pid):
         return base._replace(state="paused", error="the process is paused"), 0
-    return await _query_urls([member.client_url], client_tls(member.flags), base)
+    return await _query_url(member.client_url, client_tls(member.flags), base)
 
 
-async def client_status(client: Client, tls: TlsConfig = TlsConfig()) -> list[MemberStatus]:
-    """Queries the status of each member in the client's member list, at its advertised URLs. The PIDs are 0."""
-    rows = [
-        (member.client_urls, MemberStatus(member.name, 0, ",".join(member.client_urls), True, "no response"))
-        for member in sorted(await client.members(), key=lambda member: member.name)
-    ]
-    return fill_in_lags(await asyncio.gather(*(_query_urls(urls, tls, base) for urls, base in rows)))
-
-
-async def _query_urls(urls: Sequence[str], tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:
+async def _query_url(url: str, tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:
     from kvcluster.client import connect  # noqa: PLC0415 - an embedded cluster starts faster without the gRPC client
 
     try:
-        async with await connect(urls, timeout_s=QUERY_TIMEOUT_S, tls=tls) as client:
+        async with await connect(url, timeout_s=QUERY_TIMEOUT_S, tls=tls) as client:
             return await query_status(client, base)
     except AUTH_ERRORS:
-        return await _query_published(urls[0], tls, base)
+        return await query_published(url, tls, base)
     except (OSError, KvClusterError) as error:
         return base._replace(error=str(error) or "no response"), 0
 
 
-async def _query_published(url: str, tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:
+async def query_published(url: str, tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:
     """Like `query_status`, for a member that has rejected the Status call because authentication is enabled."""
     from kvcluster.cluster.monitoring import read_published_status  # noqa: PLC0415 - aiohttp is slow to load
 

@@ -2,20 +2,30 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
 import signal
 import socket
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from typer.testing import CliRunner
 
 from apiserver.cli import clusters
 from apiserver.cli.app import app
-from apiserver.cluster import LocalCluster, write_kubeconfig
+from apiserver.client import Client
+from apiserver.cluster import AsyncLocalCluster, LocalCluster, write_kubeconfig
+from apiserver.diagnosis.health import Health, check_health, confirm_health
+from kvcluster import AsyncCluster
+from kvcluster.client import MemberInfo
+from kvcluster.client.remote import RemoteClient
+from kvcluster.cluster import endpoint_status
 from tests.apiserver.cli.processes import start
+from tests.ports import free_ports
+from tests.waiting import WAIT_S
 
 NO_QUORUM = "the store has no quorum: 1 of 3 members respond, 2 are needed: m1 is paused, m2 has exited"
 
@@ -44,6 +54,53 @@ def test_commands_name_the_members_that_are_down():
             kube.wait("pod/absent", timeout_s=0)
         assert run(kubeconfig, "start m1 m2") == (0, "started m2")
         assert kube.why() == ""
+
+
+async def wait_for_outage(client: Client, ending: str) -> Health:
+    async with asyncio.timeout(WAIT_S):
+        while True:
+            health = await check_health(client)
+            if health.outage.endswith(ending):
+                return health
+
+
+async def test_an_external_store_is_down_only_with_evidence_or_after_a_grace_period():
+    async with AsyncCluster(members=3) as store:
+        urls = [await store.listen(member) for member in range(3)]
+        async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, etcd_servers=urls) as cluster:
+            client = cluster.client()
+            for name in ("m0", "m1", "m2"):
+                await store.faults.pause(name)
+            health = await wait_for_outage(client, "does not respond")
+            assert health.suspicion.startswith("the store may have no quorum: 0 of 3")  # they may only be slow
+            assert (await confirm_health(client, health, 0)).outage.startswith("the store has no quorum: 0 of 3")
+            for name in ("m0", "m1", "m2"):
+                await store.faults.resume(name)
+            assert (await confirm_health(client, health, WAIT_S)).outage == ""
+
+            await store.faults.pause("m0")
+            await store.faults.kill("m1")
+            health = await wait_for_outage(client, "2 are needed: m0 does not respond, m1 refuses connections")
+            assert (await confirm_health(client, health, WAIT_S)).suspicion == ""  # m2 has no leader
+            await store.faults.resume("m0")
+
+
+async def test_a_store_that_serves_reads_is_up_even_if_its_advertised_urls_are_unreachable(
+    monkeypatch: pytest.MonkeyPatch,
+):
+    members = [MemberInfo(1, "m0", [], [f"http://127.0.0.1:{free_ports(1)[0]}"])]
+    monkeypatch.setattr(RemoteClient, "members", AsyncMock(return_value=members))
+    async with AsyncCluster() as store:
+        assert [row.state for row in await endpoint_status([await store.listen()])] == ["unknown"]
+
+
+async def test_an_api_server_that_reports_no_members_is_asked_for_its_etcd_check():
+    async def request(_: str, path: str, **__: object) -> Mock:
+        status, body = (500, b"[+]ping ok\n[-]etcd failed") if path == "/readyz" else (404, b"")
+        return Mock(status=status, headers={}, body=body)
+
+    health = await check_health(Client(Mock(request=request)), WAIT_S)
+    assert health.outage == "the API server gets no response from the store"
 
 
 def test_commands_fail_if_the_api_server_is_unresponsive_or_unreachable(

@@ -298,7 +298,7 @@ class KeyIndex:
             kv = self.find_at(key, revision)
             kvs = [] if kv is None else [kv]
         else:
-            seen = (version_at(self.versions_of(found), revision) for found in self._min_keys(key, range_end))
+            seen = (version_at(self.versions_of(found), revision) for found in self._hot_keys(key, range_end))
             kvs = [kv for kv in seen if kv is not None]
         count = len(kvs)
         if range_end and self.cold.count:
@@ -311,7 +311,7 @@ class KeyIndex:
             return kvs[:limit], count, True
         return kvs, count, False
 
-    def _min_keys(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
+    def _hot_keys(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
         """Returns the hot keys of the range, live and dead, in order."""
         live = _between(self.live, key, range_end)
         if not self.dead:

@@ -218,12 +218,12 @@ def _wire_for(event: Event, kv: KeyValue) -> bytes:
 
 
 def _add_to_cache(owner: KeyValue | Event, size_bytes: int) -> None:
-    """Accounts for cached bytes. Over the limit it evicts the oldest cache entries, but never the newest entry."""
+    """Accounts for cached bytes. Over the limit it evicts the oldest entries, several at a time, but never the newest."""
     global _wire_cache_bytes
     _wire_cache.append((owner, size_bytes))
     _wire_cache_bytes += size_bytes
     if _wire_cache_bytes > WIRE_CACHE_BYTES:
-        trim_wire_cache(WIRE_CACHE_BYTES)
+        trim_wire_cache(WIRE_CACHE_BYTES - WIRE_CACHE_BYTES // 256)
 
 
 def trim_wire_cache(max_bytes: int = 0) -> None:

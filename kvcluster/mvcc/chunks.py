@@ -9,12 +9,28 @@ Reading beyond the section raises EOFError, and so does a section that is longer
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import sys
+from array import array
+from collections.abc import Iterable, Sequence
 from typing import Final
 from zlib import crc32
 
 MAX_CHECKED_BYTES: Final = 1 << 20
-"""Checksums are computed over pieces of up to about this size."""
+"""The checksum is updated after about this many bytes, so that no later step has much to catch up on."""
+
+MIN_SHARING_FACTOR: Final = 16
+"""`read_shared` shares a chunk that is this many times larger than the bytes read.
+
+Bytes that span two chunks are copied, and then exist twice. With smaller chunks, that would waste too much memory.
+"""
+
+
+def encode_array(typecode: str, numbers: Sequence[int]) -> bytes:
+    """Encodes numbers of a fixed size, little endian. `ChunkReader.read_array` decodes them."""
+    copy = array(typecode, numbers)
+    if sys.byteorder == "big":
+        copy.byteswap()
+    return copy.tobytes()
 
 
 class ChunkReader:
@@ -54,6 +70,21 @@ class ChunkReader:
             missing -= self._offset
         return b"".join(pieces)
 
+    def read_array(self, typecode: str, count: int) -> array[int]:
+        """Returns the next `count` numbers."""
+        numbers = array(typecode, self.read(count * array(typecode).itemsize))
+        if sys.byteorder == "big":
+            numbers.byteswap()
+        return numbers
+
+    def read_shared(self, count: int) -> tuple[bytes, int]:
+        """Returns a bytes object that contains the next `count` bytes, and their offset. It may be the current chunk."""
+        chunk, begin, end = self.unread()
+        if begin + count > end or len(chunk) < MIN_SHARING_FACTOR * count:
+            return self.read(count), 0
+        self.skip(count)
+        return chunk, begin
+
     def unread(self) -> tuple[bytes, int, int]:
         """Returns the current chunk, and the start and end offsets of its unread bytes. Call `skip` to consume them."""
         return self._chunk, self._offset, min(len(self._chunk), self._offset + self.remaining_bytes)
@@ -85,10 +116,8 @@ class ChunkReader:
         return self._checksum
 
     def _update_checksum(self) -> None:
-        while self._checked_to < self._offset:
-            end = min(self._offset, self._checked_to + MAX_CHECKED_BYTES)
-            self._checksum = crc32(self._chunk[self._checked_to : end], self._checksum)
-            self._checked_to = end
+        self._checksum = crc32(memoryview(self._chunk)[self._checked_to : self._offset], self._checksum)
+        self._checked_to = self._offset
 
     def _next_chunk(self) -> None:
         """Starts the next chunk, after the end of the current one."""

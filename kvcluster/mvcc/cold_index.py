@@ -1,7 +1,7 @@
 """The index of cold keys, whose records are in slabs. It has no Python object for a key.
 
 A cold key is live and has exactly one version. The index stores only the *location* of that record: the number of its slab, and
-its offset. The key itself is read from the slab.
+its position. The key itself is read from the slab.
 
     bounds    [ b"",  b"k17",  b"k42" ]        the lowest key that each leaf may contain
     leaves    [ leaf, leaf,    leaf   ]        each has up to `leaf_keys` locations, and one byte of each key's hash
@@ -11,17 +11,19 @@ adding a key is an append. A leaf is sorted when a range reads it or when it is 
 al., 2016).
 
 Decoded records are cached, so a key that is read often is decoded and encoded once.
+
+A snapshot contains the slabs and the leaves (cold_snapshot.py), so loading it takes no work for each key.
 """
 
 from __future__ import annotations
 
 from array import array
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left, bisect_right, insort
 from collections import deque
 from collections.abc import Sequence
 from operator import attrgetter
-from struct import pack
-from typing import Final
+from typing import Final, NamedTuple
+from zlib import crc32
 
 from kvcluster.mvcc.records import KeyValue
 from kvcluster.mvcc.slabs import Slab
@@ -30,22 +32,41 @@ CACHE_BYTES: Final = 16 << 20
 """Limit on the memory of the decoded records. When it is reached, the cache is cleared."""
 
 _DECODED_OVERHEAD_BYTES: Final = 384
-_OFFSET_BITS: Final = 32
-_OFFSET_MASK: Final = 0xFFFF_FFFF
+_POSITION_BITS: Final = 32
+_POSITION_MASK: Final = 0xFFFF_FFFF
 
 _fingerprints_of = attrgetter("fingerprints")
 
 
-class _Leaf:
-    """The locations of some neighboring keys, and the last byte of each key's hash."""
+class Leaf:
+    """The locations of some neighboring keys, and the last byte of each key's CRC-32."""
 
     __slots__ = ("locations", "fingerprints", "is_sorted")
 
-    def __init__(self, keys: list[bytes], locations: list[int]) -> None:
-        """Takes the keys in order."""
-        self.locations = array("Q", locations)
-        self.fingerprints = _fingerprint(keys)
-        self.is_sorted = True
+    def __init__(self, locations: array[int], fingerprints: bytearray, is_sorted: bool) -> None:
+        self.locations = locations
+        self.fingerprints = fingerprints
+        self.is_sorted = is_sorted
+
+
+class ColdContent(NamedTuple):
+    """The content of a cold index at one moment.
+
+    Attributes:
+        leaf_keys: The maximum number of keys in a leaf.
+        live_bytes: The size of the cold keys and their values.
+        slabs: The slabs, by number.
+        promoted: The promoted positions of each slab at that moment, in the same order.
+        bounds: The lowest key that each leaf may contain.
+        leaves: The leaves, in order.
+    """
+
+    leaf_keys: int
+    live_bytes: int
+    slabs: dict[int, Slab]
+    promoted: list[array[int]]
+    bounds: list[bytes]
+    leaves: list[Leaf]
 
 
 class ColdIndex:
@@ -53,38 +74,61 @@ class ColdIndex:
 
     Attributes:
         count: The number of keys. Read only.
-        slab_bytes: The size of all slabs. Read only.
+        live_bytes: The size of these keys and their values. Read only.
+        slab_records: The number of records in all slabs, which includes promoted ones. Read only.
+        slab_bytes: The size of their keys and values. Read only.
     """
 
-    __slots__ = ("count", "slab_bytes", "_leaf_keys", "_bounds", "_leaves", "_slabs", "_slab_number", "_sparse",
-                 "_newest_revision", "_cache", "_cache_by_key", "_cache_bytes")  # fmt: skip
+    __slots__ = ("count", "live_bytes", "slab_records", "slab_bytes", "_leaf_keys", "_bounds", "_leaves", "_slabs",
+                 "_slab_number", "_sparse", "_newest_revision", "_is_shared", "_cache", "_cache_by_key",
+                 "_cache_bytes")  # fmt: skip
 
     def __init__(self, leaf_keys: int) -> None:
-        self.count = self.slab_bytes = 0
+        self.count = self.live_bytes = self.slab_records = self.slab_bytes = 0
         self._leaf_keys = leaf_keys
         self._bounds = [b""]
-        self._leaves = [_Leaf([], [])]
+        self._leaves = [_build_leaf([], [])]
         self._slabs: dict[int, Slab] = {}
         self._slab_number = 0  # numbers are never reused, so a location always means the same record
         self._sparse: deque[int] = deque()  # the slabs in which at most half of the records are still cold
-        self._newest_revision = 0  # of all batches in slabs
+        self._newest_revision = 0  # no record is newer, except base records, which every read sees
+        self._is_shared = False
         self._cache: dict[int, KeyValue] = {}  # by location
         self._cache_by_key: dict[bytes, KeyValue] = {}  # those of its records that `find` has returned
         self._cache_bytes = 0
+
+    # -- snapshots --------------------------------------------------------------------------------------------------
+
+    def share(self) -> ColdContent:
+        """Returns the current content. Until `end_sharing`, `pop` copies a leaf before it changes it; do not call `add`."""
+        self._is_shared = True
+        promoted = [slab.promoted[:] for slab in self._slabs.values()]
+        return ColdContent(
+            self._leaf_keys, self.live_bytes, dict(self._slabs), promoted, list(self._bounds), list(self._leaves)
+        )
+
+    def end_sharing(self) -> None:
+        self._is_shared = False
+
+    def load(self, content: ColdContent) -> None:
+        """Fills an empty index, which takes ownership of the content."""
+        self._leaf_keys, self.live_bytes = content.leaf_keys, content.live_bytes
+        self._bounds, self._leaves = content.bounds, content.leaves
+        for (number, slab), promoted in zip(content.slabs.items(), content.promoted, strict=True):
+            slab.promoted = promoted
+            self._add_slab(number, slab)
+            if 2 * len(promoted) >= slab.count:
+                self._sparse.append(number)
 
     # -- changes ----------------------------------------------------------------------------------------------------
 
     def add(self, slab: Slab, keys: list[bytes]) -> None:
         """Adds all records of a slab. `keys` are their keys in the same order, and must not be in the index."""
-        self._slab_number += 1
-        self._slabs[self._slab_number] = slab
-        slab.cold_count = len(keys)
-        self.count += len(keys)
-        self.slab_bytes += slab.size_bytes
-        if slab.revisions:
-            self._newest_revision = max(self._newest_revision, slab.revisions[-1])
-        base = self._slab_number << _OFFSET_BITS
-        keys, locations = _sort_by_key(keys, [base + offset for offset in slab.offsets])
+        assert not self._is_shared
+        self._add_slab(self._slab_number + 1, slab)
+        self.live_bytes += slab.size_bytes
+        base = self._slab_number << _POSITION_BITS
+        keys, locations = _sort_by_key(keys, list(range(base, base + slab.count)))
         # If keys are created in ascending order, most of them follow the last leaf that they concern. They get new leaves.
         last = bisect_right(self._bounds, keys[-1]) - 1
         present = self._sorted_leaf(last).locations
@@ -96,17 +140,27 @@ class ColdIndex:
             number = bisect_right(self._bounds, key) - 1
             leaf = self._leaves[number]
             leaf.locations.append(location)
-            leaf.fingerprints.append(hash(key) & 0xFF)
+            leaf.fingerprints.append(crc32(key) & 0xFF)
             leaf.is_sorted = False
             if len(leaf.locations) > self._leaf_keys:
                 self._sort_and_split(number)
+
+    def _add_slab(self, number: int, slab: Slab) -> None:
+        """Registers a slab, whose number must be the highest so far."""
+        self._slab_number = number
+        self._slabs[number] = slab
+        self.count += slab.count - len(slab.promoted)
+        self.slab_records += slab.count
+        self.slab_bytes += slab.size_bytes
+        self._newest_revision = max(self._newest_revision, slab.revisions[-1])
 
     def _insert_leaves(self, number: int, keys: list[bytes], locations: list[int]) -> None:
         """Inserts as few leaves of equal size as possible before leaf `number`. The keys are in order."""
         leaf_count = -(-len(keys) // self._leaf_keys)
         size = -(-len(keys) // leaf_count)
         self._leaves[number:number] = [
-            _Leaf(keys[start : start + size], locations[start : start + size]) for start in range(0, len(keys), size)
+            _build_leaf(keys[start : start + size], locations[start : start + size])
+            for start in range(0, len(keys), size)
         ]
         self._bounds[number:number] = keys[::size]
 
@@ -125,6 +179,8 @@ class ColdIndex:
         position = self._position_in(leaf, key)
         if position < 0:
             return None
+        if self._is_shared:
+            leaf = self._leaves[number] = Leaf(leaf.locations[:], leaf.fingerprints[:], leaf.is_sorted)
         location = leaf.locations.pop(position)
         del leaf.fingerprints[position]
         if number and not leaf.locations:
@@ -132,11 +188,13 @@ class ColdIndex:
             del self._bounds[number]
         self.count -= 1
         self._cache_by_key.pop(key, None)
-        slab = self._slabs[location >> _OFFSET_BITS]
-        slab.cold_count -= 1
-        if slab.cold_count == len(slab.offsets) // 2:
-            self._sparse.append(location >> _OFFSET_BITS)
-        return slab.record_at(location & _OFFSET_MASK)
+        slab = self._slabs[location >> _POSITION_BITS]
+        insort(slab.promoted, location & _POSITION_MASK)
+        if len(slab.promoted) == (slab.count + 1) // 2:
+            self._sparse.append(location >> _POSITION_BITS)
+        kv = slab.record_at(location & _POSITION_MASK)
+        self.live_bytes -= len(key) + kv.size_bytes
+        return kv
 
     def sparse_slab(self) -> Slab | None:
         """Returns a slab in which at most half of the records are still cold."""
@@ -144,7 +202,9 @@ class ColdIndex:
 
     def drop_sparse_slab(self) -> None:
         """Forgets the slab that `sparse_slab` returns. Its keys must have been removed."""
-        self.slab_bytes -= self._slabs.pop(self._sparse.popleft()).size_bytes
+        slab = self._slabs.pop(self._sparse.popleft())
+        self.slab_records -= slab.count
+        self.slab_bytes -= slab.size_bytes
 
     def free(self, budget: int) -> int:
         """Frees about `budget` records of a discarded index. Returns the rest of the budget."""
@@ -153,7 +213,7 @@ class ColdIndex:
             self._leaves.pop()
             budget -= 1
         while self._slabs and budget > 0:
-            budget -= len(self._slabs.popitem()[1].offsets)
+            budget -= self._slabs.popitem()[1].count
         return budget
 
     # -- reads ------------------------------------------------------------------------------------------------------
@@ -214,29 +274,29 @@ class ColdIndex:
         number = bisect_right(self._bounds, key) - 1
         return number, bisect_left(self._sorted_leaf(number).locations, key, key=self._key_at)
 
-    def _sorted_leaf(self, number: int) -> _Leaf:
+    def _sorted_leaf(self, number: int) -> Leaf:
         leaf = self._leaves[number]
         if not leaf.is_sorted and leaf.locations:
             self._sort_and_split(number)
         return self._leaves[number]
 
-    def _position_in(self, leaf: _Leaf, key: bytes) -> int:
+    def _position_in(self, leaf: Leaf, key: bytes) -> int:
         """Returns the position of a key in a leaf, or -1."""
-        fingerprint = hash(key) & 0xFF
+        fingerprint = crc32(key) & 0xFF
         position = leaf.fingerprints.find(fingerprint)
         while position >= 0 and self._key_at(leaf.locations[position]) != key:
             position = leaf.fingerprints.find(fingerprint, position + 1)
         return position
 
     def _key_at(self, location: int) -> bytes:
-        return self._slabs[location >> _OFFSET_BITS].key_at(location & _OFFSET_MASK)
+        return self._slabs[location >> _POSITION_BITS].key_at(location & _POSITION_MASK)
 
     def _keys_at(self, locations: Sequence[int]) -> list[bytes]:
         slabs = self._slabs
-        return [slabs[location >> _OFFSET_BITS].key_at(location & _OFFSET_MASK) for location in locations]
+        return [slabs[location >> _POSITION_BITS].key_at(location & _POSITION_MASK) for location in locations]
 
     def _revision_at(self, location: int) -> int:
-        return self._slabs[location >> _OFFSET_BITS].revision_at(location & _OFFSET_MASK)
+        return self._slabs[location >> _POSITION_BITS].revisions[location & _POSITION_MASK]
 
     def _decode(self, location: int) -> KeyValue:
         """Decodes a record, and caches it."""
@@ -244,35 +304,39 @@ class ColdIndex:
             self._cache.clear()
             self._cache_by_key.clear()
             self._cache_bytes = 0
-        kv = self._cache[location] = self._slabs[location >> _OFFSET_BITS].record_at(location & _OFFSET_MASK)
+        kv = self._cache[location] = self._slabs[location >> _POSITION_BITS].record_at(location & _POSITION_MASK)
         self._cache_bytes += len(kv.key) + kv.size_bytes + _DECODED_OVERHEAD_BYTES
         return kv
 
     def check_invariants(self) -> None:
         """Raises AssertionError if an invariant is broken. For tests."""
-        counts = dict.fromkeys(self._slabs, 0)
+        positions = {number: list(slab.promoted) for number, slab in self._slabs.items()}
         assert self._bounds[0] == b"" and len(self._bounds) == len(self._leaves)
         for number, leaf in enumerate(self._leaves):
             keys = self._keys_at(leaf.locations)
             assert (keys or not number) and len(dict.fromkeys(keys)) == len(keys) <= self._leaf_keys
             assert all(bisect_right(self._bounds, key) - 1 == number for key in keys)
-            assert list(leaf.fingerprints) == [hash(key) & 0xFF for key in keys]
+            assert list(leaf.fingerprints) == [crc32(key) & 0xFF for key in keys]
             assert not leaf.is_sorted or keys == sorted(keys)
             for location in leaf.locations:
-                counts[location >> _OFFSET_BITS] += 1
-        assert self.count == sum(counts.values())
+                positions[location >> _POSITION_BITS].append(location & _POSITION_MASK)
+        records = self.select(b"", None)
+        assert (self.count, self.live_bytes) == (len(records), sum(len(kv.key) + kv.size_bytes for kv in records))
+        assert self.slab_records == sum(slab.count for slab in self._slabs.values())
         assert self.slab_bytes == sum(slab.size_bytes for slab in self._slabs.values())
         for number, slab in self._slabs.items():
-            assert slab.cold_count == counts[number]
-            assert (number in self._sparse) == (slab.cold_count <= len(slab.offsets) // 2)
+            assert sorted(positions[number]) == list(range(slab.count))
+            assert (number in self._sparse) == (2 * len(slab.promoted) >= slab.count)
 
 
-def _fingerprint(keys: list[bytes]) -> bytearray:
-    """Returns `hash(key) & 0xFF` for each key."""
-    return bytearray(pack(f"<{len(keys)}q", *map(hash, keys))[::8])
+def _build_leaf(keys: list[bytes], locations: list[int]) -> Leaf:
+    """Returns a leaf for keys that are in order."""
+    return Leaf(array("Q", locations), bytearray([crc32(key) & 0xFF for key in keys]), True)
 
 
 def _sort_by_key(keys: list[bytes], locations: list[int]) -> tuple[list[bytes], list[int]]:
     """Sorts both lists by the keys."""
+    if keys == sorted(keys):
+        return keys, locations
     order = sorted(range(len(keys)), key=keys.__getitem__)
     return [keys[position] for position in order], [locations[position] for position in order]

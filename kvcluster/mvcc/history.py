@@ -72,9 +72,9 @@ class EventHistory:
         if len(self._newest) == self._size:
             self._condense_old_revisions(self._size)
 
-    def append_slab(self, slab: Slab) -> None:
-        """Adds the past revisions of a slab that has one record in each, and no gaps."""
-        remaining = len(slab.revisions)
+    def append_slab(self, slab: Slab, revision_count: int) -> None:
+        """Adds past revisions whose records are in a slab."""
+        remaining = revision_count
         self.last += remaining
         while remaining:
             count = min(remaining, self._size - len(self._newest))

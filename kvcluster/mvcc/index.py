@@ -34,11 +34,11 @@ from typing import Final
 
 from sortedcontainers import SortedList
 
-from kvcluster.mvcc.cold_index import ColdIndex
+from kvcluster.mvcc.cold_index import ColdContent, ColdIndex
 from kvcluster.mvcc.keyindex import Versions, as_list, count_superseded, newest_of, version_at, version_before
 from kvcluster.mvcc.limits import TierLimits
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue
-from kvcluster.mvcc.slabs import BATCH, MAX_RECORD_BYTES, RECORD, Slab
+from kvcluster.mvcc.slabs import Slab, build_slab, fits_in_slab
 
 # A range_end of one zero byte means every key from `key` on (etcd: RangeRequest.range_end in rpc.proto).
 FROM_KEY: Final = b"\x00"
@@ -201,32 +201,41 @@ class KeyIndex:
 
     # -- tiers ------------------------------------------------------------------------------------------------------
 
-    def load_slab(self, slab: Slab, keys: list[bytes]) -> None:
-        """Adds the records of a slab from a snapshot. `keys` are their keys, which the index must not contain."""
-        self.cold.add(slab, keys)
-        self.size_bytes += slab.payload_bytes + len(keys) * VERSION_OVERHEAD_BYTES
+    def load_cold(self, content: ColdContent) -> None:
+        """Fills an empty index with the cold keys of a snapshot."""
+        self.cold.load(content)
+        self.size_bytes = self._cold_bytes
+
+    def load_as_slab(self, kvs: list[KeyValue]) -> None:
+        """Adds base records from a snapshot as cold keys. The index must not contain their keys."""
+        slab = build_slab(kvs)
+        self.cold.add(slab, [kv.key for kv in kvs])
+        self.size_bytes += slab.size_bytes + slab.count * VERSION_OVERHEAD_BYTES
 
     @property
     def hot_bytes(self) -> int:
-        """The part of `size_bytes` that is not in slabs. An estimate, because slabs also contain promoted records."""
-        uncounted_bytes = VERSION_OVERHEAD_BYTES - RECORD.size - BATCH.size
-        return max(0, self.size_bytes - self.cold.slab_bytes - self.cold.count * uncounted_bytes)
+        """The part of `size_bytes` that belongs to hot keys."""
+        return self.size_bytes - self._cold_bytes
+
+    @property
+    def _cold_bytes(self) -> int:
+        return self.cold.live_bytes + self.cold.count * VERSION_OVERHEAD_BYTES
 
     def is_hot(self, key: bytes) -> bool:
         return key in self.tables[hash(key) & _MASK]
 
     def can_demote(self, kv: KeyValue) -> bool:
         """Returns whether a record has created its key, is its only version, and is small and uncompressed."""
-        key = kv.key
-        is_only_version = kv.version == 1 and self.tables[hash(key) & _MASK].get(key) is kv
-        return is_only_version and len(key) + kv.size_bytes <= MAX_RECORD_BYTES and not kv.is_packed
+        return kv.version == 1 and self.tables[hash(kv.key) & _MASK].get(kv.key) is kv and fits_in_slab(kv)
 
-    def demote(self, slab: Slab, keys: list[bytes]) -> None:
-        """Replaces the hot records of `keys` by those of the slab, which has the same records in the same order."""
+    def demote(self, kvs: list[KeyValue]) -> Slab:
+        """Moves hot records, which are whole revisions in order, to a new slab."""
+        slab, keys = build_slab(kvs), [kv.key for kv in kvs]
         for key in keys:
             del self.tables[hash(key) & _MASK][key]
             self.live.remove(key)
         self.cold.add(slab, keys)
+        return slab
 
     def promote(self, key: bytes) -> KeyValue | None:
         """Makes a cold key hot, and returns its record. Returns None if the key is not cold."""
@@ -319,19 +328,21 @@ class KeyIndex:
         # Two sorted runs, which the sort merges in one pass, in C.
         return iter(sorted([*live, *_between(self.dead, key, range_end)]))
 
-    def walk(self) -> Iterator[Versions]:
-        """Yields the versions of all keys, in key order.
+    def walk(self, *, only_hot: bool = False) -> Iterator[Versions]:
+        """Yields the versions of all keys, or of the hot ones, in key order.
 
         Meanwhile keys may be changed and move between the tiers, but not be compacted. Such changes may be missed.
         """
         key = b""
-        while found := self._versions_from(key):
+        while found := self._versions_from(key, only_hot):
             yield from found
             key = newest_of(found[-1]).key + b"\0"  # the smallest key after the last one visited
 
-    def _versions_from(self, key: bytes) -> list[Versions]:
+    def _versions_from(self, key: bytes, only_hot: bool) -> list[Versions]:
         """Returns the versions of the next STRIDE keys from `key` on."""
         keys = sorted([*islice(self.live.irange(key), STRIDE), *islice(self.dead.irange(key), STRIDE)])[:STRIDE]
+        if only_hot:
+            return [self.versions_of(found) for found in keys]
         cold = {kv.key: kv for kv in self.cold.select(key, keys[-1] if len(keys) == STRIDE else None, STRIDE)}
         return [cold.get(found) or self.versions_of(found) for found in sorted([*keys, *cold])[:STRIDE]]
 

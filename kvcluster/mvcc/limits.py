@@ -9,8 +9,8 @@ class TierLimits(NamedTuple):
     """Sizes of the hot and the cold tier. Clients cannot observe them, so they may differ between members.
 
     Attributes:
-        min_keys: A store with at most this many live keys demotes none. A snapshot with at most this many base records
-            and revisions is loaded as hot records.
+        min_keys: A store with at most this many live keys demotes none. The base records of a snapshot become cold
+            only if it has more records and revisions than this.
         hot_revisions: The records of this many of the newest revisions stay hot, because watchers still read them.
         slab_records: The number of records at which a slab is full: about a millisecond of work.
         min_slab_records: Fewer records than this stay hot, because a slab has costs of its own.

@@ -1,23 +1,24 @@
 """The snapshot format of the MVCC store, encoded in one call or incrementally while the store is in use.
 
-Layout, little endian (version 1):
+Layout, little endian:
 
     header   magic "kvms" | version u16 | reserved u16 | crc32 of the body u32 | length of the body u64
-    body     revision i64 | compacted revision i64 | number of base records u64 | number of batches u64
+    body     revision i64 | compacted revision i64 | number of base records u64 | number of revisions u64
+             cold:       only in version 2: the slabs and their index (cold_snapshot.py)
              base:       the live key-value pairs at the compacted revision that were last changed before it, sorted
              batches:    for each revision from the compacted one (or 2) to the current one: count u32, records
     record   key length u32 | value length u32 | create, mod, version, lease i64 | key | value
 
 The base records serve reads at the compacted revision; the batches replay every later revision and form the history. Versions
-that a compaction has made invisible are not written even if they are not freed yet, so all members write the same bytes.
+that a compaction has made invisible are not written even if they are not freed yet, so version 1 is the same on all members.
+
+Version 2 is for a store with slabs (tiering.py). Its base leaves out the cold keys, and a reference replaces the batches that
+are in a slab: count 0 u32 | number of the slab u32. It stands for the slab's revisions up to their next gap.
 
 `SnapshotEncoder` and `SnapshotDecoder` work in steps, with the bytes in chunks. The encoder writes the state of the revision at
 which it began. Versions never change, so the store only has to keep them meanwhile: it delays its physical compaction. Keys that
-are added, deleted or put again do not affect the encoder, which visits all keys in order and reads at the old revision.
-`encode_snapshot` produces the same bytes in one call.
-
-Slabs (slabs.py) have the same layout. The encoder takes over those of the history as they are. In a large snapshot, the
-decoder makes slabs of base records and of records that create their keys, and reads only their headers and keys.
+are added, deleted or put again do not affect the encoder, which visits the keys in order and reads at the old revision.
+`encode_snapshot` writes version 1 in one call.
 
 The decoder validates the length, then each record, and finally the checksum. Any corruption and unknown
 versions raise CorruptSnapshotError. Its results may be used only after the last step.
@@ -32,12 +33,14 @@ from zlib import crc32
 
 from kvcluster.errors import CorruptSnapshotError
 from kvcluster.mvcc.chunks import ChunkReader
+from kvcluster.mvcc.cold_snapshot import encode_cold_section, read_cold_section
 from kvcluster.mvcc.history import EventHistory, records_of
 from kvcluster.mvcc.index import KeyIndex
 from kvcluster.mvcc.keyindex import version_at
 from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits
 from kvcluster.mvcc.records import KeyValue
-from kvcluster.mvcc.slabs import BATCH, RECORD, Run, Slab, encode_record, scan_base, scan_creations
+from kvcluster.mvcc.slabs import Slab, fits_in_slab
+from kvcluster.mvcc.tiering import Tiering
 
 MAX_STEP_BYTES: Final = 1 << 20
 """Maximum step size, in bytes of records. One record is always processed, however large."""
@@ -57,9 +60,13 @@ FIRST_CHANGE: Final = 2
 """The revision of a store's first change."""
 
 _MAGIC: Final = b"kvms"
-_VERSION: Final = 1
+_PLAIN: Final = 1
+_TIERED: Final = 2
 _HEADER: Final = Struct("<4sHHIQ")
 _COUNTS: Final = Struct("<qqQQ")
+_BATCH: Final = Struct("<I")
+_RECORD: Final = Struct("<IIqqqq")
+_SLAB_NUMBER: Final = Struct("<I")
 _SINGLE: Final = Struct("<IIIqqqq")
 """The header of a batch of one record, followed by the header of the record."""
 
@@ -104,23 +111,30 @@ def encode_versions(versions: Iterable[KeyValue], compacted_revision: int, bump_
 def _encode(
     base: Sequence[KeyValue], batches: Sequence[Sequence[KeyValue]], revision: int, compacted_revision: int
 ) -> bytes:
-    pieces = list(map(encode_record, base))
+    pieces = list(map(_encode_record, base))
     for kvs in batches:
-        pieces.append(BATCH.pack(len(kvs)))
-        pieces += map(encode_record, kvs)
+        pieces.append(_BATCH.pack(len(kvs)))
+        pieces += map(_encode_record, kvs)
     body = _COUNTS.pack(revision, compacted_revision, len(base), len(batches)) + b"".join(pieces)
-    return _HEADER.pack(_MAGIC, _VERSION, 0, crc32(body), len(body)) + body
+    return _HEADER.pack(_MAGIC, _PLAIN, 0, crc32(body), len(body)) + body
+
+
+def _encode_record(kv: KeyValue) -> bytes:
+    key, value = kv.key, kv.value
+    fields = _RECORD.pack(len(key), len(value), kv.create_revision, kv.mod_revision, kv.version, kv.lease)
+    return b"".join((fields, key, value))
 
 
 class SnapshotEncoder:
-    """Incremental form of `encode_snapshot`, which produces chunks. Created by Store.begin_snapshot.
+    """Encodes a snapshot in steps, as chunks. Created by Store.begin_snapshot.
 
     When `step` has returned False, the joined `chunks` are the snapshot. They are never joined here, because
     allocating, filling and freeing a large block of memory is slow. Until the last step, the store must not free any
-    version that was visible when the encoder was created.
+    version that was visible when the encoder was created, and must not create or dissolve a slab.
     """
 
-    __slots__ = ("chunks", "size_bytes", "_buffer", "_index", "_history", "_revision", "_compacted_revision", "_work")
+    __slots__ = ("chunks", "size_bytes", "_buffer", "_index", "_history", "_revision", "_compacted_revision", "_cold",
+                 "_work")  # fmt: skip
 
     def __init__(self, index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int) -> None:
         self.chunks: list[bytes] = [b""]  # the first is for the header, which is written last
@@ -130,6 +144,7 @@ class SnapshotEncoder:
         self._history = history
         self._revision = revision
         self._compacted_revision = compacted_revision
+        self._cold = index.cold.share()
         self._work = self._write()
 
     def step(self, budget: int) -> bool:
@@ -152,13 +167,16 @@ class SnapshotEncoder:
 
     def _write(self) -> Iterator[int]:
         """Encodes the snapshot, and yields the number of bytes processed after each small step."""
+        if self._cold.slabs:
+            for data in encode_cold_section(self._cold):
+                yield self._share(data) // ENCODED_SPEEDUP if len(data) >= SHARED_BYTES else self._add(data)
         base = 0
         if self._compacted_revision > 0:
-            for versions in self._index.walk():
+            for versions in self._index.walk(only_hot=True):
                 kv = version_at(versions, self._compacted_revision)
                 if kv is not None and kv.mod_revision < self._compacted_revision:
                     base += 1
-                    yield self._add(encode_record(kv))
+                    yield self._add(_encode_record(kv))
                 else:
                     yield 0
         first = max(self._compacted_revision, FIRST_CHANGE)
@@ -171,21 +189,22 @@ class SnapshotEncoder:
             checksum = crc32(chunk, checksum)
             yield len(chunk) // ENCODED_SPEEDUP
         length = len(counts) + self.size_bytes
-        self.chunks[0] = _HEADER.pack(_MAGIC, _VERSION, 0, checksum, length) + counts
+        self.chunks[0] = _HEADER.pack(_MAGIC, _TIERED if self._cold.slabs else _PLAIN, 0, checksum, length) + counts
         self.size_bytes += len(self.chunks[0])
 
     def _write_batches(self, revision: int, end: int) -> Iterator[int]:
         """Encodes the revisions from `revision` up to `end`."""
+        numbers = {id(slab): number for number, slab in self._cold.slabs.items()}
         while revision < end:
             for slot in self._history.slots(revision, min(STRIDE, end - revision)):
                 if isinstance(slot, Slab):
-                    data, revision = slot.encoded_batches(revision, end)
-                    yield self._share(data) // ENCODED_SPEEDUP if len(data) >= SHARED_BYTES else self._add(data)
+                    revision = slot.next_gap(revision)
+                    yield self._add(_BATCH.pack(0) + _SLAB_NUMBER.pack(numbers[id(slot)]))
                     break
                 kvs = records_of(slot)
-                self._add(BATCH.pack(len(kvs)))
+                self._add(_BATCH.pack(len(kvs)))
                 for kv in kvs:
-                    yield self._add(encode_record(kv))
+                    yield self._add(_encode_record(kv))
                 revision += 1
 
     def _add(self, data: bytes) -> int:
@@ -215,7 +234,7 @@ class SnapshotDecoder:
         "compacted_revision",
         "_source",
         "_limits",
-        "_slab_records",
+        "_slabs",
         "_work",
         "_left_records",
         "_left_bytes",
@@ -228,7 +247,7 @@ class SnapshotDecoder:
         self._left_records = self._left_bytes = 0  # the remaining budget of the current step
         self._source = source
         self._limits = limits
-        self._slab_records = 0  # the maximum size of a slab; 0 if the snapshot is too small to have any
+        self._slabs: dict[int, Slab] = {}  # those of the cold section, by number
         self._work = self._read()
 
     def step(self, budget: int) -> bool:
@@ -242,96 +261,98 @@ class SnapshotDecoder:
                     return True
         except EOFError as error:
             raise CorruptSnapshotError("corrupt store snapshot: the body ends too early") from error
+        except (LookupError, ValueError) as error:  # the cold section is used before its checksum is compared
+            raise CorruptSnapshotError("corrupt store snapshot: the slabs and their index do not agree") from error
         return False
 
     def _read(self) -> Iterator[int]:
         """Decodes the snapshot, and yields the number of bytes processed after each small step."""
         source = self._source
-        checksum = _check_header(source)
-        yield from self._read_body()
+        version, checksum = _check_header(source)
+        yield from self._read_body(version)
         if source.remaining_bytes:
             raise CorruptSnapshotError(f"corrupt store snapshot: {source.remaining_bytes} unexpected bytes at the end")
         if source.checksum() != checksum:
             raise CorruptSnapshotError("corrupt store snapshot: the checksum does not match")
 
-    def _read_body(self) -> Iterator[int]:
+    def _read_body(self, version: int) -> Iterator[int]:
         source = self._source
         self.revision, self.compacted_revision, base, batches = _COUNTS.unpack(source.read(_COUNTS.size))
         first = max(self.compacted_revision, FIRST_CHANGE)
         if batches != self.revision - first + 1:
             raise CorruptSnapshotError(f"corrupt store snapshot: {batches} revisions from {first} to {self.revision}")
-        if base + batches > self._limits.min_keys:
-            self._slab_records = self._limits.slab_records
-        yield from self._read_base(base)
+        if version == _TIERED:
+            content = yield from read_cold_section(source)
+            self.index.load_cold(content)
+            self._slabs = content.slabs
+        is_large = base + batches > self._limits.min_keys
+        yield from self._read_base(base, is_large)
         history = self.history = EventHistory(first)
-        hot_limit = 1  # it doubles while no slab is found, so that searching for one costs little
+        # Python's allocator would keep the memory of the hot records if they were all demoted after the last one.
+        tiering = Tiering(self.index, history, self._limits) if is_large and version == _PLAIN else None
         while history.last < self.revision:
-            if size_bytes := self._read_creations():
-                hot_limit = 1
+            if size_bytes := self._read_single_changes(self._limits.slab_records if tiering else ALL):
                 yield size_bytes
-                continue
-            hot_limit = min(2 * hot_limit, self._slab_records) or ALL
-            if size_bytes := self._read_single_changes(hot_limit):
-                yield size_bytes
-                continue
-            revision = history.last + 1
-            (count,) = BATCH.unpack(source.read(BATCH.size))
-            kvs = []
-            for _ in range(count):
-                kv = self._read_record()
-                if kv.mod_revision != revision:
-                    raise CorruptSnapshotError(
-                        f"corrupt store snapshot: mod_revision {kv.mod_revision} in revision {revision}"
-                    )
-                kvs.append(kv)
-                yield len(kv.value)
-            if not kvs:
-                raise CorruptSnapshotError(f"corrupt store snapshot: revision {revision} is empty")
-            history.append_records(kvs if len(kvs) > 1 else kvs[0])
+            else:
+                yield from self._read_batch()
+            while tiering and tiering.step(self.compacted_revision):
+                yield MAX_STEP_BYTES
         if first == self.compacted_revision:
             for kvs in history.records(first, 1):
                 for kv in kvs:
                     self.index.compact_key(kv.key, first)
                     yield 0
 
-    def _read_base(self, count: int) -> Iterator[int]:
-        while count:
-            run = scan_base(*self._unread(), min(count, self._slab_records, self._left_records))
-            if self._load_run(run) is not None:
-                count -= len(run.keys)
-                yield run.end - run.begin
-                continue
-            for _ in range(len(run.keys) or 1):
-                count -= 1
-                yield len(self._read_record().value)
+    def _read_base(self, count: int, is_large: bool) -> Iterator[int]:
+        """Reads the base records. Those of a large store become cold."""
+        index, limits = self.index, self._limits
+        small: list[KeyValue] = []
+        for _ in range(count):
+            kv = self._read_record()
+            # A key that was promoted while the snapshot was written may be in both sections.
+            if not self._slabs or index.cold.find(kv.key) is None:
+                if is_large and kv.version and fits_in_slab(kv):
+                    small.append(kv)
+                else:
+                    index.load([kv])
+            if len(small) == limits.slab_records:
+                index.load_as_slab(small)
+                small = []
+            yield kv.size_bytes
+        index.load(small)
 
-    def _read_creations(self) -> int:
-        """Reads revisions that each create one key as a slab. Returns the number of bytes read, which may be 0."""
-        first = self.history.last + 1
-        revisions = range(first, min(first + min(self._slab_records, self._left_records), self.revision + 1))
-        # A record that creates its key can have earlier versions only if the newest of them is a tombstone.
-        is_known = self.index.is_hot if self.index.dead else None
-        run = scan_creations(*self._unread(), revisions, is_known)
-        slab = self._load_run(run)
-        if slab is None:
-            return 0
-        self.history.append_slab(slab)
-        return run.end - run.begin
+    def _read_batch(self) -> Iterator[int]:
+        """Reads the records of the next revision, or a reference to a slab."""
+        revision = self.history.last + 1
+        (count,) = _BATCH.unpack(self._source.read(_BATCH.size))
+        if not count:
+            yield self._read_slab_reference(revision)
+            return
+        kvs = []
+        for _ in range(count):
+            kv = self._read_record()
+            if kv.mod_revision != revision:
+                raise CorruptSnapshotError(
+                    f"corrupt store snapshot: mod_revision {kv.mod_revision} in revision {revision}"
+                )
+            self.index.load([kv])
+            kvs.append(kv)
+            yield kv.size_bytes
+        self.history.append_records(kvs if len(kvs) > 1 else kvs[0])
 
-    def _unread(self) -> tuple[bytes, int, int]:
-        """Returns the current chunk, and the offsets between which this step may read it."""
-        data, begin, end = self._source.unread()
-        return data, begin, min(end, begin + self._left_bytes)
-
-    def _load_run(self, run: Run) -> Slab | None:
-        """Consumes a run and adds it to the index as a slab, unless it is too short."""
-        if len(run.keys) < self._limits.min_slab_records:
-            return None
-        slab = run.to_slab()
-        self.index.load_slab(slab, run.keys)
-        self._source.skip(run.end - run.begin)
-        self._left_records -= len(run.keys) - 1  # `step` counts one more record
-        return slab
+    def _read_slab_reference(self, first: int) -> int:
+        """Adds revisions of a slab to the history, and their promoted records to the index. Returns the bytes decoded."""
+        if not self._slabs:
+            raise CorruptSnapshotError(f"corrupt store snapshot: revision {first} is empty")
+        slab = self._slabs[_SLAB_NUMBER.unpack(self._source.read(_SLAB_NUMBER.size))[0]]
+        end = slab.next_gap(first)
+        if not first < end <= self.revision + 1:
+            raise CorruptSnapshotError(f"corrupt store snapshot: revision {first} is not in its slab")
+        self.history.append_slab(slab, end - first)
+        promoted = slab.promoted_records(first, end)
+        self.index.load(promoted)
+        self._left_records -= len(promoted)
+        return sum(kv.size_bytes for kv in promoted)
 
     def _read_single_changes(self, limit: int) -> int:
         """Reads up to `limit` revisions with one change as hot records, within this step and the current chunk.
@@ -373,22 +394,22 @@ class SnapshotDecoder:
 
     def _read_record(self) -> KeyValue:
         read = self._source.read
-        key_length, value_length, create_revision, mod_revision, version, lease = RECORD.unpack(read(RECORD.size))
-        kv = KeyValue(read(key_length), read(value_length), create_revision, mod_revision, version, lease)
-        self.index.load([kv])
-        return kv
+        key_length, value_length, create_revision, mod_revision, version, lease = _RECORD.unpack(read(_RECORD.size))
+        return KeyValue(read(key_length), read(value_length), create_revision, mod_revision, version, lease)
 
 
-def _check_header(source: ChunkReader) -> int:
-    """Checks the header. Returns the expected checksum of the body, which comes next."""
+def _check_header(source: ChunkReader) -> tuple[int, int]:
+    """Checks the header. Returns the version and the expected checksum of the body, which comes next."""
     if source.remaining_bytes < _HEADER.size:
         raise CorruptSnapshotError(f"corrupt store snapshot: {source.remaining_bytes} bytes is too short for a header")
     magic, version, _, checksum, length = _HEADER.unpack(source.read(_HEADER.size))
     if magic != _MAGIC:
         raise CorruptSnapshotError(f"not a store snapshot: it begins with {magic!r}, not {_MAGIC!r}")
-    if version != _VERSION:
-        raise CorruptSnapshotError(f"store snapshot of version {version}; this release reads version {_VERSION}")
+    if version not in (_PLAIN, _TIERED):
+        raise CorruptSnapshotError(
+            f"store snapshot of version {version}; this release reads version {_PLAIN} or {_TIERED}"
+        )
     if source.remaining_bytes != length:
         raise CorruptSnapshotError(f"corrupt store snapshot: {source.remaining_bytes} bytes of {length}")
     source.begin_checksum()
-    return int(checksum)
+    return version, checksum

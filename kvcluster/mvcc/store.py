@@ -79,7 +79,7 @@ class Store:
         self._compaction = Compaction()
         self._tiering = Tiering(self._index, self._history, limits)
         self._old_state = DeferredFree()
-        self._is_held = False  # while a snapshot is written, nothing is freed
+        self._is_held = False  # while a snapshot is written, nothing is freed or demoted
         self._holds = 0  # number of HistoryWalks in progress, for which nothing is freed either
 
     # -- writes -----------------------------------------------------------------------------------------------------
@@ -231,7 +231,7 @@ class Store:
 
     def tier_step(self) -> bool:
         """Moves some hundred records between the hot and the cold tier. Returns whether there may be more to do."""
-        return self._tiering.step(self.compacted_revision)
+        return not self._is_held and self._tiering.step(self.compacted_revision)
 
     @property
     def cold_count(self) -> int:
@@ -241,13 +241,9 @@ class Store:
     def snapshot_cost_bytes(self) -> int:
         """Estimates the work of a snapshot, as the size of hot records that take as long to encode and write.
 
-        The slabs of the history are cheap, because they are written as they are. After a compaction that gains little,
-        because a snapshot then visits all keys to find its base records.
+        Slabs are cheap, because they are written as they are.
         """
-        index = self._index
-        if self.compacted_revision > 0:
-            return index.size_bytes
-        return index.hot_bytes + index.cold.slab_bytes // SLAB_SPEEDUP
+        return self._index.hot_bytes + self._index.cold.slab_bytes // SLAB_SPEEDUP
 
     @property
     def size_bytes(self) -> int:
@@ -270,7 +266,10 @@ class Store:
         return hash_at(self._index, revision)
 
     def snapshot(self) -> bytes:
-        """Encodes everything visible, with the history that watchers may need, as bytes with a checksum."""
+        """Encodes everything visible, with the history that watchers may need, as bytes with a checksum.
+
+        Equal stores give equal bytes, whichever of their keys are cold.
+        """
         if self._txn is not None:
             raise RuntimeError("a transaction is open")
         return encode_snapshot(self._index, self._history, self.revision, self.compacted_revision)
@@ -278,7 +277,8 @@ class Store:
     def begin_snapshot(self) -> SnapshotEncoder:
         """Starts a snapshot of the current state that is written in steps while the store is in use.
 
-        Delays physical compaction until `end_snapshot`. Raises RuntimeError while another snapshot is being written.
+        Delays physical compaction and demotion until `end_snapshot`. Raises RuntimeError while another snapshot is being
+        written.
         """
         if self._txn is not None:
             raise RuntimeError("a transaction is open")
@@ -288,8 +288,9 @@ class Store:
         return SnapshotEncoder(self._index, self._history, self.revision, self.compacted_revision)
 
     def end_snapshot(self) -> None:
-        """Allows physical compaction again, after the snapshot has been written or aborted."""
+        """Allows physical compaction and demotion again, after the snapshot has been written or aborted."""
         self._is_held = False
+        self._index.cold.end_sharing()
 
     def begin_history_walk(self) -> HistoryWalk:
         """Lists all readable versions in the order of their revisions, in steps while the store is in use.

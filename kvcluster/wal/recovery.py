@@ -23,8 +23,8 @@ SYNCED = "synced"
 CHECKSUM_BYTES = 4
 """Size of the checksum before the data of a snapshot file."""
 
-SNAPSHOT_CHUNK_BYTES = 128 << 10
-"""A snapshot file is read in chunks of this size. The store keeps many of them as they are, and frees each separately."""
+SNAPSHOT_CHUNK_BYTES = 8 << 20
+"""A snapshot file is read in chunks of this size. The store keeps the chunks that contain slabs, without copying them."""
 
 _SEGMENT_NAME = re.compile(r"(\d{8,})\.log")  # the directory may contain other logs and snapshots
 _SNAPSHOT_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snapshot")

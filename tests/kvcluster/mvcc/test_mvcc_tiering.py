@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import tracemalloc
+from contextlib import nullcontext
+from itertools import product
 from random import Random
 
 import pytest
@@ -37,6 +39,15 @@ def _decode(snapshot: bytes, limits: TierLimits, chunk_bytes: int, budget: int) 
     while decoder.step(budget):
         pass
     return decoder
+
+
+def _encode_in_steps(store: Store) -> list[bytes]:
+    """Returns the chunks of a snapshot, which contains the store's slabs."""
+    encoder = store.begin_snapshot()
+    while encoder.step(10):
+        pass
+    store.end_snapshot()
+    return encoder.chunks
 
 
 def _filled(limits: TierLimits, count: int) -> Store:
@@ -129,7 +140,9 @@ class Twins:
         if self.encoder is None:
             self.encoder, self.expected_snapshot = self.tiered.begin_snapshot(), self.hot.snapshot()
         elif not self.encoder.step(self.random.randint(1, 150)):
-            assert b"".join(self.encoder.chunks) == self.expected_snapshot
+            restored = Store.restore(b"".join(self.encoder.chunks), self.random.choice([self.limits, ALL_HOT]))
+            restored.check_invariants()
+            assert restored.snapshot() == self.expected_snapshot
             self.tiered.end_snapshot()
             self.encoder = None
 
@@ -137,7 +150,8 @@ class Twins:
         self.tiered.end_snapshot()
         self.encoder = None
         chunk_bytes, budget = self.random.choice([40, 500, 1 << 20]), self.random.choice([0, 2, 50])
-        self.tiered.adopt(_decode(self.hot.snapshot(), self.limits, chunk_bytes, budget))
+        snapshot = b"".join(_encode_in_steps(self.random.choice(self.stores)))
+        self.tiered.adopt(_decode(snapshot, self.limits, chunk_bytes, budget))
 
     def compare_everything(self) -> None:
         self.tiered.check_invariants()
@@ -176,7 +190,7 @@ def test_a_small_store_has_no_cold_keys():
     assert store.cold_count == Store.restore(store.snapshot(), limits).cold_count == 0
 
 
-def test_a_cold_key_takes_less_than_100_bytes_besides_its_key_and_value():
+def test_a_cold_key_takes_less_than_40_bytes_besides_its_key_and_value():
     tracemalloc.start()
     try:
         store = _filled(ALL_COLD, 5120)
@@ -184,7 +198,7 @@ def test_a_cold_key_takes_less_than_100_bytes_besides_its_key_and_value():
     finally:
         tracemalloc.stop()
     assert store.cold_count == 5120
-    assert used_bytes / 5120 < 16 + 256 + 100
+    assert used_bytes / 5120 < 16 + 256 + 40
 
 
 def test_a_step_demotes_one_slab():
@@ -201,37 +215,67 @@ def test_a_step_demotes_one_slab():
 
 @pytest.mark.pure
 @pytest.mark.parametrize("is_compacted", [False, True])
-def test_loading_a_snapshot_decodes_few_records(is_compacted: bool):
-    store = _filled(ALL_HOT, 3000)
+def test_a_snapshot_is_written_and_loaded_without_work_for_each_cold_key(is_compacted: bool):
+    store = Store(ALL_COLD)
+    for number in Random(1).sample(range(5120), 5120):
+        store.put(b"key %012d" % number, b"value")
+        store.tier_step()
     if is_compacted:
         store.compact(store.revision)
-    snapshot = store.snapshot()
-    decoders = []
-    calls = calls_of(lambda: decoders.append(_decode(snapshot, ALL_COLD, 128 << 10, 0)))
-    assert len([call for call in calls if call != "key_at"]) < 1000
     restored = Store(ALL_COLD)
-    restored.adopt(decoders[0])
-    assert restored.cold_count > 2950 and restored.snapshot() == snapshot
+    calls = calls_of(lambda: restored.adopt(_decode(b"".join(_encode_in_steps(store)), ALL_COLD, 1 << 20, 0)))
+    assert len(calls) < 5120 // 2
+    assert restored.cold_count == 5120 and restored.snapshot() == store.snapshot()
 
 
-def test_a_corrupt_value_in_a_slab_is_detected_before_it_can_be_read():
-    corrupt = bytearray(_filled(ALL_HOT, 600).snapshot())
-    corrupt[corrupt.index(b"%0256d" % 300) + 100] ^= 1
-    with pytest.raises(CorruptSnapshotError, match="checksum"):
-        Store.restore(bytes(corrupt), ALL_COLD)
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_the_keys_of_a_large_snapshot_without_slabs_become_cold_while_it_is_loaded(is_compacted: bool):
+    store = _filled(ALL_HOT, 1200)
+    if is_compacted:
+        store.compact(store.revision)
+    restored = Store.restore(store.snapshot(), ALL_COLD)
+    assert restored.cold_count == 1024 and restored.snapshot() == store.snapshot()
+
+
+def test_a_store_without_slabs_writes_version_1():
+    store = _filled(ALL_COLD, 100)
+    assert b"".join(_encode_in_steps(store)) == store.snapshot()
+
+
+def test_every_corrupt_byte_of_a_snapshot_with_slabs_is_detected():
+    limits = TierLimits(min_keys=0, hot_revisions=0, slab_records=3, min_slab_records=1, leaf_keys=2)
+    store = Store(limits)
+    for number in (5, 1, 3, 3, 2, 9, 8, 7, 4, 1, 9):
+        store.put(b"%d" % number, b"value", lease=number // 8)
+        store.tier_step()
+    store.compact(4)
+    snapshot = b"".join(_encode_in_steps(store))
+    assert store.cold_count and Store.restore(snapshot, limits).hash() == store.hash()
+    reserved = (6, 7)
+    for position, flipped in product(range(len(snapshot)), (0x01, 0x80)):
+        corrupt = bytearray(snapshot)
+        corrupt[position] ^= flipped
+        with nullcontext() if position in reserved else pytest.raises(CorruptSnapshotError):
+            Store.restore(bytes(corrupt), limits)
 
 
 def test_a_snapshot_shares_the_bytes_of_slabs():
     store = _filled(ALL_COLD, 2048)
-    chunks = []
-    for _ in range(2):
-        encoder = store.begin_snapshot()
-        while encoder.step(10):
-            pass
-        store.end_snapshot()
-        chunks.append(encoder.chunks[1:])
-    assert len(chunks[0]) == 4 and all(first is second for first, second in zip(*chunks, strict=True))
+    first, second = _encode_in_steps(store), _encode_in_steps(store)
+    shared = [chunk for chunk, other in zip(first, second, strict=True) if chunk is other]
+    assert sum(map(len, shared)) == 2048 * (16 + 256)
     assert store.snapshot_cost_bytes() < store.size_bytes // 16
+
+
+def test_a_loaded_store_shares_the_bytes_of_a_large_chunk():
+    snapshot = b"".join(_encode_in_steps(_filled(ALL_COLD._replace(slab_records=64), 2048)))
+    tracemalloc.start()
+    try:
+        restored = Store.restore(snapshot, ALL_COLD)
+        used_bytes = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+    assert restored.cold_count == 2048 and used_bytes < len(snapshot) // 4
 
 
 def test_slabs_are_freed_when_their_keys_have_changed():
@@ -260,13 +304,21 @@ def test_the_cache_of_decoded_records_is_limited(monkeypatch: pytest.MonkeyPatch
     assert len(store._index.cold._cache) < 20
 
 
-def test_a_busy_store_demotes_its_backlog_only_when_it_is_idle():
+def test_a_store_that_outgrows_the_limit_demotes_its_first_keys_gradually():
     store = Store(TierLimits(min_keys=100, hot_revisions=0, slab_records=10, min_slab_records=1))
-    for number in range(130):
-        store.put(b"key-%03d" % number, b"value")
-        store.tier_step()
-    assert store.cold_count == 30
+    cold_counts = {}
+    for count in range(1, 501):
+        store.put(b"key-%03d" % count, b"value")
+        while store.tier_step():
+            pass
+        cold_counts[count] = store.cold_count
+    assert [cold_counts[count] for count in (100, 130, 300, 500)] == [0, 40, 250, 500]
 
-    while store.tier_step():
-        pass
-    assert store.cold_count == 130
+
+def test_a_store_that_has_stopped_growing_demotes_no_more_keys():
+    store = _filled(TierLimits(min_keys=100, hot_revisions=0, slab_records=10, min_slab_records=1), 140)
+    assert store.cold_count == 50
+    for number in range(0, 140, 10):
+        store.put(b"key %012d" % number, b"new")
+        store.tier_step()
+    assert store.cold_count == 45

@@ -313,7 +313,9 @@ def test_other_files_in_the_directory_are_left_alone(tmp_path: Path) -> None:
     assert set(names) < {path.name for path in tmp_path.iterdir()}
 
 
-def test_a_large_snapshot_is_read_in_chunks_and_verified(tmp_path):
+@pytest.mark.pure
+def test_a_large_snapshot_is_read_in_chunks_and_verified(tmp_path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("kvcluster.wal.recovery.SNAPSHOT_CHUNK_BYTES", 128 << 10)
     data = bytes(range(251)) * 2000
     files = DirFiles(tmp_path, is_synced=False)
     storage = open_log(files)

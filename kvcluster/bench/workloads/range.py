@@ -10,37 +10,26 @@ from collections.abc import Iterator
 from kvcluster import pb
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.bench.workloads.unary import (
-    RANGE,
-    Unary,
-    cycle_requests,
-    key_numbers,
-    make_key,
-    prebuilt_request_count,
-    put_template,
-)
+from kvcluster.bench.workloads.unary import RANGE, Unary, draw_keys, make_key, put_template
 
 
 def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
-    ring = cycle_requests(RANGE, range_requests(plan, context.index))
-    return Unary(context, "ranges", ring, check=_check_found, fill=fill_requests(plan))
+    requests = draw_keys(plan, context.index, build_range_request)
+    return Unary(
+        context, "ranges", lambda caller: (RANGE, next(requests)), check=_check_found, fill=fill_requests(plan)
+    )
 
 
-def range_requests(plan: Plan, index: int) -> list[bytes]:
-    serializable = plan.consistency == "s"
-    requests = []
-    for number in key_numbers(plan, index, prebuilt_request_count(plan)):
-        range_end = b""
-        if plan.range_keys:
-            number = min(number, max(plan.key_space_size - plan.range_keys, 0))
-            range_end = make_key(plan, number + plan.range_keys - 1) + b"\x00"
-        requests.append(
-            pb.RangeRequest(
-                key=make_key(plan, number), range_end=range_end, limit=plan.range_limit, serializable=serializable
-            ).SerializeToString()
-        )
-    return requests
+def build_range_request(plan: Plan, number: int) -> bytes:
+    """Builds the request that reads the key with this number, or `range_keys` keys from it on."""
+    range_end = b""
+    if plan.range_keys:
+        number = min(number, max(plan.key_space_size - plan.range_keys, 0))
+        range_end = make_key(plan, number + plan.range_keys - 1) + b"\x00"
+    return pb.RangeRequest(
+        key=make_key(plan, number), range_end=range_end, limit=plan.range_limit, serializable=plan.consistency == "s"
+    ).SerializeToString()
 
 
 def fill_requests(plan: Plan) -> Iterator[bytes]:

@@ -7,9 +7,9 @@ message for an invalid response, or None.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
-from functools import partial
-from itertools import cycle
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache, partial
+from itertools import count
 from random import Random
 from typing import Any
 
@@ -23,8 +23,8 @@ from kvcluster.wire import Outcome
 PUT = "/etcdserverpb.KV/Put"
 RANGE = "/etcdserverpb.KV/Range"
 TXN = "/etcdserverpb.KV/Txn"
-RING = 16_384
-"""Number of requests that are built before the run and sent round-robin."""
+CACHED_KEYS = 16_384
+"""Number of keys, or requests without a value, that a worker keeps. It builds the others each time."""
 FILL_AHEAD = 256
 
 
@@ -143,13 +143,18 @@ def make_key(plan: Plan, number: int) -> bytes:
     return b"%s%0*d" % (prefix, max(plan.key_size - len(prefix), len(str(plan.key_space_size - 1))), number)
 
 
-def key_numbers(plan: Plan, index: int, count: int) -> list[int]:
-    """Returns the key numbers for a worker's requests: sequential from its own offset, or seeded random."""
+def draw_keys(plan: Plan, index: int, build: Callable[[Plan, int], bytes] = make_key) -> Iterator[bytes]:
+    """Returns an endless iterator over the keys of a worker's requests, or over what `build` makes of their numbers."""
+    return map(lru_cache(CACHED_KEYS)(partial(build, plan)), _key_numbers(plan, index))
+
+
+def _key_numbers(plan: Plan, index: int) -> Iterator[int]:
+    """Returns numbers from the whole key space: in order from the worker's own offset, or seeded random."""
+    size = plan.key_space_size
     if plan.sequential_keys:
-        start = index * plan.key_space_size // plan.workers
-        return [(start + number) % plan.key_space_size for number in range(count)]
-    rng = Random(f"{plan.seed} {index}")
-    return [rng.randrange(plan.key_space_size) for _ in range(count)]
+        return (number % size for number in count(index * size // plan.workers))
+    random = Random(f"{plan.seed} {index}").random
+    return (int(random() * size) for _ in count())
 
 
 def make_value(plan: Plan) -> bytes:
@@ -173,16 +178,3 @@ def put_template(plan: Plan) -> Template:
     """Returns the template of puts, which all have the same value."""
     value = make_value(plan)
     return Template(lambda key: pb.PutRequest(key=key, value=value).SerializeToString(), len(make_key(plan, 0)))
-
-
-def cycle_requests(path: str, requests: Iterable[bytes]) -> Source:
-    """Returns a source that cycles through the requests, shared by all callers."""
-    next_request = cycle([(path, request) for request in requests]).__next__
-    return lambda caller: next_request()
-
-
-def prebuilt_request_count(plan: Plan) -> int:
-    """Returns the number of requests to build. Sequential keys need one request for each key."""
-    if plan.sequential_keys:
-        return plan.key_space_size
-    return min(plan.total or RING, RING)

@@ -84,6 +84,13 @@ def test_requests_with_large_values_are_not_built_in_advance(workload: str):
     assert peak_bytes < 20 * plan.val_size
 
 
+@pytest.mark.parametrize("workload", ["put", "range", "mixed"])
+def test_random_keys_come_from_the_whole_key_space(workload: str):
+    plan = replace(SMALL, workload=workload, key_space_size=10_000_000)
+    source = import_workload(workload).make(WorkerContext(plan, 0, 1, Recorder(), lambda data: None))._source
+    assert len({source(0) for _ in range(20_000)}) > 19_900
+
+
 async def test_sequential_keys_and_sizes_are_as_planned():
     async with AsyncCluster(members=1) as cluster:
         plan = replace(

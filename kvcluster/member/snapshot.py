@@ -49,7 +49,10 @@ def _encode_section(section: bytes) -> bytes:
 
 
 class StateEncoder:
-    """Incremental form of `encode_state`: encodes the current state while it stays in use. Always call `close`."""
+    """Encodes the current state in steps while it stays in use. Always call `close`.
+
+    Unlike `encode_state`, it writes the store's slabs as they are, so equal states may give different bytes.
+    """
 
     __slots__ = ("_state", "_store", "_rest")
 
@@ -72,7 +75,7 @@ class StateEncoder:
         return [MAGIC + _LENGTH.pack(self._store.size_bytes), *self._store.chunks, self._rest]
 
     def close(self) -> None:
-        """Allows the store to free compacted data again."""
+        """Allows the store to free compacted data and to demote keys again."""
         self._state.store.end_snapshot()
 
 

@@ -24,6 +24,9 @@ MIN_SHARING_FACTOR: Final = 16
 Bytes that span two chunks are copied, and then exist twice. With smaller chunks, that would waste too much memory.
 """
 
+MAX_SHARED_CHUNK_BYTES: Final = 16 << 20
+"""`read_shared` shares no larger chunk. A snapshot from the leader is one chunk, which would stay in memory as a whole."""
+
 
 def encode_array(typecode: str, numbers: Sequence[int]) -> bytes:
     """Encodes numbers of a fixed size, little endian. `ChunkReader.read_array` decodes them."""
@@ -36,7 +39,7 @@ def encode_array(typecode: str, numbers: Sequence[int]) -> bytes:
 class ChunkReader:
     """Reads bytes across chunks. `remaining_bytes` (read-only) is the number of unread bytes in the section."""
 
-    __slots__ = ("remaining_bytes", "_chunks", "_chunk", "_offset", "_checked_to", "_checksum")
+    __slots__ = ("remaining_bytes", "_chunks", "_chunk", "_offset", "_checked_to", "_checksum", "_is_shared")
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
         self.remaining_bytes = 0
@@ -45,6 +48,7 @@ class ChunkReader:
         self._offset = 0
         self._checked_to = 0
         self._checksum = 0
+        self._is_shared: bool | None = None  # whether `read_shared` shares the current chunk; None until it has decided
 
     def begin_section(self, size_bytes: int) -> None:
         self.remaining_bytes = size_bytes
@@ -78,9 +82,14 @@ class ChunkReader:
         return numbers
 
     def read_shared(self, count: int) -> tuple[bytes, int]:
-        """Returns a bytes object that contains the next `count` bytes, and their offset. It may be the current chunk."""
+        """Returns a bytes object that contains the next `count` bytes, and their offset. It may be the current chunk.
+
+        The first call in a chunk decides for all. If only some shared the chunk, the bytes of the others would exist twice.
+        """
         chunk, begin, end = self.unread()
-        if begin + count > end or len(chunk) < MIN_SHARING_FACTOR * count:
+        if self._is_shared is None:
+            self._is_shared = MIN_SHARING_FACTOR * count <= len(chunk) <= MAX_SHARED_CHUNK_BYTES
+        if begin + count > end or not self._is_shared:
             return self.read(count), 0
         self.skip(count)
         return chunk, begin
@@ -126,4 +135,5 @@ class ChunkReader:
         if chunk is None:
             raise EOFError("unexpected end of data")
         self._chunk = chunk
+        self._is_shared = None
         self._offset = self._checked_to = 0

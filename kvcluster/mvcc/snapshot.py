@@ -261,7 +261,8 @@ class SnapshotDecoder:
                     return True
         except EOFError as error:
             raise CorruptSnapshotError("corrupt store snapshot: the body ends too early") from error
-        except (LookupError, ValueError) as error:  # the cold section is used before its checksum is compared
+        except (LookupError, ValueError, ArithmeticError) as error:
+            # The cold section is used before its checksum is compared.
             raise CorruptSnapshotError("corrupt store snapshot: the slabs and their index do not agree") from error
         return False
 

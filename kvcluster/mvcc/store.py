@@ -305,7 +305,7 @@ class Store:
 
     @classmethod
     def restore(cls, snapshot: bytes, limits: TierLimits = DEFAULT_LIMITS) -> Store:
-        """Creates a store from the bytes of `snapshot()`. Raises CorruptSnapshotError."""
+        """Creates a store from a snapshot of either version. Raises CorruptSnapshotError."""
         store = cls(limits)
         store.load(snapshot)
         return store

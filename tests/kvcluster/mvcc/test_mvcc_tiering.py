@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import tracemalloc
 from contextlib import nullcontext
 from itertools import product
@@ -17,6 +18,7 @@ from kvcluster.mvcc import (
     SnapshotEncoder,
     Store,
     TierLimits,
+    chunks,
     cold_index,
     history,
     index,
@@ -259,6 +261,48 @@ def test_every_corrupt_byte_of_a_snapshot_with_slabs_is_detected():
             Store.restore(bytes(corrupt), limits)
 
 
+def test_a_corrupt_leaf_size_is_detected_if_base_records_are_added_to_the_leaves():
+    store = _filled(ALL_COLD._replace(slab_records=4, min_slab_records=1), 6)
+    for number in range(5):
+        store.put(b"other %d" % number, b"hot")
+    store.compact(store.revision)
+    snapshot = b"".join(_encode_in_steps(store))
+    corrupt = snapshot[:52] + bytes(4) + snapshot[56:]  # the first field of the cold section
+    with pytest.raises(CorruptSnapshotError):
+        Store.restore(corrupt, store.limits)
+
+
+def test_a_member_with_smaller_leaves_loads_a_snapshot():
+    store = _filled(ALL_COLD, 512)
+    restored = Store.restore(b"".join(_encode_in_steps(store)), ALL_COLD._replace(leaf_keys=2))
+    restored.check_invariants()
+    assert restored.snapshot() == store.snapshot()
+
+
+def test_a_cold_base_record_keeps_the_version_of_a_key_that_one_transaction_put_twice():
+    store = Store(ALL_HOT)
+    txn = store.begin()
+    txn.put(b"key", b"first")
+    txn.put(b"key", b"second")
+    txn.commit()
+    store.put(b"other", b"")
+    store.compact(store.revision)
+    restored = Store.restore(store.snapshot(), ALL_COLD._replace(slab_records=1))
+    assert restored.cold_count == 1 and restored.get(b"key") == store.get(b"key")
+
+
+def test_a_cold_key_that_was_read_stays_deleted_after_a_compaction():
+    store, key = _filled(ALL_COLD, 512), b"key %012d" % 7
+    assert store.get(key) is not None
+    txn = store.begin()
+    txn.delete_range(key, b"")
+    txn.commit()
+    store.put(b"other", b"")
+    store.compact(store.revision)
+    store.finish_compaction()
+    assert store.get(key) is None
+
+
 def test_a_snapshot_shares_the_bytes_of_slabs():
     store = _filled(ALL_COLD, 2048)
     first, second = _encode_in_steps(store), _encode_in_steps(store)
@@ -276,6 +320,36 @@ def test_a_loaded_store_shares_the_bytes_of_a_large_chunk():
     finally:
         tracemalloc.stop()
     assert restored.cold_count == 2048 and used_bytes < len(snapshot) // 4
+
+
+def _memory_per_snapshot_byte(store: Store, chunk_bytes: int) -> float:
+    """Loads a snapshot of the store from chunks, and returns the memory that stays in use, relative to its size."""
+    pieces = _encode_in_steps(store)
+    restored = Store(store.limits)
+    tracemalloc.start()
+    try:
+        restored.adopt(_decode(b"".join(pieces), store.limits, chunk_bytes, 0))
+        gc.collect()
+        return tracemalloc.get_traced_memory()[0] / sum(map(len, pieces))
+    finally:
+        tracemalloc.stop()
+
+
+def test_a_loaded_store_keeps_slabs_of_different_sizes_in_memory_once():
+    store = Store(ALL_COLD._replace(slab_records=16))
+    for number in range(1024):
+        store.put(b"key %012d" % number, bytes(3000 if number // 16 % 4 else 100))
+        store.tier_step()
+    assert _memory_per_snapshot_byte(store, 512 << 10) < 1.3
+
+
+@pytest.mark.pure
+def test_slabs_do_not_keep_a_whole_snapshot_from_the_leader_in_memory(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(chunks, "MAX_SHARED_CHUNK_BYTES", 1 << 20)
+    store = _filled(ALL_COLD._replace(slab_records=16), 16)
+    for number in range(20):
+        store.put(b"large %d" % number, bytes(100_000))
+    assert store.cold_count and _memory_per_snapshot_byte(store, 4 << 20) < 1.3
 
 
 def test_slabs_are_freed_when_their_keys_have_changed():

@@ -255,6 +255,11 @@ class Lessor:
 
     # -- snapshots --------------------------------------------------------------------------------------------------
 
+    @property
+    def key_count(self) -> int:
+        """The number of keys that have a lease."""
+        return len(self._lease_of)
+
     def snapshot(self) -> bytes:
         """Encodes the replicated state with a checksum: leases by ID, each with its sorted keys."""
         by_id = sorted(self._leases.values(), key=lambda lease: lease.id)

@@ -47,3 +47,4 @@ from kvcluster.member.peer_messages import (
 )
 from kvcluster.member.proposals import ENTRY_HEADER_BYTES
 from kvcluster.member.restore import convert_backup, describe_backup, export_snapshot
+from kvcluster.member.snapshot import estimate_snapshot_cost

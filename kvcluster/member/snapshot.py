@@ -22,6 +22,8 @@ from kvcluster.lease import Lessor
 from kvcluster.mvcc import DEFAULT_LIMITS, ChunkReader, SnapshotDecoder, TierLimits
 
 MAGIC: Final = b"kvcluster member 1\n"
+LEASED_KEY_COST_BYTES: Final = 256
+"""The cost of a key with a lease in a snapshot. It is high, because all leases are encoded in one step."""
 _LENGTH: Final = struct.Struct("<Q")
 _CHECKSUM: Final = struct.Struct("<I")
 
@@ -29,6 +31,11 @@ _CHECKSUM: Final = struct.Struct("<I")
 def encode_state(state: State) -> bytes:
     """Encodes the whole state in one call. Equal states give equal bytes on every member."""
     return MAGIC + b"".join(map(_encode_section, (state.store.snapshot(), *_small_sections(state))))
+
+
+def estimate_snapshot_cost(state: State) -> int:
+    """Estimates the work of a `StateEncoder`, in the unit of `Store.snapshot_cost_bytes`."""
+    return state.store.snapshot_cost_bytes() + state.lessor.key_count * LEASED_KEY_COST_BYTES
 
 
 def _small_sections(state: State) -> tuple[bytes, bytes]:

@@ -20,7 +20,7 @@ from collections.abc import Callable
 from queue import SimpleQueue
 from threading import Thread
 
-from kvcluster.member import Applied, Member
+from kvcluster.member import Applied, Member, estimate_snapshot_cost
 from kvcluster.timing.histogram import DISK_BUCKETS_S, Histogram
 from kvcluster.wal import DiskStorage
 
@@ -40,7 +40,7 @@ class DiskWriter:
         self.fast_s, self.retry_s = FAST_S, RETRY_S
         self.sync_times = Histogram(DISK_BUCKETS_S)
         self.snapshot_times = Histogram(DISK_BUCKETS_S)
-        storage.snapshot_cost_bytes = member.store.snapshot_cost_bytes
+        storage.snapshot_cost_bytes = lambda: estimate_snapshot_cost(member.applier.state)
         self._storage = storage
         self._member = member
         self._failed = failed

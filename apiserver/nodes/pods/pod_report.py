@@ -67,7 +67,8 @@ def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Obje
             | ({} if machine.is_terminating else machine.size.resizing.conditions()),
         ),
     }
-    sandbox = machine.sandbox
+    # A pod that has ended keeps its address, even if no earlier status has reported it.
+    sandbox = machine.sandboxes[-1] if machine.is_over and machine.sandboxes else machine.sandbox
     address = host.address if sandbox is not None and pod["spec"].get("hostNetwork") else sandbox and sandbox.ip
     if address:
         status |= {"podIP": address, "podIPs": [{"ip": address}]}

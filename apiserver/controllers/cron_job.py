@@ -142,7 +142,10 @@ class CronJobController(ObjectController):
             return wait_s
         name = f"{cron_job['metadata']['name']}-{int(due_s) // 60}"
         last = status.get("lastScheduleTime")
-        if any(job["metadata"]["name"] == name for job in jobs) or (last and parse_time(last) >= due_s):
+        if last and parse_time(last) >= due_s:
+            return wait_s
+        if any(job["metadata"]["name"] == name for job in jobs):  # it was created, but the status write was lost
+            status["lastScheduleTime"] = format_time(due_s)
             return wait_s
         if spec.get("concurrencyPolicy") == "Forbid" and status.get("active"):
             message = "Not starting job because prior execution is running and concurrency policy is Forbid"

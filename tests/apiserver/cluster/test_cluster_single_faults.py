@@ -37,6 +37,7 @@ from tests.apiserver.cluster.scenarios import (
     Scenario,
     World,
     autoscaling,
+    cron_job,
     devices,
     job,
     lost_node,
@@ -275,6 +276,25 @@ def test_a_stale_job_in_the_cache_creates_no_extra_pod(
         return await find_difference(cluster, devices, await run(cluster, devices), "watches expire", point, user_agent)
 
     assert runner.run(compare()) == ""
+
+
+def test_a_cron_job_records_its_last_schedule_after_a_rejected_status_write(
+    runner: asyncio.Runner, cluster: AsyncLocalCluster
+):
+    async def compare() -> str:
+        point = Point("update", "cronjobs/status", "often", 1)
+        return await find_difference(cluster, cron_job, await run(cluster, cron_job), "rejected", point)
+
+    assert runner.run(compare()) == ""
+
+
+def test_a_pod_that_finishes_at_once_has_an_address(runner: asyncio.Runner, cluster: AsyncLocalCluster):
+    async def check() -> None:
+        await run(cluster, cron_job)
+        (status,) = [pod["status"] for pod in await cluster.objects.list("pods")]
+        assert status["phase"] == "Succeeded" and status["podIP"]
+
+    runner.run(check())
 
 
 def test_a_rejected_taint_is_retried_without_waiting_for_the_rate_limit(

@@ -58,4 +58,5 @@ def test_the_web_servers_are_deleted_with_their_site(kube, operator):
     kube.apply(site(servers=1))
     kube.wait("deployment/blog", "Available")
     kube.delete("site/blog")
-    kube.wait("deployment/blog", "deleted")
+    # The garbage collector of a real cluster looks for new CRDs only every 30 s.
+    kube.wait("deployment/blog", "deleted", timeout_s=90)

@@ -12,14 +12,19 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.test_docs_snippets import PAGES, SNIPPET, list_test_files
+from tests.docs.test_docs_snippets import PAGES, list_test_files
 
 ROOT = Path(__file__).resolve().parents[2]
+FENCED = re.compile(r"^```.*?^```", re.M | re.S)
 
 
 def list_commands(page: Path) -> list[str]:
-    """The blocks of indented lines."""
-    return re.findall(r"(?:^    .+\n)+", SNIPPET.sub("", page.read_text()), re.M)
+    """Returns the blocks of indented lines, outside fenced code."""
+    return re.findall(r"(?:^    .+\n)+", FENCED.sub("", page.read_text()), re.M)
+
+
+def test_the_first_command_of_the_readme_starts_a_cluster():
+    assert list_commands(ROOT / "README.md")[0].strip() == "make up"
 
 
 def copy_repository(directory: Path) -> Path:

@@ -60,7 +60,7 @@ async def _by_watchers(server: Server, curves: Curves) -> None:
             WATCH, workers=1, streams=streams, watch_per_stream=watchers // streams, watched="key",
             watched_keys=watchers, put_total=20_000,
         )  # fmt: skip
-        name = "put that one of N watchers hears"
+        name = "put with one of N watchers"
         curves.setdefault(name, []).append((watchers, await _cpu_us(server, plan)))
         print(f"  {server.name}, {watchers:,} watchers: {curves[name][-1][1]:.1f} us", flush=True)
 

@@ -20,17 +20,19 @@ from benchmarks.pairs import Figures, run_pairs
 from benchmarks.servers import Server, api_server, etcd_server, kvcluster_server
 
 PODS, LISTS, CALLERS = 500, 200, 8
+NO_SERVICE_ACCOUNTS = "--disable-admission-plugins=ServiceAccount"
+"""Pods would need the default ServiceAccount, and no controller creates it here."""
 
 
 @contextmanager
 def on_kvcluster() -> Iterator[Server]:
-    with kvcluster_server() as store, api_server(store) as server:
+    with kvcluster_server() as store, api_server(store, NO_SERVICE_ACCOUNTS) as server:
         yield server
 
 
 @contextmanager
 def on_etcd() -> Iterator[Server]:
-    with etcd_server() as store, api_server(store) as server:
+    with etcd_server() as store, api_server(store, NO_SERVICE_ACCOUNTS) as server:
         yield server
 
 

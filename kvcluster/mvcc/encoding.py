@@ -16,44 +16,33 @@ Upstream: api/mvccpb/kv.proto.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import lru_cache, partial
+from functools import lru_cache
 from typing import Final
 
 from kvcluster.encoding.varints import encode_varint
 
-
-def _encode_field(tag: bytes, number: int) -> bytes:
-    """Encodes a tag with a number or a length. Returns no bytes for 0."""
-    return tag + encode_varint(number) if number else b""
-
-
-def _cached_field(tag: bytes) -> Callable[[int], bytes]:
-    """Returns the encoder of a field whose numbers repeat often."""
-    return lru_cache(maxsize=1024)(partial(_encode_field, tag))
-
-
-_encode_key_length: Final = _cached_field(b"\x0a")
-_encode_version: Final = _cached_field(b"\x20")
-_encode_value_length: Final = _cached_field(b"\x2a")
+_encode_repeated: Final = lru_cache(maxsize=1024)(encode_varint)
+"""Encodes lengths and versions, which repeat often."""
 
 
 def encode_key_value(
     key: bytes, value: bytes, create_revision: int, mod_revision: int, version: int, lease: int
 ) -> bytes:
     """Encodes one mvccpb.KeyValue, without tag and length."""
+    fields: list[bytes] = []
+    if key:
+        fields += (b"\x0a", _encode_repeated(len(key)), key)
     modified = encode_varint(mod_revision)
-    created = modified if create_revision == mod_revision else encode_varint(create_revision)
-    fields = (
-        _encode_key_length(len(key)),
-        key,
-        b"\x10" + created if create_revision else b"",
-        b"\x18" + modified if mod_revision else b"",
-        _encode_version(version),
-        _encode_value_length(len(value)),
-        value,
-        b"\x30" + encode_varint(lease) if lease else b"",
-    )
+    if create_revision:
+        fields += (b"\x10", modified if create_revision == mod_revision else encode_varint(create_revision))
+    if mod_revision:
+        fields += (b"\x18", modified)
+    if version:
+        fields += (b"\x20", _encode_repeated(version))
+    if value:
+        fields += (b"\x2a", _encode_repeated(len(value)), value)
+    if lease:
+        fields += (b"\x30", encode_varint(lease))
     return b"".join(fields)
 
 

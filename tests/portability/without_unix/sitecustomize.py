@@ -7,7 +7,7 @@ imitate how another operating system behaves.
 import asyncio
 import os
 import select
-import shutil  # noqa: F401 - the standard library chooses its implementation by the platform when it is imported
+import shutil  # the standard library chooses its implementation by the platform when it is imported
 import signal
 import socket
 import sys
@@ -31,6 +31,9 @@ ATTRIBUTES = {
 # On Windows, these functions of the standard library work without the hidden names.
 os.environ.setdefault("HOME", os.path.expanduser("~"))
 socket.socketpair.__defaults__ = (socket.AF_UNIX, socket.SOCK_STREAM, 0)
+shutil._use_fd_functions = False
+if hasattr(os, "process_cpu_count"):  # Python 3.13
+    os.process_cpu_count = os.cpu_count
 
 sys.modules.update(dict.fromkeys(MODULES.split()))
 for owner, names in ATTRIBUTES.items():

@@ -13,16 +13,20 @@ from functools import partial
 from typing import Any, Protocol
 
 from kvcluster import pb
-from kvcluster.client.errors import TOKEN_ERRORS
+from kvcluster.client.errors import TOKEN_ERRORS, error_of
 from kvcluster.errors import AuthNotEnabledError
 from kvcluster.wire import ClientConnection, Outcome
 
 AUTHENTICATE = "/etcdserverpb.Auth/Authenticate"
-TOKEN_MESSAGES = frozenset(error.message for error in TOKEN_ERRORS)
 MAX_RETRIES = 5
 """The maximum number of retries of one call. A new token can expire, or permissions can change, before the call arrives."""
 
 Done = Callable[[Outcome], object]
+
+
+def is_token_error(outcome: Outcome) -> bool:
+    """Returns whether a call has failed because the server rejected its token."""
+    return isinstance(error_of(outcome.code, outcome.details), TOKEN_ERRORS)
 
 
 class Token:
@@ -79,7 +83,7 @@ class AuthenticatedConnection:
         metadata = self._token.metadata
 
         def on_response(outcome: Outcome) -> None:
-            if not outcome.code or outcome.details not in TOKEN_MESSAGES or not retries:
+            if not outcome.code or not retries or not is_token_error(outcome):
                 done(outcome)
             elif self._token.metadata is metadata:
                 self._token.renew(self._connection, partial(self._retry, path, payload, done, retries - 1))

@@ -43,6 +43,7 @@ _BY_MESSAGE: dict[str, type[EtcdError]] = {
     for cls in vars(errors).values()
     if isinstance(cls, type) and issubclass(cls, EtcdError) and cls.message
 }
+_BY_MESSAGE["auth: revision in header is old"] = errors.AuthOldRevisionError  # etcd 3.5.1 sends its internal message
 
 # etcd appends the likely reason: "…, possibly due to previous leader failure" and the like.
 _TIMEOUT_PREFIX = errors.RequestTimeoutError.message + ","

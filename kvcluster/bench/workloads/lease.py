@@ -17,7 +17,7 @@ from typing import Any
 from kvcluster import pb
 from kvcluster.bench.arrivals import UnaryConnection
 from kvcluster.bench.connections import LoadError
-from kvcluster.bench.tokens import TOKEN_MESSAGES
+from kvcluster.bench.tokens import is_token_error
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import Unary, fill
 from kvcluster.client.errors import UNAVAILABLE
@@ -67,7 +67,7 @@ class KeepAliveConnection:
             self._waiting.popleft()(OK._replace(payload=payload))
 
     def _on_stream_closed(self, outcome: Outcome) -> None:
-        if outcome.details in TOKEN_MESSAGES:
+        if is_token_error(outcome):
             self._stream = None
         else:
             self._error = outcome = outcome._replace(

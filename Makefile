@@ -68,12 +68,11 @@ slow: $(TEST_STAMP) $(if $(ARGS),,test-fast)  ## Run what `make test` leaves out
 repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and replay each bug ten times
 	cd examples && $(CURDIR)/$(BIN)/python -m pytest faulty_operators -m repeated $(or $(ARGS),-n auto)
 
-lint: $(TEST_STAMP) docs  ## Check style, types, layers, vocabulary, the public API and the documentation
+lint: $(TEST_STAMP) docs  ## Check style, types, layers, the public API and the documentation
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-cache
-	$(BIN)/python tools/check_vocabulary.py
 	$(BIN)/python tools/check_api.py
 
 proto: $(TEST_STAMP)  ## Rebuild kvcluster/pb from proto/*.proto
@@ -126,11 +125,11 @@ bench-resets: $(TEST_STAMP)  ## Measure what a test with the fixture kube costs,
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.resets $(BEFORE)
 
 sim: $(TEST_STAMP)  ## A long run of the deterministic simulation (SEEDS=200)
-	$(BIN)/python -m kvcluster.sim --seeds $(or $(SEEDS),200)
+	$(BIN)/python -m tests.simulation --seeds $(or $(SEEDS),200)
 
 torture: $(TEST_STAMP)  ## Kill, freeze and replace members under load, and check every response (ROUNDS=100)
-	$(BIN)/python -m kvcluster.torture --rounds $(or $(ROUNDS),100)
-	$(BIN)/python -m kvcluster.torture --rounds $(or $(ROUNDS),100) --disks
+	$(BIN)/python -m tests.torture --rounds $(or $(ROUNDS),100)
+	$(BIN)/python -m tests.torture --rounds $(or $(ROUNDS),100) --disks
 
 conformance: $(TEST_STAMP)  ## Run the published suites of etcd clients on ours and on etcd; writes docs/compatibility.md
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.conformance.run

@@ -1,7 +1,8 @@
 """One member of the cluster, without I/O: Raft, the replicated state, leases and watches. Upstream: EtcdServer.
 
 Given requests, messages and ticks, it returns what to persist and send. It does no I/O and reads no clock: the same inputs in
-the same order give the same outputs. Its driver (server/driver.py, embedded.py, sim/) runs this after each batch of inputs:
+the same order give the same outputs. Its driver (server/driver.py, embedded.py or the simulator) runs this after each batch
+of inputs:
 
     while member.has_ready():
         ready = member.ready()

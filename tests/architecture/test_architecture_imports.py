@@ -19,7 +19,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 RARELY_NEEDED = {
     "aiohttp", "apiserver.objects.kinds.custom.resources", "apiserver.objects.meta.cel",
-    "apiserver.objects.meta.structural", "bcrypt", "cryptography", "grpc", "jwt", "kvcluster.bench", "kvcluster.sim",
+    "apiserver.objects.meta.structural", "bcrypt", "cryptography", "grpc", "jwt", "kvcluster.bench",
     "prometheus_client", "re2", "rich", "typer", "uvloop", "yaml",
 }  # fmt: skip
 

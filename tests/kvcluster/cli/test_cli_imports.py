@@ -10,7 +10,7 @@ from tests.waiting import WAIT_S
 
 LARGE_MODULES = {
     "aiohttp", "argparse", "google.protobuf.descriptor_pb2", "google.protobuf.descriptor_pool", "grpc", "hdrh",
-    "kvcluster.cluster", "kvcluster.embedded", "kvcluster.bench", "kvcluster.sim", "matplotlib", "multiprocessing",
+    "kvcluster.cluster", "kvcluster.embedded", "kvcluster.bench", "matplotlib", "multiprocessing",
     "prometheus_client", "random", "rich", "secrets", "shutil", "typer", "yaml",
 }  # fmt: skip
 

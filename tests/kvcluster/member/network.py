@@ -10,8 +10,8 @@ from typing import Any
 from kvcluster import pb
 from kvcluster.member import Member, MemberConfig, MemberRecord, PeerMessage, ops
 from kvcluster.raft import MemoryStorage, Ready
-from kvcluster.sim.disk import Disk
 from kvcluster.wal import DiskStorage
+from tests.simulation.disk import Disk
 
 MAX_ROUNDS = 1000
 

@@ -209,7 +209,7 @@ def test_a_done_callback_may_propose_and_read(single: Network) -> None:
 def test_responses_to_requests_from_before_a_restart_are_ignored(three: Network) -> None:
     """The read index in such a response is too old for writes that were acknowledged since then.
 
-    The simulator found this (tests/kvcluster/sim).
+    The simulator found this (tests/simulation).
     """
     leader, follower = three.settle(), three.follower()
     held: list[Any] = []

@@ -5,7 +5,7 @@
     leader completeness    a leader has all entries that were committed in earlier terms
     state machine safety   all members apply the same entry at an index
 
-Here only Raft runs, so a seed takes little time. The simulator (kvcluster.sim) runs whole members.
+Here only Raft runs, so a seed takes little time. The simulator (tests.simulation) runs whole members.
 """
 
 from __future__ import annotations

@@ -8,10 +8,10 @@ from random import Random
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.sim import ChangeHistory, KeyChange, Violation
-from kvcluster.torture import torture
-from kvcluster.torture.leases import check_lease
-from kvcluster.torture.load import Observer
+from tests.simulation import ChangeHistory, KeyChange, Violation
+from tests.torture import torture
+from tests.torture.leases import check_lease
+from tests.torture.load import Observer
 from tests.waiting import WAIT_S
 
 

@@ -27,10 +27,10 @@ from kvcluster.member import (
     membership,
 )
 from kvcluster.raft import Entry, Message, MessageType, Ready
-from kvcluster.sim.disk import Disk
-from kvcluster.sim.history import ChangeHistory, EventSequence, Violation, decode_changes
 from kvcluster.wal import DiskStorage
 from kvcluster.watch import Subscription
+from tests.simulation.disk import Disk
+from tests.simulation.history import ChangeHistory, EventSequence, Violation, decode_changes
 
 ALL_KEYS = b"\0"
 """The key and range_end that select all keys."""

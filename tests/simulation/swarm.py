@@ -11,10 +11,10 @@ from dataclasses import replace
 from random import Random
 
 from kvcluster.mvcc import TierLimits
-from kvcluster.sim.faults import FAULTS, FaultOptions
-from kvcluster.sim.network import NetworkOptions
-from kvcluster.sim.simulation import SimulationOptions
-from kvcluster.sim.workload import WorkloadOptions
+from tests.simulation.faults import FAULTS, FaultOptions
+from tests.simulation.network import NetworkOptions
+from tests.simulation.simulation import SimulationOptions
+from tests.simulation.workload import WorkloadOptions
 
 RESTARTS = SimulationOptions(
     election_ticks=3,

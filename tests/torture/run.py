@@ -15,10 +15,10 @@ from typing import Any, NamedTuple
 
 from kvcluster.client import connect
 from kvcluster.cluster import ProcessCluster
-from kvcluster.sim import ChangeHistory, Linearizability, Violation
-from kvcluster.torture.faults import DISK_FAULTS, FAULTS, Fault, TortureCluster
-from kvcluster.torture.leases import ExpiryTracker, LeaseHolder
-from kvcluster.torture.load import LoadClient, LoadProgress, Observer
+from tests.simulation import ChangeHistory, Linearizability, Violation
+from tests.torture.faults import DISK_FAULTS, FAULTS, Fault, TortureCluster
+from tests.torture.leases import ExpiryTracker, LeaseHolder
+from tests.torture.load import LoadClient, LoadProgress, Observer
 
 CLIENTS_PER_MEMBER = 2
 HOLDERS_PER_MEMBER = 5

@@ -14,7 +14,7 @@ from random import Random
 
 from kvcluster.client import Event, PutOp, RemoteClient, connect
 from kvcluster.errors import KvClusterError
-from kvcluster.sim import ChangeHistory, EventSequence, KeyChange, Kind, Linearizability, Operation
+from tests.simulation import ChangeHistory, EventSequence, KeyChange, Kind, Linearizability, Operation
 
 REGISTERS = [b"r%d" % number for number in range(5)]
 PAIR = (b"p0", b"p1")

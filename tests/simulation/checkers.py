@@ -23,7 +23,7 @@ from enum import IntEnum
 from kvcluster import pb
 from kvcluster.member import ENTRY_HEADER_BYTES, ops
 from kvcluster.raft import Entry, LogStorage
-from kvcluster.sim.history import ChangeHistory, Violation
+from tests.simulation.history import ChangeHistory, Violation
 
 
 class ElectionSafety:

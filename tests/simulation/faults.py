@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Protocol
 
-from kvcluster.sim.host import CrashPoint, SimulatedHost
-from kvcluster.sim.network import Network
+from tests.simulation.host import CrashPoint, SimulatedHost
+from tests.simulation.network import Network
 
 
 class FaultTarget(Protocol):

@@ -12,9 +12,9 @@ from kvcluster.mvcc import Store
 from kvcluster.mvcc.cold_index import ColdIndex
 from kvcluster.raft import Role, confchange, rawnode, reads, replication
 from kvcluster.raft.log import RaftLog
-from kvcluster.sim import RESTARTS, Simulation, draw_options
 from kvcluster.wal import DiskStorage
 from kvcluster.watch import WatchHub
+from tests.simulation import RESTARTS, Simulation, draw_options
 
 MAX_SEEDS = 200
 

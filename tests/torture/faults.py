@@ -14,7 +14,7 @@ from random import Random
 
 from kvcluster.cluster import ProcessCluster
 from kvcluster.errors import KvClusterError
-from kvcluster.torture.load import LoadProgress
+from tests.torture.load import LoadProgress
 
 ELECTION_S = 0.6
 """A wait that is longer than the members' election timeout."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvcluster.raft import Entry, MemoryStorage
-from kvcluster.sim import (
+from tests.simulation import (
     ChangeHistory,
     ElectionSafety,
     EventSequence,

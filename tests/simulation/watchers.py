@@ -15,9 +15,9 @@ from __future__ import annotations
 from random import Random
 
 from kvcluster.member import Member
-from kvcluster.sim.history import ChangeHistory, KeyChange, Violation, decode_changes
-from kvcluster.sim.workload import MemberAccess
 from kvcluster.watch import Subscription
+from tests.simulation.history import ChangeHistory, KeyChange, Violation, decode_changes
+from tests.simulation.workload import MemberAccess
 
 RANGES = [(b"\0", b"\0"), (b"r0", b""), (b"l", b"m")]
 """The watched ranges as (key, range_end): all keys, the first register, and the keys with leases."""

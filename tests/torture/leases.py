@@ -15,8 +15,8 @@ from random import Random
 
 from kvcluster.client import LeaseInfo, RemoteClient, connect
 from kvcluster.errors import LeaseNotFoundError
-from kvcluster.sim import Violation
-from kvcluster.torture.load import FAILURES, RETRY_S, TIMEOUT_S
+from tests.simulation import Violation
+from tests.torture.load import FAILURES, RETRY_S, TIMEOUT_S
 
 
 class ExpiryTracker:

@@ -22,14 +22,14 @@ from random import Random
 from kvcluster.member import Member, MemberConfig, MemberRecord, PeerMessage
 from kvcluster.mvcc import TierLimits
 from kvcluster.raft import Entry, Role
-from kvcluster.sim.checkers import ElectionSafety, LeaseExpiry, Linearizability, LogMatching, StateEquality
-from kvcluster.sim.disk import Disk
-from kvcluster.sim.faults import FaultInjector, FaultOptions, repair
-from kvcluster.sim.history import ChangeHistory, Violation
-from kvcluster.sim.host import SimulatedHost, build_record, change_members
-from kvcluster.sim.network import Network, NetworkOptions
-from kvcluster.sim.watchers import SimulatedWatcher
-from kvcluster.sim.workload import SimulatedWorkload, WorkloadOptions
+from tests.simulation.checkers import ElectionSafety, LeaseExpiry, Linearizability, LogMatching, StateEquality
+from tests.simulation.disk import Disk
+from tests.simulation.faults import FaultInjector, FaultOptions, repair
+from tests.simulation.history import ChangeHistory, Violation
+from tests.simulation.host import SimulatedHost, build_record, change_members
+from tests.simulation.network import Network, NetworkOptions
+from tests.simulation.watchers import SimulatedWatcher
+from tests.simulation.workload import SimulatedWorkload, WorkloadOptions
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -15,7 +15,7 @@ import pytest
 
 from kvcluster.member import LeaseRequest, Member, MemberConfig, MemberRecord
 from kvcluster.raft import Config, MemoryStorage, Message, MessageType
-from kvcluster.sim import (
+from tests.simulation import (
     RESTARTS,
     FaultOptions,
     Simulation,
@@ -24,7 +24,7 @@ from kvcluster.sim import (
     Violation,
     draw_options,
 )
-from kvcluster.sim.__main__ import main
+from tests.simulation.__main__ import main
 
 SEEDS, SLOW_SEEDS = 150, 600
 """How many seeds `make test` runs, and `make slow` after them."""
@@ -78,7 +78,7 @@ def test_a_seed_gives_the_same_run_again():
 
 def test_a_seed_gives_the_same_run_in_other_processes():
     def line(hash_seed: str) -> str:
-        command = [sys.executable, "-m", "kvcluster.sim", "--seed", "7", "--steps", "300"]
+        command = [sys.executable, "-m", "tests.simulation", "--seed", "7", "--steps", "300"]
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
         return subprocess.run(command, env=environment, capture_output=True, text=True, check=True).stdout
 
@@ -99,7 +99,7 @@ def test_the_command_prints_how_to_repeat_a_violation(capsys, monkeypatch):
     assert main(["--seed", "9", "--steps", "100"]) == 1
     printed = capsys.readouterr().out
     assert "Violation: wrong data" in printed
-    assert "python -m kvcluster.sim --seed 9 --steps 100 --members 3 --trace" in printed
+    assert "python -m tests.simulation --seed 9 --steps 100 --members 3 --trace" in printed
 
 
 @pytest.mark.parametrize("arguments", [["--seeds", "0"], ["--members", "0"], ["--steps", "-1"], ["--seed", "x"]])

@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
-from kvcluster.sim import Disk
 from kvcluster.wal import SECTOR_BYTES
+from tests.simulation import Disk
 
 BLANK = bytes(SECTOR_BYTES)
 SYNCED = b"s" * SECTOR_BYTES

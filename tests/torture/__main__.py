@@ -1,4 +1,4 @@
-"""The command line of the chaos test: `python -m kvcluster.torture`.
+"""The command line of the chaos test: `python -m tests.torture`.
 
 It prints a line per round and a summary, and exits with 1 on a violation.
 """
@@ -12,13 +12,13 @@ import sys
 from collections.abc import Sequence
 
 from kvcluster.cluster import ClusterError
-from kvcluster.sim import Violation
-from kvcluster.torture.run import torture
+from tests.simulation import Violation
+from tests.torture.run import torture
 
 
 def build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="python -m kvcluster.torture",
+        prog="python -m tests.torture",
         description="Kills, pauses and replaces the processes of a three-member store while clients use it, and checks "
         "every response.",
     )

@@ -1,9 +1,9 @@
 """Chaos test of real member processes under load, which checks every response.
 
-    python -m kvcluster.torture --rounds 20
+    python -m tests.torture --rounds 20
 
 Three members run as processes. Clients write, read, swap, watch and hold leases while members are killed, paused and replaced
-(faults.py). The checkers of kvcluster.sim compare every response with the history that watchers saw: no acknowledged write is
+(faults.py). The checkers of tests.simulation compare every response with the history that watchers saw: no acknowledged write is
 lost, no read is stale, no event is missing, duplicated or out of order. Leases must not expire early.
 
 The simulator finds bugs in the algorithm, reproducible by seed; this test finds bugs that involve sockets, processes and clocks.
@@ -11,4 +11,4 @@ The simulator finds bugs in the algorithm, reproducible by seed; this test finds
 Upstream: etcd's tests/robustness.
 """
 
-from kvcluster.torture.run import torture
+from tests.torture.run import torture

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from kvcluster.raft import Entry, Message, MessageType
-from kvcluster.sim import (
+from tests.simulation import (
     FAULTS,
     FaultInjector,
     FaultOptions,

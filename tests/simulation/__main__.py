@@ -1,4 +1,4 @@
-"""`python -m kvcluster.sim`: runs many seeds, prints a line for each, and exits with 1 at the first violation."""
+"""`python -m tests.simulation`: runs many seeds, prints a line for each, and exits with 1 at the first violation."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import argparse
 import sys
 from collections.abc import Sequence
 
-from kvcluster.sim.simulation import Simulation, SimulationOptions
-from kvcluster.sim.swarm import draw_options
+from tests.simulation.simulation import Simulation, SimulationOptions
+from tests.simulation.swarm import draw_options
 
 
 def build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="python -m kvcluster.sim",
+        prog="python -m tests.simulation",
         description="Simulate whole clusters in virtual time, with faults, and check their guarantees.",
     )
     parser.add_argument("--seeds", type=int, default=10, metavar="N", help="run seeds S, S+1, … (default: 10 of them)")
@@ -39,7 +39,7 @@ def run_seed(seed: int, arguments: argparse.Namespace) -> bool:
         # it.
         print(f"seed {seed}: step {simulation.now}: {type(error).__name__}: {error}", flush=True)
         flags = f"--seed {seed} --steps {arguments.steps} --members {arguments.members}"
-        print(f"reproduce with: python -m kvcluster.sim {flags} --trace", flush=True)
+        print(f"reproduce with: python -m tests.simulation {flags} --trace", flush=True)
         return False
     return True
 

@@ -20,8 +20,8 @@ from typing import Protocol
 from kvcluster import pb
 from kvcluster.errors import EtcdError
 from kvcluster.member import Applied, LeaseResponse, Member, ops
-from kvcluster.sim.checkers import Kind, LeaseExpiry, Linearizability, Operation
-from kvcluster.sim.history import Violation
+from tests.simulation.checkers import Kind, LeaseExpiry, Linearizability, Operation
+from tests.simulation.history import Violation
 
 
 class MemberAccess(Protocol):

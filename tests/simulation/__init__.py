@@ -1,0 +1,25 @@
+"""Deterministic simulation testing of whole clusters, in virtual time and with fault injection.
+
+    python -m tests.simulation --seeds 100
+    python -m tests.simulation --seed 42 --trace
+
+or from a test:
+
+    report = Simulation(42, draw_options(42)).run()           # raises Violation
+
+The same seed always gives the same run. A seed that finds a bug becomes a test, named after the bug.
+
+simulation                             the main loop
+network, faults, workload, watchers    act on the members
+host, disk                             run one member with its disk
+history, checkers                      detect violations
+swarm                                  chooses the options of a seed
+"""
+
+from tests.simulation.checkers import ElectionSafety, Kind, Linearizability, LogMatching, Operation, StateEquality
+from tests.simulation.disk import Disk
+from tests.simulation.faults import FAULTS, FaultInjector, FaultOptions
+from tests.simulation.history import ChangeHistory, EventSequence, KeyChange, Violation
+from tests.simulation.network import Network, NetworkOptions
+from tests.simulation.simulation import Simulation, SimulationOptions, SimulationReport
+from tests.simulation.swarm import RESTARTS, draw_options

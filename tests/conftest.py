@@ -17,6 +17,7 @@ from hypothesis.internal.conjecture import providers
 
 from kvcluster.process.listening import raise_open_files_limit
 from kvcluster.version import build_version
+from tests import waiting  # noqa: F401 - a bad KVCLUSTER_TEST_WAIT_S stops the run here, with one message
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)

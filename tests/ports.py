@@ -1,25 +1,40 @@
-"""Free TCP ports for servers that must know their ports before they listen."""
+"""Free TCP ports for servers that must know their ports before they listen.
+
+A port is free for a while before its server listens, and again while that server restarts. So a process reserves port N
+by locking byte N of a file that all test processes of the user share. That works for any number of workers and of test runs,
+and the operating system releases the locks when the process exits.
+"""
 
 from __future__ import annotations
 
-import contextlib
+import fcntl
 import itertools
 import os
 import socket
+import tempfile
 
-_FIRST, _PER_WORKER, _WORKERS = 20_000, 1_000, 10
-"""Operating systems use ports from 32768 on for outgoing connections, so lower ones stay free until a server listens."""
+_PORTS = range(20_000, 30_000)
+"""NodePorts begin at 30000, and the ports of outgoing connections at 32768."""
 
-_worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % _WORKERS
-_offsets = itertools.count(os.getpid())  # other test runs on this host begin with other ports
+_lock_path = os.path.join(tempfile.gettempdir(), f"kvcluster-test-ports-{os.getuid()}")
+_lock_file = os.open(_lock_path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+_first = os.getpid() % len(_PORTS)  # other users have their own file, so their runs should begin elsewhere
+_untried = itertools.chain(_PORTS[_first:], _PORTS[:_first])
+
+
+def reserve(port: int) -> bool:
+    """Reserves a port until this process exits. Returns False if another process has reserved it, or if it is in use."""
+    try:
+        fcntl.lockf(_lock_file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
+        with socket.socket() as probe:
+            probe.bind(("127.0.0.1", port))
+    except OSError:
+        return False
+    return True
 
 
 def free_ports(count: int) -> list[int]:
-    """Returns free ports of 127.0.0.1. Each call returns different ones, even in parallel workers."""
-    ports: list[int] = []
-    while len(ports) < count:
-        port = _FIRST + _worker * _PER_WORKER + next(_offsets) % _PER_WORKER
-        with socket.socket() as probe, contextlib.suppress(OSError):
-            probe.bind(("127.0.0.1", port))
-            ports.append(port)
+    """Returns free ports of 127.0.0.1 that no other call gets, in this process or in another one."""
+    ports = list(itertools.islice(filter(reserve, _untried), count))
+    assert len(ports) == count, f"all ports from {_PORTS[0]} to {_PORTS[-1]} are reserved or in use"
     return ports

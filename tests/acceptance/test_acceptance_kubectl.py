@@ -14,7 +14,7 @@ import yaml
 
 from tests.waiting import WAIT_S
 
-TIMEOUT = f"--timeout={WAIT_S - 10}s"
+TIMEOUT = f"--timeout={0.95 * WAIT_S:.2f}s"
 """kubectl gives up before its test does, so that its message is shown."""
 WEB = str(Path(__file__).resolve().parents[2] / "examples/web.yaml")
 

@@ -164,10 +164,8 @@ def _make_new_dirs() -> None:
 def _protect_host(view: _HostView) -> None:
     """Covers paths under _HOST_ROOT: the container's private directories replace the host's, and sockets are masked."""
     # A mount on a socket would keep its file system in use when the host unmounts it.
-    own, sockets = (
-        (*view.overlays, "/dev", "/proc", "/run"),
-        {*view.hidden, *filter(view.stays_mounted, _find_sockets())},
-    )
+    sockets = {*view.hidden, *(path for path in _find_sockets() if view.stays_mounted(path) and _is_socket(path))}
+    own = (*view.overlays, "/dev", "/proc", "/run")
     for path in own:
         with suppress(FileNotFoundError):  # the host has just deleted it
             kernel.mount(path, _HOST_ROOT + path, flags=kernel.MS_BIND)
@@ -192,11 +190,30 @@ def _mask_path(path: str, shown: str) -> None:
         kernel.mount(source, shown, flags=kernel.MS_BIND)
 
 
-def _find_sockets() -> list[str]:
-    """Returns the paths of the unix sockets on which host processes listen. Source of the format: proc_net(5)."""
-    with suppress(OSError), open(_HOST_ROOT + "/proc/1/net/unix", errors="surrogateescape") as file:
-        return [line[line.index(" /") + 1 :].rstrip("\n") for line in file if " /" in line]
-    return []
+def _find_sockets() -> set[str]:
+    """Returns the paths to which the host's processes have bound unix sockets. Source of the format: proc_net(5).
+
+    Each network namespace has its own table, but a socket with a path accepts connections from all namespaces.
+    """
+    tables: set[int] = set()
+    paths: set[str] = set()
+    with suppress(OSError):
+        for process in filter(str.isdigit, os.listdir(_HOST_ROOT + "/proc")):
+            table = f"{_HOST_ROOT}/proc/{process}/net/unix"
+            with suppress(OSError):  # it has exited, or /proc hides the processes of other users
+                if (inode := os.stat(table).st_ino) not in tables:
+                    with open(table, errors="surrogateescape") as file:
+                        paths.update(line[line.index(" /") + 1 :].rstrip("\n") for line in file if " /" in line)
+                    tables.add(inode)
+    return paths
+
+
+def _is_socket(path: str) -> bool:
+    """Whether the host has a socket at a path. A container may have bound that path in its own file system."""
+    try:
+        return stat.S_ISSOCK(os.stat(_HOST_ROOT + path).st_mode)
+    except OSError:
+        return False
 
 
 def _mount(volume: Volume) -> None:

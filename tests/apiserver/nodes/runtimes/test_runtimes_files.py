@@ -173,16 +173,34 @@ for directory in ("/opt/one", "/opt/plain", "/srv/directory", "/volume"):
 """
 
 
-async def test_workloads_reach_the_sockets_and_pipes_of_the_user_only_in_volumes(machine: FakeHost, pods: Pods):
+@pytest.mark.parametrize("wrapper", [[], ["unshare", "--net"]], ids=["same network", "another network"])
+async def test_workloads_reach_the_sockets_and_pipes_of_the_user_only_in_volumes(
+    machine: FakeHost, pods: Pods, wrapper: list[str]
+):
     """The servers behind them can change files, such as a terminal multiplexer or a desktop's D-Bus."""
     machine.run("rm /opt/one/socket")
-    listen = [*machine.enter, "python3", "-c", LISTEN]
+    listen = [*machine.enter, *wrapper, "python3", "-c", LISTEN]
     listening = await asyncio.create_subprocess_exec(*listen, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     assert listening.stdout is not None and await listening.stdout.readline() == b"ready\n"
     await pods.open()
     reached = await pods.output("python3", "-S", "-c", CONNECT, mounts=[Mount("/opt/plain", "/volume")])
     await listening.communicate(b"end\n")
     assert reached == ["reached /volume/socket", "reached /volume/pipe"]
+
+
+BIND = """
+import signal, socket
+server = socket.create_server("/srv/directory/letter", family=socket.AF_UNIX)
+print("ready")
+signal.pause()
+"""
+
+
+async def test_a_socket_in_one_container_does_not_hide_a_file_from_others(pods: Pods, shared: Path):
+    await pods.open()
+    container = await pods.start("python3", "-Suc", BIND, name="server", mounts=[Mount(str(shared), "/srv/directory")])
+    await pods.ready(container, name="server")
+    assert await pods.output("cat", "/srv/directory/letter") == ["important"]
 
 
 READ_ALL = """

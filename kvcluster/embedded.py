@@ -245,8 +245,10 @@ class EmbeddedClient(UnaryCalls, Watch):
     async def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
         request = codec.build_range(key, range_end, options)
         check_range(request)
-        found = select_range((await self._wait_readable(request.serializable)).store, request)
-        return RangeResult([_to_key_value(kv) for kv in found.kvs], found.count, found.more, found.revision)
+        selection = select_range((await self._wait_readable(request.serializable)).store, request)
+        return RangeResult(
+            [_to_key_value(kv) for kv in selection.kvs], selection.count, selection.more, selection.revision
+        )
 
     # -- writes -----------------------------------------------------------------------------------------------------
 

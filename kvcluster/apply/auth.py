@@ -83,8 +83,8 @@ def _check_op(state: State, auth_info: AuthInfo, op: Op) -> None:
 
 def check_lease_keys(state: State, auth_info: AuthInfo, lease: int) -> None:
     """Checks that `auth_info` may write all keys of a lease. Does nothing if the lease does not exist."""
-    found = state.lessor.find(lease)
-    for key in found.keys if found is not None else ():
+    stored_lease = state.lessor.find(lease)
+    for key in stored_lease.keys if stored_lease is not None else ():
         state.auth.check_put(auth_info, key)
 
 

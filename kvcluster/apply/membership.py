@@ -55,7 +55,7 @@ class Membership:
         return MembershipChange(self.version, self.members | {id: member}, self.removed)
 
     def without_member(self, id: int) -> MembershipChange:
-        members = {each: member for each, member in self.members.items() if each != id}
+        members = {member_id: member for member_id, member in self.members.items() if member_id != id}
         return MembershipChange(self.version, members, self.removed | {id: None})
 
     def to_json(self) -> list[Any]:

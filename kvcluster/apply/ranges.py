@@ -69,8 +69,8 @@ def select_range(source: Source, request: KeyRead | pb.RangeRequest) -> RangeRes
     limit = max(request.limit, 0)
     is_pushed_down = limit and request.sort_order == NONE and not is_filtered
     pushed_limit = limit + is_sorted if is_pushed_down else 0
-    found = source.range(request.key, request.range_end, revision=request.revision, limit=pushed_limit)
-    kvs, more = found.kvs, found.more
+    scan = source.range(request.key, request.range_end, revision=request.revision, limit=pushed_limit)
+    kvs, more = scan.kvs, scan.more
     if is_filtered:
         kvs = [kv for kv in kvs if _matches_filters(kv, request)]
     if is_sorted:
@@ -79,7 +79,7 @@ def select_range(source: Source, request: KeyRead | pb.RangeRequest) -> RangeRes
         kvs, more = kvs[:limit], True
     if request.keys_only:
         kvs = [kv.without_value() for kv in kvs]
-    return RangeResult(kvs, found.count, found.revision, more)
+    return RangeResult(kvs, scan.count, scan.revision, more)
 
 
 def range_body(source: Source, request: KeyRead | pb.RangeRequest) -> list[bytes]:
@@ -87,5 +87,5 @@ def range_body(source: Source, request: KeyRead | pb.RangeRequest) -> list[bytes
     if isinstance(request, KeyRead):
         kv = source.get(request.key)
         return [] if kv is None else encode_range_body((kv,), more=False, count=1)
-    found = select_range(source, request)
-    return encode_range_body(found.kvs, more=found.more, count=found.count)
+    selection = select_range(source, request)
+    return encode_range_body(selection.kvs, more=selection.more, count=selection.count)

@@ -55,20 +55,20 @@ def _compare_kv(kv: KeyValue | None, condition: ParsedCompare) -> bool:
     _, _, target, result, expected = condition
     if kv is None and target == VALUE_TARGET:
         return False  # a missing key has no value, whatever the operator
-    found: int | bytes = 0
+    actual: int | bytes = 0
     if kv is None:
         pass
     elif target == VERSION_TARGET:
-        found = kv.version
+        actual = kv.version
     elif target == CREATE_TARGET:
-        found = kv.create_revision
+        actual = kv.create_revision
     elif target == MOD_TARGET:
-        found = kv.mod_revision
+        actual = kv.mod_revision
     elif target == VALUE_TARGET:
-        found = kv.value
+        actual = kv.value
     elif target == LEASE_TARGET:
-        found = kv.lease
-    return _OPERATORS[result](found, expected) if 0 <= result <= 3 else True
+        actual = kv.lease
+    return _OPERATORS[result](actual, expected) if 0 <= result <= 3 else True
 
 
 def evaluate_compare(store: Store, condition: ParsedCompare) -> bool:

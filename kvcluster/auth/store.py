@@ -342,9 +342,9 @@ class AuthStore:
             if user is None:
                 raise PermissionDeniedError
             ranges = cache[auth_info.user] = KeyRanges(
-                each
+                permission_range
                 for role in user.roles
-                for each, granted in self._roles.get(role, {}).items()
+                for permission_range, granted in self._roles.get(role, {}).items()
                 if granted in (type, READWRITE)
             )
         if not ranges.contains_range(key, range_end):

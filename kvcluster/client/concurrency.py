@@ -111,14 +111,14 @@ async def _read_oldest_contender(client: Client, prefix: bytes) -> RangeResult:
 async def _wait_deleted(client: Client, prefix: bytes, max_create_revision: int) -> None:
     """Waits until no key with the prefix has a create revision up to the given one."""
     while True:
-        found = await client.range(
+        predecessor = await client.range(
             prefix, prefix_end(prefix), max_create_revision=max_create_revision,
             sort_target="CREATE", sort_order="DESCEND", limit=1,
         )  # fmt: skip
-        if not found.kvs:
+        if not predecessor.kvs:
             return
         with suppress(CompactedError):  # the watch has moved to another member after a compaction: read again
-            async with await client.watch(found.kvs[0].key, start_revision=found.revision + 1) as watcher:
+            async with await client.watch(predecessor.kvs[0].key, start_revision=predecessor.revision + 1) as watcher:
                 async for batch in watcher:
                     if any(event.is_delete for event in batch.events):
                         break
@@ -136,9 +136,9 @@ async def _enter_queue(session: Session, key: bytes, value: bytes) -> int:
     if cleanups := [task for task, abandoned in session._cleanups.items() if abandoned == key]:
         await asyncio.wait(cleanups)  # they would delete the new key
     await session.client.get(key)  # finds a member with a quorum
-    found = (await session.client.txn([], [PutOp(key, value, session.lease), RangeOp(key)])).results[1]
-    assert isinstance(found, RangeResult)
-    return found.kvs[0].create_revision
+    own_key = (await session.client.txn([], [PutOp(key, value, session.lease), RangeOp(key)])).results[1]
+    assert isinstance(own_key, RangeResult)
+    return own_key.kvs[0].create_revision
 
 
 async def _wait_first_in_queue(client: Client, prefix: bytes, key: bytes, create_revision: int) -> None:
@@ -330,24 +330,24 @@ class Election:
         Raises:
             NoLeader: The election has no leader.
         """
-        found = await _read_oldest_contender(self._session.client, self._prefix)
-        if not found.kvs:
+        oldest = await _read_oldest_contender(self._session.client, self._prefix)
+        if not oldest.kvs:
             raise NoLeader
-        return found.kvs[0]
+        return oldest.kvs[0]
 
     async def observe(self) -> AsyncIterator[KeyValue]:
         """Yields each leader and each value that it proclaims, from now on."""
         client = self._session.client
         last: KeyValue | None = None
         while True:
-            found = await _read_oldest_contender(client, self._prefix)
-            if found.kvs:
-                if found.kvs[0] != last:
-                    yield (last := found.kvs[0])
-                key, end = found.kvs[0].key, b""
+            oldest = await _read_oldest_contender(client, self._prefix)
+            if oldest.kvs:
+                if oldest.kvs[0] != last:
+                    yield (last := oldest.kvs[0])
+                key, end = oldest.kvs[0].key, b""
             else:
                 key, end = self._prefix, prefix_end(self._prefix)
-            watcher = await client.watch(key, end, start_revision=found.revision + 1)
+            watcher = await client.watch(key, end, start_revision=oldest.revision + 1)
             try:
                 async for batch in watcher:
                     is_stale = False

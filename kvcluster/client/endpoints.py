@@ -58,10 +58,10 @@ def parse_endpoints(endpoints: str | Sequence[str], *, is_tls: bool = False) -> 
     """
     entries = [endpoints] if isinstance(endpoints, str) else list(endpoints)
     addresses = [item.strip() for entry in entries for item in entry.split(",")]
-    found = list(dict.fromkeys(_parse_endpoint(item, "https" if is_tls else "http") for item in addresses if item))
-    if not found:
+    parsed = list(dict.fromkeys(_parse_endpoint(item, "https" if is_tls else "http") for item in addresses if item))
+    if not parsed:
         raise ConfigError("no endpoint given; expected http://host:port")
-    return found
+    return parsed
 
 
 def _parse_endpoint(address: str, default_scheme: str) -> Endpoint:

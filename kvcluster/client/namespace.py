@@ -90,14 +90,14 @@ class Namespaced:
         self, compare: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op]
     ) -> tuple[Any, Any, Any]:
         compares = []
-        for each in compare:
-            key, range_end = self._add_prefix(each.key, each.range_end)
-            compares.append(each._replace(key=key, range_end=range_end))
+        for condition in compare:
+            key, range_end = self._add_prefix(condition.key, condition.range_end)
+            compares.append(condition._replace(key=key, range_end=range_end))
         return compares, [self._prefix_op(op) for op in success], [self._prefix_op(op) for op in failure]
 
     def _strip_result(self, result: Any) -> Any:
         if isinstance(result, TxnResult):
-            return result._replace(results=[self._strip_result(each) for each in result.results])
+            return result._replace(results=[self._strip_result(op_result) for op_result in result.results])
         if isinstance(result, RangeResult):
             return result._replace(kvs=self._strip_kvs(result.kvs))
         if isinstance(result, DeleteResult):
@@ -108,8 +108,8 @@ class Namespaced:
 
     async def get(self, key: bytes, *, revision: int = 0, serializable: bool = False) -> GetResult:
         """Reads one key of the namespace, like `Client.get`."""
-        found = await self._client.get(self._add_prefix(key, b"")[0], revision=revision, serializable=serializable)
-        return found._replace(kv=self._strip_optional(found.kv))
+        response = await self._client.get(self._add_prefix(key, b"")[0], revision=revision, serializable=serializable)
+        return response._replace(kv=self._strip_optional(response.kv))
 
     async def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
         """Reads a range of keys within the namespace, like `Client.range`."""
@@ -139,13 +139,15 @@ class Namespaced:
 
     async def put_if(self, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0) -> PutIfResult:
         """Writes a key of the namespace if it is unchanged, like `Client.put_if`."""
-        found = await self._client.put_if(self._add_prefix(key, b"")[0], value, mod_revision=mod_revision, lease=lease)
-        return found._replace(kv=self._strip_optional(found.kv))
+        response = await self._client.put_if(
+            self._add_prefix(key, b"")[0], value, mod_revision=mod_revision, lease=lease
+        )
+        return response._replace(kv=self._strip_optional(response.kv))
 
     async def delete_if(self, key: bytes, *, mod_revision: int) -> PutIfResult:
         """Deletes a key of the namespace if it is unchanged, like `Client.delete_if`."""
-        found = await self._client.delete_if(self._add_prefix(key, b"")[0], mod_revision=mod_revision)
-        return found._replace(kv=self._strip_optional(found.kv))
+        response = await self._client.delete_if(self._add_prefix(key, b"")[0], mod_revision=mod_revision)
+        return response._replace(kv=self._strip_optional(response.kv))
 
     # ---- watches and leases ----
 

@@ -71,8 +71,8 @@ class SyncWatcher(Handle):
             except StopAsyncIteration:
                 return None
 
-        found: WatchBatch | None = self._thread.run_within(timeout_s, receive)
-        return found
+        batch: WatchBatch | None = self._thread.run_within(timeout_s, receive)
+        return batch
 
     request_progress = blocking(RemoteWatcher.request_progress)
     close = blocking(RemoteWatcher.close)

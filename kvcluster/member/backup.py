@@ -75,11 +75,11 @@ class Backup:
         self._writer.finish()
 
     def _versions(self) -> Iterator[tuple[bytes, bytes] | None]:
-        for found in self._walk.versions():
-            if found is None:
+        for version in self._walk.versions():
+            if version is None:
                 yield None
                 continue
-            sub_revision, kv = found
+            sub_revision, kv = version
             key = REVISION.pack(kv.mod_revision, b"_", sub_revision)
             if kv.version:
                 yield key, kv.wire
@@ -119,7 +119,7 @@ def _auth(state: State) -> Items:
 
 
 def _users(state: State) -> Items:
-    found: Items = []
+    users: Items = []
     for name in state.auth.user_names():
         user = state.auth.user(name)
         try:
@@ -128,19 +128,19 @@ def _users(state: State) -> Items:
             password = b""
         options = pb.UserAddOptions(no_password=user.no_password)
         message = pb.User(name=name.encode(), password=password, roles=user.roles, options=options)
-        found.append((name.encode(), message.SerializeToString()))
-    return sorted(found)
+        users.append((name.encode(), message.SerializeToString()))
+    return sorted(users)
 
 
 def _roles(state: State) -> Items:
-    found: Items = []
+    roles: Items = []
     for name, permissions in state.auth.to_json()["roles"]:
         perms = [
             pb.Permission(permType=type, key=bytes.fromhex(key), range_end=bytes.fromhex(end))
             for type, key, end in permissions
         ]
-        found.append((name.encode(), pb.Role(name=name.encode(), keyPermission=perms).SerializeToString()))
-    return sorted(found)
+        roles.append((name.encode(), pb.Role(name=name.encode(), keyPermission=perms).SerializeToString()))
+    return sorted(roles)
 
 
 def _lease(id: int, ttl_s: int) -> tuple[bytes, bytes]:
@@ -150,7 +150,7 @@ def _lease(id: int, ttl_s: int) -> tuple[bytes, bytes]:
 
 
 def _members(state: State) -> Items:
-    found: Items = []
+    members: Items = []
     for id, member in state.membership.members.items():
         name, client_urls = state.attributes.get(id, ("", ()))
         fields: dict[str, object] = {"id": id, "peerURLs": list(member.peer_urls), "name": name}
@@ -158,5 +158,5 @@ def _members(state: State) -> Items:
             fields["isLearner"] = True
         if client_urls:
             fields["clientURLs"] = list(client_urls)
-        found.append((b"%x" % id, json.dumps(fields, separators=(",", ":")).encode()))
-    return found
+        members.append((b"%x" % id, json.dumps(fields, separators=(",", ":")).encode()))
+    return members

@@ -186,12 +186,12 @@ class LeaderRequests:
             return build(NOT_LEADER, 0)
         if kind == IN_SYNC:
             return build(int(self._in_sync(lease % (1 << 64))), 0)
-        found = lessor.find(lease)
+        stored_lease = lessor.find(lease)
         if kind == RENEW:
-            if found is not None and lessor.is_expired(lease):
+            if stored_lease is not None and lessor.is_expired(lease):
                 return None
-            ttl_s = lessor.renew(lease) if found is not None else 0
+            ttl_s = lessor.renew(lease) if stored_lease is not None else 0
             return build(ttl_s, ttl_s)
-        if found is None:
+        if stored_lease is None:
             return build(-1, 0)
-        return build(lessor.remaining_s(lease), found.ttl_s, tuple(found.keys))
+        return build(lessor.remaining_s(lease), stored_lease.ttl_s, tuple(stored_lease.keys))

@@ -60,8 +60,10 @@ class Leadership:
     def is_in_sync(self, learner: int) -> bool:
         """Returns whether a learner has nearly the whole log. Always False except on the leader."""
         progress = self._node.status().progress
-        found = progress.get(learner)
-        return found is not None and found.match >= READY_FRACTION * progress[self._config.id].match
+        learner_progress = progress.get(learner)
+        return (
+            learner_progress is not None and learner_progress.match >= READY_FRACTION * progress[self._config.id].match
+        )
 
     def followers_lagging(self) -> bool:
         """Returns whether this member is the leader, and a follower is waiting for a snapshot or receiving one."""

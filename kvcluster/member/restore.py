@@ -122,7 +122,13 @@ def _auth(reader: BoltReader) -> dict[str, object]:
             for user in users
         ],
         "roles": [
-            [role.name.decode(), [[each.permType, each.key.hex(), each.range_end.hex()] for each in role.keyPermission]]
+            [
+                role.name.decode(),
+                [
+                    [permission.permType, permission.key.hex(), permission.range_end.hex()]
+                    for permission in role.keyPermission
+                ],
+            ]
             for role in roles
         ],
     }

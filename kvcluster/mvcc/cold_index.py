@@ -256,16 +256,16 @@ class ColdIndex:
             return []
         first, start = self._rank(key)
         last, stop = self._rank(end)
-        found: list[int] = []
+        collected: list[int] = []
         for number in range(first, last + 1):
             leaf = self._sorted_leaf(number)
             locations = leaf.locations[start if number == first else 0 : stop if number == last else None].tolist()
             if 0 < revision < self._newest_revision:
                 locations = [location for location in locations if self._revision_at(location) <= revision]
-            found += locations
-            if 0 < limit <= len(found):
-                return found[:limit]
-        return found
+            collected += locations
+            if 0 < limit <= len(collected):
+                return collected[:limit]
+        return collected
 
     def _rank(self, key: bytes | None) -> tuple[int, int]:
         """Returns the number of the leaf that covers `key`, and the number of smaller keys in that leaf."""

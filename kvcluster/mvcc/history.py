@@ -117,11 +117,11 @@ class EventHistory:
         if limit <= 0:
             return []
         number, start = divmod(from_revision - self._start, self._size)
-        found = self._blocks[number][start : start + limit]
-        while len(found) < limit:
+        slots = self._blocks[number][start : start + limit]
+        while len(slots) < limit:
             number += 1
-            found += self._blocks[number][: limit - len(found)]
-        return found
+            slots += self._blocks[number][: limit - len(slots)]
+        return slots
 
     def records(self, from_revision: int, limit: int) -> list[list[KeyValue]]:
         """Returns the changed records of up to `limit` revisions from `from_revision` on, in order. Do not modify them."""

@@ -307,7 +307,7 @@ class KeyIndex:
             kv = self.find_at(key, revision)
             kvs = [] if kv is None else [kv]
         else:
-            seen = (version_at(self.versions_of(found), revision) for found in self._hot_keys(key, range_end))
+            seen = (version_at(self.versions_of(hot_key), revision) for hot_key in self._hot_keys(key, range_end))
             kvs = [kv for kv in seen if kv is not None]
         count = len(kvs)
         if range_end and self.cold.count:
@@ -334,17 +334,17 @@ class KeyIndex:
         Meanwhile keys may be changed and move between the tiers, but not be compacted. Such changes may be missed.
         """
         key = b""
-        while found := self._versions_from(key, only_hot):
-            yield from found
-            key = newest_of(found[-1]).key + b"\0"  # the smallest key after the last one visited
+        while stride := self._versions_from(key, only_hot):
+            yield from stride
+            key = newest_of(stride[-1]).key + b"\0"  # the smallest key after the last one visited
 
     def _versions_from(self, key: bytes, only_hot: bool) -> list[Versions]:
         """Returns the versions of the next STRIDE keys from `key` on."""
         keys = sorted([*islice(self.live.irange(key), STRIDE), *islice(self.dead.irange(key), STRIDE)])[:STRIDE]
         if only_hot:
-            return [self.versions_of(found) for found in keys]
+            return [self.versions_of(hot_key) for hot_key in keys]
         cold = {kv.key: kv for kv in self.cold.select(key, keys[-1] if len(keys) == STRIDE else None, STRIDE)}
-        return [cold.get(found) or self.versions_of(found) for found in sorted([*keys, *cold])[:STRIDE]]
+        return [cold.get(next_key) or self.versions_of(next_key) for next_key in sorted([*keys, *cold])[:STRIDE]]
 
     def check_invariants(self) -> None:
         """Raises AssertionError if an invariant is broken. For tests."""

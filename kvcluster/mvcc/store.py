@@ -172,15 +172,15 @@ class Store:
         self._check_not_compacted(from_revision)
         revision = max(from_revision, self._history.first)
         last = min(to_revision, self.revision) if to_revision else self.revision
-        found: list[tuple[int, list[Event]]] = []
+        revisions: list[tuple[int, list[Event]]] = []
         for item in self._history.items(revision, last - revision + 1):
             matching = [kv for kv in records_of(item) if _in_range(kv.key, key, range_end)]
             if matching:
-                found.append((revision, [self._event_of(kv) for kv in matching]))
-                if len(found) == limit_revisions:
+                revisions.append((revision, [self._event_of(kv) for kv in matching]))
+                if len(revisions) == limit_revisions:
                     break
             revision += 1
-        return found
+        return revisions
 
     def _event_of(self, kv: KeyValue) -> Event:
         is_prev_visible = kv.mod_revision > self.compacted_revision

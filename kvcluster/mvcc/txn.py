@@ -63,8 +63,8 @@ class Txn:
         self._check_open()
         keys = [key] if not range_end else self._index.live_keys(key, range_end)
         removed = []
-        for found in keys:
-            event = self._index.delete(found, self._begin_revision + 1)
+        for live_key in keys:
+            event = self._index.delete(live_key, self._begin_revision + 1)
             if event is not None:
                 self._events.append(event)
                 assert event.prev is not None

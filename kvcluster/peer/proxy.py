@@ -75,8 +75,8 @@ class Proxy:
         except (OSError, ValueError, KeyError, asyncio.IncompleteReadError):
             pass  # a member that is not running, or a client that is not a member
         finally:
-            for each in writers:
-                each.close()
+            for open_writer in writers:
+                open_writer.close()
 
     async def _forward_messages(
         self, sender: int, target: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter

@@ -122,11 +122,11 @@ class RaftLog:
         if lo >= offset:
             return limit_size(unstable.entries[lo - offset : hi - offset], max_bytes)
         stable_hi = min(hi, offset)
-        found = self.storage.entries(lo, stable_hi, max_bytes)
-        if hi <= offset or len(found) < stable_hi - lo:
-            return found
-        found.extend(unstable.entries[: hi - offset])
-        return limit_size(found, max_bytes)
+        stable_entries = self.storage.entries(lo, stable_hi, max_bytes)
+        if hi <= offset or len(stable_entries) < stable_hi - lo:
+            return stable_entries
+        stable_entries.extend(unstable.entries[: hi - offset])
+        return limit_size(stable_entries, max_bytes)
 
     def append(self, entries: Sequence[Entry]) -> None:
         """Adds entries at the end, or replaces uncommitted ones. Raises RuntimeError for committed ones."""

@@ -145,7 +145,7 @@ class Applier:
         """
         store = self.state.store
         self.state.range_count += 1
-        return store.revision, range_body(store, request)
+        return store.revision, range_body(store, request, store.wire_cache)
 
     def read_txn(self, request: pb.TxnRequest | TxnPlan) -> Applied:
         """Runs a read-only transaction, without a log entry."""

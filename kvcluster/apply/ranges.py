@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 
 from kvcluster import pb
 from kvcluster.apply.requests import KeyRead
-from kvcluster.mvcc import KeyValue, RangeResult, encode_range_body
+from kvcluster.mvcc import KeyValue, RangeResult, WireCache, encode_range_body
 
 NONE: Final = 0
 ASCEND: Final = 1
@@ -82,10 +82,10 @@ def select_range(source: Source, request: KeyRead | pb.RangeRequest) -> RangeRes
     return RangeResult(kvs, scan.count, scan.revision, more)
 
 
-def range_body(source: Source, request: KeyRead | pb.RangeRequest) -> list[bytes]:
+def range_body(source: Source, request: KeyRead | pb.RangeRequest, cache: WireCache) -> list[bytes]:
     """Encodes the response without its header, as chunks to concatenate. Raises the errors of `select_range`."""
     if isinstance(request, KeyRead):
         kv = source.get(request.key)
-        return [] if kv is None else encode_range_body((kv,), more=False, count=1)
+        return [] if kv is None else encode_range_body((kv,), cache, more=False, count=1)
     selection = select_range(source, request)
-    return encode_range_body(selection.kvs, more=selection.more, count=selection.count)
+    return encode_range_body(selection.kvs, cache, more=selection.more, count=selection.count)

@@ -33,7 +33,7 @@ from kvcluster.apply.wire import (
     txn_body,
 )
 from kvcluster.errors import CompactedError, FutureRevisionError, KeyNotFoundError
-from kvcluster.mvcc import KeyValue, Store, Txn
+from kvcluster.mvcc import KeyValue, Store, Txn, WireCache
 
 # Compare.target
 VERSION_TARGET: Final = 0
@@ -158,7 +158,7 @@ def _delete_range(txn: Txn, request: pb.DeleteRangeRequest) -> bytes:
     return delete_body(len(prevs), prevs if request.prev_kv else ())
 
 
-def _execute(txn: Txn, plan: TxnPlan, choices: Iterator[bool]) -> bytes:
+def _execute(txn: Txn, plan: TxnPlan, choices: Iterator[bool], cache: WireCache) -> bytes:
     """Executes the chosen branch and returns the TxnResponse body. Nested response headers hold only the revision."""
     succeeded = next(choices)
     responses = []
@@ -166,13 +166,13 @@ def _execute(txn: Txn, plan: TxnPlan, choices: Iterator[bool]) -> bytes:
     header = b""
     for kind, request in plan.success if succeeded else plan.failure:
         if kind == RANGE:
-            tag, body = b"\x0a", b"".join(range_body(txn, request))
+            tag, body = b"\x0a", b"".join(range_body(txn, request, cache))
         elif kind == PUT:
             tag, body = b"\x12", _put(txn, request)
         elif kind == DELETE_RANGE:
             tag, body = b"\x1a", _delete_range(txn, request)
         else:
-            responses.append(encode_response(b"\x22", EMPTY_HEADER, _execute(txn, request, choices)))
+            responses.append(encode_response(b"\x22", EMPTY_HEADER, _execute(txn, request, choices, cache)))
             continue
         if txn.revision != revision:
             revision = txn.revision
@@ -202,7 +202,7 @@ def apply_txn(state: State, request: pb.TxnRequest | TxnPlan) -> Applied:
     _check(state, path)
     txn = store.begin()
     try:
-        body = _execute(txn, plan, iter(choices))
+        body = _execute(txn, plan, iter(choices), store.wire_cache)
     except BaseException:
         txn.rollback()
         raise

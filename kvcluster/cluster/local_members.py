@@ -19,7 +19,6 @@ from kvcluster.cluster.status import MemberStatus, describe_state
 from kvcluster.configuration.config import TlsFiles
 from kvcluster.errors import WrongLoopError
 from kvcluster.member import Member, MemberConfig
-from kvcluster.mvcc import trim_wire_cache
 from kvcluster.peer import MemoryNetwork
 from kvcluster.raft import MemoryStorage
 from kvcluster.rpc import RpcServices
@@ -240,5 +239,4 @@ class LocalMembers:
         self.network.unregister(member.config.id)
         driver.stop()
         await member.ports.close()
-        trim_wire_cache()
         return driver.member

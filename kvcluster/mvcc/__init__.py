@@ -13,7 +13,7 @@ from kvcluster.mvcc.chunks import ChunkReader
 from kvcluster.mvcc.history import Batch
 from kvcluster.mvcc.index import FROM_KEY
 from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits
-from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue, RangeResult, encode_range_body, trim_wire_cache
+from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue, RangeResult, WireCache, encode_range_body
 from kvcluster.mvcc.snapshot import SnapshotDecoder, SnapshotEncoder, encode_versions
 from kvcluster.mvcc.store import FIRST_REVISION, Store
 from kvcluster.mvcc.txn import Txn

@@ -10,11 +10,11 @@ again on the next use:
 
     for a watcher, small          cached in the event and its records for as long as the history keeps the event
     for a watcher, large          the same, but counted towards WIRE_CACHE_BYTES
-    for a reader                  counted towards WIRE_CACHE_BYTES; beyond it the oldest are dropped
+    for a range read              counted towards WIRE_CACHE_BYTES; beyond it the oldest are dropped
     for an unsynced watcher       cached only in the event, which is dropped after delivery
 
-WIRE_CACHE_BYTES is a limit for the process, not for each store: a record has no reference to its store, which would cost more
-memory than the cache saves.
+Each store has its own `WireCache`, which does the counting. Callers pass it in, because a reference in every record would cost
+more memory than the cache saves.
 
 These are classes with __slots__: tuples could not fill the bytes in later, and frozen dataclasses take four times as long to
 create.
@@ -38,7 +38,10 @@ PUT: Final = 0
 DELETE: Final = 1
 
 WIRE_CACHE_BYTES: Final = 16 << 20
-"""Limit on the cached encoded bytes of all records of the process together."""
+"""Limit on the cached encoded bytes of one store. Beyond it, the oldest are dropped, and encoded again on their next use.
+
+It holds a list of 4,096 values of SMALL_BYTES. The bytes are copies of the values, so a higher limit costs as much memory.
+"""
 
 SMALL_BYTES: Final = 4096
 """Size up to which an event's encoded bytes do not count towards WIRE_CACHE_BYTES.
@@ -90,14 +93,10 @@ class KeyValue:
 
     @property
     def wire(self) -> bytes:
-        """The encoded mvccpb.KeyValue."""
-        wire = self._wire
-        if wire is None:
-            wire = self._wire = encode_key_value(
-                self.key, self.value, self.create_revision, self.mod_revision, self.version, self.lease
-            )
-            _add_to_cache(self, len(wire))
-        return wire
+        """The encoded mvccpb.KeyValue. It uses cached bytes, but caches none: it is for records that are sent once."""
+        return self._wire or encode_key_value(
+            self.key, self.value, self.create_revision, self.mod_revision, self.version, self.lease
+        )
 
     def clear_wire_cache(self) -> None:
         self._wire = None
@@ -138,29 +137,29 @@ class Event:
         self._wire: bytes | None = None
         self._wire_with_prev: bytes | None = None
 
-    def wire(self) -> bytes:
+    def wire(self, cache: WireCache) -> bytes:
         """Returns the event as an element of WatchResponse.events (tag 11, length, mvccpb.Event), without prev_kv."""
         wire = self._wire
         if wire is None:
             kv = self.kv
-            wire = self._wire = splice_event(self.type == DELETE, kv._wire or _wire_for(self, kv))
+            wire = self._wire = splice_event(self.type == DELETE, kv._wire or _wire_for(self, kv, cache))
             if len(wire) > SMALL_BYTES:
-                _add_to_cache(self, len(wire))
+                cache.add(self, len(wire))
         return wire
 
-    def wire_with_prev(self) -> bytes:
+    def wire_with_prev(self, cache: WireCache) -> bytes:
         """Returns the same as `wire`, with prev_kv if there is a previous version."""
         prev = self.prev
         if prev is None:
-            return self.wire()
+            return self.wire(cache)
         wire = self._wire_with_prev
         if wire is None:
             kv = self.kv
-            kv_wire = kv._wire or _wire_for(self, kv)
-            wire = splice_event(self.type == DELETE, kv_wire, prev._wire or _wire_for(self, prev))
+            kv_wire = kv._wire or _wire_for(self, kv, cache)
+            wire = splice_event(self.type == DELETE, kv_wire, prev._wire or _wire_for(self, prev, cache))
             self._wire_with_prev = wire
             if len(wire) > SMALL_BYTES:
-                _add_to_cache(self, len(wire))
+                cache.add(self, len(wire))
         return wire
 
     def on_dropped(self) -> KeyValue | None:
@@ -198,45 +197,47 @@ class RangeResult(NamedTuple):
     revision: int
     more: bool
 
-    def body(self) -> bytes:
-        """Returns the encoded RangeResponse without its header, which the caller prepends."""
-        return b"".join(encode_range_body(self.kvs, more=self.more, count=self.count))
+
+class WireCache:
+    """Limits the encoded bytes that the records and events of one store keep. Only the store's thread may use it."""
+
+    __slots__ = ("max_bytes", "size_bytes", "_owners")
+
+    def __init__(self, max_bytes: int = WIRE_CACHE_BYTES) -> None:
+        self.max_bytes = max_bytes
+        self.size_bytes = 0
+        self._owners: deque[tuple[KeyValue | Event, int]] = deque()  # with the sizes of their bytes, oldest first
+
+    def add(self, owner: KeyValue | Event, size_bytes: int) -> None:
+        """Accounts for the bytes that `owner` keeps. Over the limit it evicts the oldest, but never the newest."""
+        owners = self._owners
+        owners.append((owner, size_bytes))
+        total = self.size_bytes + size_bytes
+        if total > self.max_bytes:
+            # Evicts a little more than needed, so that the next calls have nothing to evict.
+            target = self.max_bytes - self.max_bytes // 256
+            while total > target and len(owners) > 1:
+                oldest, size_bytes = owners.popleft()
+                total -= size_bytes
+                oldest.clear_wire_cache()
+        self.size_bytes = total
 
 
-_wire_cache: deque[tuple[KeyValue | Event, int]] = deque()
-_wire_cache_bytes = 0
-
-
-def _wire_for(event: Event, kv: KeyValue) -> bytes:
+def _wire_for(event: Event, kv: KeyValue, cache: WireCache) -> bytes:
     """Encodes a record for one of its events, and caches the bytes where allowed."""
     wire = encode_key_value(kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
     if not event.is_past:
         kv._wire = wire
         if len(wire) > SMALL_BYTES:
-            _add_to_cache(kv, len(wire))
+            cache.add(kv, len(wire))
     return wire
 
 
-def _add_to_cache(owner: KeyValue | Event, size_bytes: int) -> None:
-    """Accounts for cached bytes. Over the limit it evicts the oldest entries, several at a time, but never the newest."""
-    global _wire_cache_bytes
-    _wire_cache.append((owner, size_bytes))
-    _wire_cache_bytes += size_bytes
-    if _wire_cache_bytes > WIRE_CACHE_BYTES:
-        trim_wire_cache(WIRE_CACHE_BYTES - WIRE_CACHE_BYTES // 256)
-
-
-def trim_wire_cache(max_bytes: int = 0) -> None:
-    """Evicts the oldest cached bytes, but never the newest. The cache keeps records alive, even of discarded stores."""
-    global _wire_cache_bytes
-    while _wire_cache_bytes > max_bytes and len(_wire_cache) > 1:
-        oldest, size_bytes = _wire_cache.popleft()
-        _wire_cache_bytes -= size_bytes
-        oldest.clear_wire_cache()
-
-
 _pair_prefixes: dict[int, bytes] = {}
-"""Cache: size of a pair → tag and length of RangeResponse.kvs. Only small pairs, whose sizes repeat often."""
+"""Cache: size of a pair → tag and length of RangeResponse.kvs. Only small pairs, whose sizes repeat often.
+
+All stores can share it: it holds nothing of any store, and an entry never changes.
+"""
 
 
 def _pair_prefix(size: int) -> bytes:
@@ -246,7 +247,7 @@ def _pair_prefix(size: int) -> bytes:
     return prefix
 
 
-def encode_range_body(kvs: Iterable[KeyValue], *, more: bool, count: int) -> list[bytes]:
+def encode_range_body(kvs: Iterable[KeyValue], cache: WireCache, *, more: bool, count: int) -> list[bytes]:
     """Encodes a RangeResponse without its header (field 1), as pieces to concatenate.
 
     Protobuf messages can be concatenated: header bytes + this body is the response. Values above SMALL_BYTES are pieces of their
@@ -261,7 +262,10 @@ def encode_range_body(kvs: Iterable[KeyValue], *, more: bool, count: int) -> lis
             pieces += (b"".join(fields), kv.value)
             fields = [after]
             continue
-        wire = kv.wire
+        wire = kv._wire
+        if wire is None:
+            wire = kv._wire = kv.wire
+            cache.add(kv, len(wire))
         size = len(wire)
         prefix = _pair_prefixes.get(size)
         if prefix is None:

@@ -36,7 +36,7 @@ from kvcluster.mvcc.history import Batch, EventHistory, events_of, records_of
 from kvcluster.mvcc.index import FROM_KEY, KeyIndex
 from kvcluster.mvcc.keyindex import as_list
 from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits
-from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue, RangeResult
+from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue, RangeResult, WireCache
 from kvcluster.mvcc.slabs import Slab
 from kvcluster.mvcc.snapshot import SnapshotDecoder, SnapshotEncoder, encode_snapshot
 from kvcluster.mvcc.tiering import Tiering
@@ -59,6 +59,7 @@ class Store:
         "compacted_revision",
         "previous_compacted_revision",
         "limits",
+        "wire_cache",
         "_index",
         "_history",
         "_txn",
@@ -73,6 +74,7 @@ class Store:
         self.revision = FIRST_REVISION
         self.compacted_revision = self.previous_compacted_revision = NEVER_COMPACTED
         self.limits = limits
+        self.wire_cache = WireCache()
         self._index = KeyIndex(limits)
         self._history = EventHistory(first=FIRST_REVISION + 1)
         self._txn: Txn | None = None

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from kvcluster.mvcc import DELETE, Batch, Event
+from kvcluster.mvcc import DELETE, Batch, Event, WireCache
 from kvcluster.watch.limits import CatchUpLimits
 from kvcluster.watch.ranges import GroupTable
 from kvcluster.watch.subscription import Subscription, WatcherGroup
@@ -68,6 +68,7 @@ def collect_batches(
     first: int,
     batches: Sequence[Batch],
     limits: CatchUpLimits,
+    cache: WireCache,
 ) -> dict[tuple[WatcherGroup, int], EventBatch]:
     """Splits `batches`, the events of each revision from `first` on, into one EventBatch per (group, next revision).
 
@@ -83,7 +84,7 @@ def collect_batches(
     size_bytes = 0
     for revision, batch in enumerate(batches, first):
         for event in batch:
-            size_bytes += _add(event, revision, table, by_group, limits.max_batch_bytes)
+            size_bytes += _add(event, revision, table, by_group, limits.max_batch_bytes, cache)
         if size_bytes >= limits.max_round_bytes:
             for portion in portions.values():
                 if not portion.is_closed:
@@ -93,7 +94,12 @@ def collect_batches(
 
 
 def _add(
-    event: Event, revision: int, table: GroupTable, by_group: dict[WatcherGroup, list[EventBatch]], max_bytes: int
+    event: Event,
+    revision: int,
+    table: GroupTable,
+    by_group: dict[WatcherGroup, list[EventBatch]],
+    max_bytes: int,
+    cache: WireCache,
 ) -> int:
     """Adds an event to the EventBatches of all groups that match it. Returns the total size added."""
     size_bytes = 0
@@ -105,7 +111,7 @@ def _add(
         if group.as_records:
             piece = event
         else:
-            piece = event.wire_with_prev() if group.prev_kv else event.wire()
+            piece = event.wire_with_prev(cache) if group.prev_kv else event.wire(cache)
         for portion in by_group[group]:
             if portion.start <= revision and not portion.is_closed:
                 size_bytes += portion.add(revision, piece, max_bytes)

@@ -162,7 +162,7 @@ class WatchHub:
         self.revision = revision
         if not self._all:
             return
-        find, touched = self._table.find, self._touched
+        find, touched, cache = self._table.find, self._touched, self._store.wire_cache
         for event in events:
             is_delete = event.type == DELETE
             for group in find(event.kv.key):
@@ -174,7 +174,7 @@ class WatchHub:
                 if group.as_records:
                     group.pending.append(event)
                     continue
-                wire = event.wire_with_prev() if group.prev_kv else event.wire()
+                wire = event.wire_with_prev(cache) if group.prev_kv else event.wire(cache)
                 group.pending.append(wire)
                 self._pending_bytes += len(wire)
         if self._future:
@@ -231,7 +231,7 @@ class WatchHub:
         batches = self._store.batches(first, min(limits.max_batch_revisions, self.revision + 1 - first))
         end = first + len(batches)
         chosen = [subscription for subscription in chosen if first <= subscription.next_revision < end]
-        portions = collect_batches(chosen, self._table, first, batches, limits)
+        portions = collect_batches(chosen, self._table, first, batches, limits, self._store.wire_cache)
         for subscription in chosen:
             del self._ready[subscription]
             portion = portions[(subscription.group, subscription.next_revision)]

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from kvcluster.mvcc import KeyValue, Store, compaction, records
+from kvcluster.mvcc import KeyValue, Store, compaction, encode_range_body, records
 from kvcluster.mvcc.history import BLOCK, LARGE_BATCH
 from kvcluster.mvcc.index import KeyIndex
 from kvcluster.mvcc.keyindex import as_list
@@ -47,36 +47,53 @@ def test_only_recent_events_keep_their_encoded_bytes():
     events = []
     for number in range(3 * BLOCK):
         event = store.put(b"k%d" % (number % 5), b"v%d" % number)
-        event.wire_with_prev()
+        event.wire_with_prev(store.wire_cache)
         events.append(event)
     kept = [event.kv._wire is not None for event in events]
     assert not any(kept[:BLOCK]) and all(kept[-BLOCK:])
     (again,) = store.batches(events[7].kv.mod_revision, 1)[0]
     assert again is not events[7] and again.kv is events[7].kv and again.prev is events[7].prev
-    assert again.wire() == events[7].wire() and again.wire_with_prev() == events[7].wire_with_prev()
+    assert again.wire(store.wire_cache) == events[7].wire(store.wire_cache) and again.wire_with_prev(
+        store.wire_cache
+    ) == events[7].wire_with_prev(store.wire_cache)
     assert again.kv._wire is None and again.prev._wire is None
 
 
-@pytest.mark.pure
-def test_encoded_bytes_cached_by_readers_are_limited(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(records, "WIRE_CACHE_BYTES", 5000)
+def _read_range_body(store: Store) -> bytes:
+    return b"".join(encode_range_body(store.range(b"k", b"l").kvs, store.wire_cache, more=False, count=0))
+
+
+def test_encoded_bytes_cached_by_readers_are_limited():
     store = Store()
+    store.wire_cache.max_bytes = 5000
     for number in range(100):
         store.put(b"k%d" % number, b"v" * 200)
-    bodies = [store.range(b"k", b"l").body() for _ in range(2)]
+    bodies = [_read_range_body(store) for _ in range(2)]
     kept = [kv for kv in store.range(b"k", b"l").kvs if kv._wire is not None]
     assert bodies[0] == bodies[1] and 0 < sum(len(kv.wire) for kv in kept) <= 5000
 
 
-@pytest.mark.pure
-def test_encoded_bytes_of_large_events_count_towards_the_limit(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(records, "WIRE_CACHE_BYTES", 100_000)
+def test_reads_of_one_store_do_not_evict_the_encoded_bytes_of_another():
+    """The stores of a process may run in different threads, so they must not share a cache."""
+    quiet, busy = Store(), Store()
+    kv = quiet.put(b"k", b"v").kv
+    _read_range_body(quiet)
+    cached = kv.wire
+    value = bytes(records.SMALL_BYTES)
+    for number in range(records.WIRE_CACHE_BYTES // len(value) + 1):
+        busy.put(b"k%d" % number, value)
+    assert len(_read_range_body(busy)) > records.WIRE_CACHE_BYTES
+    assert kv.wire is cached
+
+
+def test_encoded_bytes_of_large_events_count_towards_the_limit():
     store = Store()
+    store.wire_cache.max_bytes = 100_000
     events = [store.put(b"k%d" % number, b"v" * records.SMALL_BYTES) for number in range(100)]
-    wires = [event.wire() for event in events]
+    wires = [event.wire(store.wire_cache) for event in events]
     kept = [owner._wire for event in events for owner in (event, event.kv) if owner._wire is not None]
     assert 0 < sum(map(len, kept)) <= 100_000
-    assert [event.wire() for event in events] == wires
+    assert [event.wire(store.wire_cache) for event in events] == wires
 
 
 def test_a_key_with_one_version_is_stored_as_a_single_record():
@@ -99,7 +116,7 @@ def test_a_revision_with_many_events_stores_only_records():
     txn.delete_range(b"k", b"l")
     events = txn.commit()
     assert store._history.items(store.revision, 1) == [[event.kv for event in events]]
-    events[0].wire()
+    events[0].wire(store.wire_cache)
     assert events[0].kv._wire is None
 
 

@@ -8,7 +8,8 @@ from hypothesis import strategies as st
 
 from kvcluster import pb
 from kvcluster.encoding.varints import encode_varint
-from kvcluster.mvcc import DELETE, PUT, Event, KeyValue, RangeResult, encode_range_body
+from kvcluster.mvcc import DELETE, PUT, Event, KeyValue, WireCache, encode_range_body
+from kvcluster.mvcc.records import SMALL_BYTES
 
 INT64 = st.integers(min_value=-(2**63), max_value=2**63 - 1)
 EDGES = st.sampled_from([0, 1, 127, 128, 16383, 16384, 2**21 - 1, 2**21, 2**35, 2**63 - 1, -1, -(2**63)])
@@ -32,24 +33,25 @@ def to_message(kv: KeyValue) -> pb.KeyValue:
 @given(KEY_VALUES)
 def test_key_values_equal_protobuf(kv: KeyValue):
     assert kv.wire == to_message(kv).SerializeToString()
-    assert kv.wire is kv.wire, "the bytes were encoded again"
+    encode_range_body([kv], WireCache(), more=False, count=1)
+    assert kv.size_bytes > SMALL_BYTES or kv.wire is kv.wire, "the bytes were encoded again"
 
 
 @given(KEY_VALUES, st.none() | KEY_VALUES, st.sampled_from([PUT, DELETE]))
 def test_events_equal_the_field_of_a_watch_response(kv: KeyValue, prev: KeyValue | None, kind: int):
     """With and without prev_kv. So encoded events can be joined to a response."""
-    event = Event(kind, kv, prev)
+    event, cache = Event(kind, kv, prev), WireCache()
     message = pb.Event(type=pb.Event.DELETE if kind == DELETE else pb.Event.PUT, kv=to_message(kv))
-    assert event.wire() == pb.WatchResponse(events=[message]).SerializeToString()
+    assert event.wire(cache) == pb.WatchResponse(events=[message]).SerializeToString()
     if prev is not None and prev.wire:
         message.prev_kv.CopyFrom(to_message(prev))
-    assert event.wire_with_prev() == pb.WatchResponse(events=[message]).SerializeToString()
-    assert event.wire() is event.wire() and event.wire_with_prev() is event.wire_with_prev()
+    assert event.wire_with_prev(cache) == pb.WatchResponse(events=[message]).SerializeToString()
+    assert event.wire(cache) is event.wire(cache) and event.wire_with_prev(cache) is event.wire_with_prev(cache)
 
 
 @given(st.lists(KEY_VALUES, max_size=4), st.integers(0, 2**40), st.booleans())
 def test_range_bodies_equal_a_range_response_without_header(kvs: list[KeyValue], count: int, more: bool):
-    body = RangeResult(kvs, count, 7, more).body()
+    body = b"".join(encode_range_body(kvs, WireCache(), more=more, count=count))
     assert body == pb.RangeResponse(kvs=[to_message(kv) for kv in kvs], count=count, more=more).SerializeToString()
 
 
@@ -60,7 +62,7 @@ def test_range_body_shares_large_values_with_the_store():
         KeyValue(b"b", bytes(5000), 3, 4, 2, 7),
         KeyValue(b"c", bytes(9000), 5, 5, 1),
     ]
-    pieces = encode_range_body(kvs, more=True, count=9)
+    pieces = encode_range_body(kvs, WireCache(), more=True, count=9)
     assert [piece for piece in pieces if any(piece is kv.value for kv in kvs)] == [kvs[1].value, kvs[2].value]
     expected = pb.RangeResponse(kvs=[to_message(kv) for kv in kvs], count=9, more=True)
     assert b"".join(pieces) == expected.SerializeToString()

@@ -40,7 +40,7 @@ def test_compacted_blocks_are_freed():
     """The size of the history depends on the revisions since the last compaction, not on all revisions so far."""
     store = Store()
     for number in range(6 * BLOCK):
-        store.put(b"k%d" % (number % 9), b"").wire()
+        store.put(b"k%d" % (number % 9), b"").wire(store.wire_cache)
         if number % 50 == 49:
             store.compact(store.revision - 10)
             while store.compact_step(25):
@@ -61,7 +61,7 @@ def test_condensed_revisions_return_the_same_events(monkeypatch: pytest.MonkeyPa
         txn.put(b"b", b"2")
         txn.delete_range(b"a")
         committed.append(txn.commit())
-    wires = [[event.wire_with_prev() for event in events] for events in committed]
+    wires = [[event.wire_with_prev(store.wire_cache) for event in events] for events in committed]
     batches = store.batches(2, 100)
-    assert [[event.wire_with_prev() for event in batch] for batch in batches] == wires
+    assert [[event.wire_with_prev(store.wire_cache) for event in batch] for batch in batches] == wires
     assert [[event.type for event in batch] for batch in batches] == [[e.type for e in events] for events in committed]

@@ -8,7 +8,7 @@ import zlib
 import pytest
 
 from kvcluster.errors import CompactedError, CorruptSnapshotError
-from kvcluster.mvcc import ChunkReader, SnapshotDecoder, Store
+from kvcluster.mvcc import ChunkReader, SnapshotDecoder, Store, WireCache
 
 
 def _store() -> Store:
@@ -34,7 +34,9 @@ def test_a_restored_store_has_the_old_revisions_and_events():
         store.events(b"", b"\x00", 20), restored.events(b"", b"\x00", 20), strict=True
     ):
         assert revision == restored_revision
-        assert [event.wire_with_prev() for event in events] == [event.wire_with_prev() for event in restored_events]
+        assert [event.wire_with_prev(WireCache()) for event in events] == [
+            event.wire_with_prev(WireCache()) for event in restored_events
+        ]
     with pytest.raises(CompactedError):
         restored.range(b"k1", revision=19)
     assert restored.put(b"k1", b"next").kv == store.put(b"k1", b"next").kv

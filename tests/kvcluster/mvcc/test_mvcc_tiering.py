@@ -18,6 +18,7 @@ from kvcluster.mvcc import (
     SnapshotEncoder,
     Store,
     TierLimits,
+    WireCache,
     chunks,
     cold_index,
     history,
@@ -31,7 +32,7 @@ ALL_COLD = TierLimits(min_keys=0, hot_revisions=0)
 
 
 def _wires(events: list[Event] | tuple[Event, ...]) -> list[bytes]:
-    return [event.wire_with_prev() for event in events]
+    return [event.wire_with_prev(WireCache()) for event in events]
 
 
 def _decode(snapshot: bytes, limits: TierLimits, chunk_bytes: int, budget: int) -> SnapshotDecoder:

@@ -33,7 +33,7 @@ def _publish_cost(watchers: int, ranges: list[tuple[bytes, bytes]]) -> tuple[int
     hub.publish(2, store.batches(2, 1)[0])
     hub.flush()
     event = store.put(b"a/x", b"value")
-    event.wire(), event.wire_with_prev()
+    event.wire(store.wire_cache), event.wire_with_prev(store.wire_cache)
     names = calls_of(lambda: (hub.publish(3, [event]), hub.flush()), "kvcluster", __name__)
     assert all(receiver.event_count == 2 for receiver in receivers)
     return len(names), sum(name in ("splice_event", "encode_key_value") for name in names)

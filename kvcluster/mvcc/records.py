@@ -264,7 +264,8 @@ def encode_range_body(kvs: Iterable[KeyValue], cache: WireCache, *, more: bool, 
             continue
         wire = kv._wire
         if wire is None:
-            wire = kv._wire = kv.wire
+            wire = encode_key_value(kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
+            kv._wire = wire
             cache.add(kv, len(wire))
         size = len(wire)
         prefix = _pair_prefixes.get(size)

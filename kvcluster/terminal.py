@@ -24,7 +24,7 @@ The commands are "::error â€¦" at the beginning of a line (GitHub), and "##vso[â
 
 def sanitize(text: str) -> str:
     """Escapes control characters, as in "\\x1b", and breaks CI commands by inserting a space."""
-    text = _CONTROL_CHARACTERS.sub(lambda found: found[0].encode("unicode_escape").decode(), text)
+    text = _CONTROL_CHARACTERS.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
     return _CI_COMMAND.sub(r"\g<0> ", text)
 
 

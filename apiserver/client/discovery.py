@@ -50,7 +50,7 @@ class Discovery(NamedTuple):
 
     def find_kind(self, group: str, kind: str) -> ServedResource | None:
         """Returns the resource of this kind, in any version, or None."""
-        return next((each for each in self.resources if each.name.group == group and each.kind == kind), None)
+        return next((served for served in self.resources if served.name.group == group and served.kind == kind), None)
 
     def serves(self, api_version: str, kind: str) -> bool:
         """Whether the kind is served in exactly this version."""
@@ -77,7 +77,7 @@ async def discover(client: Client) -> Discovery:
 
 
 def _read_aggregated(groups: Iterable[Object]) -> Discovery:
-    found: list[ServedResource] = []
+    resources: list[ServedResource] = []
     failed: list[str] = []
     for group in groups:
         name = (group.get("metadata") or {}).get("name") or ""
@@ -93,12 +93,12 @@ def _read_aggregated(groups: Iterable[Object]) -> Discovery:
                     frozenset(entry.get("verbs") or ()),
                     frozenset((entry.get("singularResource") or "", *(entry.get("shortNames") or ()))),
                 )
-                found.append(served)
-    return _build_discovery(found, failed)
+                resources.append(served)
+    return _build_discovery(resources, failed)
 
 
 async def _read_unaggregated(client: Client, apis: Object) -> Discovery:
-    found: list[ServedResource] = []
+    resources: list[ServedResource] = []
     failed: list[str] = []
     group_versions = [("", "v1")]
     for group in apis.get("groups") or ():
@@ -113,16 +113,18 @@ async def _read_unaggregated(client: Client, apis: Object) -> Discovery:
         except (StatusError, ServerUnreachableError) as error:
             failed.append(f"{group_name}/{version}: {error}" if group_name else f"{version}: {error}")
             continue
-        found += _resources(group_name, version, document)
-    return _build_discovery(found, failed)
+        resources += _resources(group_name, version, document)
+    return _build_discovery(resources, failed)
 
 
-def _build_discovery(found: list[ServedResource], failed: list[str]) -> Discovery:
-    """Builds the result from the resources of all versions. In `found`, each group's preferred version comes first."""
+def _build_discovery(resources: list[ServedResource], failed: list[str]) -> Discovery:
+    """Builds the result from the resources of all versions. In `resources`, each group's preferred version comes first."""
     preferred: dict[tuple[str, str], ServedResource] = {}
-    for served in found:
+    for served in resources:
         preferred.setdefault((served.name.group, served.name.plural), served)
-    return Discovery(list(preferred.values()), failed, frozenset((each.api_version, each.kind) for each in found))
+    return Discovery(
+        list(preferred.values()), failed, frozenset((served.api_version, served.kind) for served in resources)
+    )
 
 
 def _resources(group: str, version: str, document: dict[str, Any]) -> list[ServedResource]:

@@ -161,7 +161,7 @@ class EventRecorder:
     async def _write(self) -> None:
         try:
             while self._queue:
-                await asyncio.gather(*(self._try_write(*each) for each in self._next_events()))
+                await asyncio.gather(*(self._try_write(*queued) for queued in self._next_events()))
         finally:
             self._writer = None
 

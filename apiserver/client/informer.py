@@ -311,14 +311,14 @@ class InformerFactory:
         key = (resource_name(resource), options, False)
         if metadata_only and key not in self._informers:
             key = (*key[:2], True)
-        found = self._informers.get(key)
-        if found is None:
+        informer = self._informers.get(key)
+        if informer is None:
             selection["metadata_only"] = key[2]
-            found = Informer(self._client, resource, self._clock, self._random, **selection)
-            self._informers[key] = found
+            informer = Informer(self._client, resource, self._clock, self._random, **selection)
+            self._informers[key] = informer
             if self._ref_count:
-                self._start(key, found)
-        return found
+                self._start(key, informer)
+        return informer
 
     def __iter__(self) -> Iterator[Informer]:
         """Iterates over the informers requested so far."""
@@ -326,8 +326,8 @@ class InformerFactory:
 
     def drop(self, informer: Informer) -> None:
         """Stops an informer whose resource is no longer served. Its cache is left unchanged."""
-        for key, found in list(self._informers.items()):
-            if found is informer:
+        for key, shared in list(self._informers.items()):
+            if shared is informer:
                 del self._informers[key]
                 task = self._tasks.pop(key, None)
                 if task is not None:

@@ -54,4 +54,4 @@ def find_included_directories(directory: Path) -> Iterator[Path]:
             continue
         for document in documents:
             for field in ("resources", "bases", "components") if isinstance(document, dict) else ():
-                yield from ((directory / str(each)).resolve() for each in document.get(field) or ())
+                yield from ((directory / str(path)).resolve() for path in document.get(field) or ())

@@ -40,10 +40,10 @@ def load_manifests(source: Manifests) -> list[Object]:
         ManifestError: The source cannot be read, or a document is not a Kubernetes object.
     """
     objects = []
-    for each in _read(source):
-        if isinstance(each, ManifestError):
-            raise each
-        objects.append(each)
+    for manifest in _read(source):
+        if isinstance(manifest, ManifestError):
+            raise manifest
+        objects.append(manifest)
     return objects
 
 
@@ -60,9 +60,9 @@ def _read(source: Manifests) -> Iterator[Object | ManifestError]:
     elif isinstance(source, Mapping) or is_model(source) or not isinstance(source, Iterable):
         yield from _validate([_convert(source)], "the manifest")
     else:
-        for number, each in enumerate(source, 1):
+        for number, entry in enumerate(source, 1):
             yield from (
-                _read(each) if isinstance(each, str | Path) else _validate([_convert(each)], "the manifest", number)
+                _read(entry) if isinstance(entry, str | Path) else _validate([_convert(entry)], "the manifest", number)
             )
 
 
@@ -125,7 +125,7 @@ def _validate(documents: Iterable[Any], origin: str, first: int = 1) -> Iterator
             type_meta = {"apiVersion": document.get("apiVersion"), "kind": kind}
             items = document.get("items") or ()
             yield from _validate(
-                [{**type_meta, **each} if isinstance(each, Mapping) else each for each in items], location
+                [{**type_meta, **listed} if isinstance(listed, Mapping) else listed for listed in items], location
             )
         elif not document.get("kind") or not document.get("apiVersion"):
             yield ManifestError(f"{location}: needs apiVersion and kind")

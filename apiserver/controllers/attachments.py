@@ -82,9 +82,9 @@ class AttachDetachController(ObjectController):
             return
         users = self._pods_using(volume)
         attached = {
-            each["spec"]["nodeName"]: each
-            for each in self._attachments.store.objects()
-            if each["spec"]["source"].get("persistentVolumeName") == key
+            attachment["spec"]["nodeName"]: attachment
+            for attachment in self._attachments.store.objects()
+            if attachment["spec"]["source"].get("persistentVolumeName") == key
         }
         for node in attached.keys() - users.keys():
             await self._detach(node, source, attached[node])
@@ -102,12 +102,12 @@ class AttachDetachController(ObjectController):
     def _pods_using(self, volume: Object) -> dict[str, Objects]:
         """Returns the pods that use the volume, by node name."""
         claim = volume["spec"].get("claimRef") or {}
-        found: dict[str, Objects] = {}
+        pods_by_node: dict[str, Objects] = {}
         for pod in pods_with_claim(f"{claim.get('namespace')}/{claim.get('name')}", self._pods):
             node = self._nodes.get(pod["spec"].get("nodeName") or "")
             if node is not None and _attach_state(node)[0] and not is_finished(pod):
-                found.setdefault(node["metadata"]["name"], []).append(pod)
-        return found
+                pods_by_node.setdefault(node["metadata"]["name"], []).append(pod)
+        return pods_by_node
 
     async def _attach(self, node: str, source: Object, volume: str) -> None:
         attachment: Object = {
@@ -120,8 +120,8 @@ class AttachDetachController(ObjectController):
             await self._client.create(ATTACHMENTS, attachment)
 
     async def _detach(self, node: str, source: Object, attachment: Object) -> None:
-        found = self._nodes.get(node)
-        if found is not None and _unique_name(source) in _attach_state(found)[1]:
+        node_object = self._nodes.get(node)
+        if node_object is not None and _unique_name(source) in _attach_state(node_object)[1]:
             return  # the kubelet has not unmounted it yet
         await self._set_attached(node, source, is_attached=False)
         if not is_deleting(attachment):
@@ -140,7 +140,7 @@ class AttachDetachController(ObjectController):
             return False
         entry = {"name": _unique_name(source), "devicePath": ""}
         before = (node.get("status") or {}).get("volumesAttached") or []
-        others = [each for each in before if each["name"] != entry["name"]]
+        others = [attached for attached in before if attached["name"] != entry["name"]]
         if (len(others) < len(before)) == is_attached:
             return False
         wanted = [*others, entry] if is_attached else others
@@ -152,7 +152,7 @@ class AttachDetachController(ObjectController):
     def _report_multi_attach(self, volume: str, pods: Objects, others: Objects) -> None:
         detail = "Volume is already exclusively attached to one node and can't be attached to another"
         if others:
-            detail = f"Volume is already used by pod(s) {', '.join(each['metadata']['name'] for each in others)}"
+            detail = f"Volume is already used by pod(s) {', '.join(other['metadata']['name'] for other in others)}"
         for pod in pods:
             message = f'Multi-Attach error for volume "{volume}" {detail}'
             self._recorder.event(pod, "Warning", "FailedAttachVolume", message)

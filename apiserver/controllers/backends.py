@@ -61,7 +61,7 @@ def find_backends(service: Object, pods: Informer) -> list[Backend]:
     for pod in pods.list(service["metadata"]["namespace"]):
         status = pod.get("status") or {}
         addresses = [status.get("podIP"), *(entry.get("ip") for entry in status.get("podIPs") or ())]
-        address = next((each for each in addresses if each and (":" in each) == is_v6), None)
+        address = next((ip for ip in addresses if ip and (":" in ip) == is_v6), None)
         if address is None or is_finished(pod):
             continue
         if not selector.matches(pod["metadata"].get("labels")):
@@ -75,13 +75,13 @@ def find_backends(service: Object, pods: Informer) -> list[Backend]:
 
 def _ports(service: Object, pod: Object) -> tuple[BackendPort, ...]:
     """Returns the Service's ports on this pod, without named target ports that the pod does not have."""
-    found: list[BackendPort] = []
+    ports: list[BackendPort] = []
     for port in service["spec"].get("ports") or ():
         protocol = port.get("protocol") or "TCP"
         number = _target_port(port, protocol, pod)
         if number is not None:
-            found.append((port.get("name") or "", number, protocol, port.get("appProtocol")))
-    return tuple(found)
+            ports.append((port.get("name") or "", number, protocol, port.get("appProtocol")))
+    return tuple(ports)
 
 
 def _target_port(port: Object, protocol: str, pod: Object) -> int | None:

@@ -145,7 +145,9 @@ def _condition_types(request: Object) -> set[str]:
 
 def _expires_s(request: Object) -> float:
     """Returns the time at which the CSR is deleted, in seconds since the epoch."""
-    decided = [parse_time(each["lastUpdateTime"]) for each in _conditions(request) if each.get("lastUpdateTime")]
+    decided = [
+        parse_time(condition["lastUpdateTime"]) for condition in _conditions(request) if condition.get("lastUpdateTime")
+    ]
     return (
         max(decided) + DECIDED_RETENTION_S
         if decided

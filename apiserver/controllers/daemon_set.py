@@ -124,10 +124,10 @@ class DaemonSetController(PodOwnerController):
             missing, surplus = self._check_node(key, owner, node, eligibility, by_node.get(node, []), hash_value)
             nodes_needing_pods += missing
             to_delete += surplus
-        for node, found in by_node.items():
+        for node, node_pods in by_node.items():
             if node not in eligibilities:
                 # The node is gone. PodGC deletes its bound pods, so only the unbound ones are deleted here.
-                to_delete += [pod for pod in found if not pod["spec"].get("nodeName") and not is_deleting(pod)]
+                to_delete += [pod for pod in node_pods if not pod["spec"].get("nodeName") and not is_deleting(pod)]
         if (
             not nodes_needing_pods
             and not to_delete

@@ -90,13 +90,13 @@ class DependencyGraph:
 
     def dependents(self, uid: str) -> list[tuple[ServedResource, Object]]:
         """Returns the objects that reference this owner, each with its resource."""
-        found = []
+        dependents = []
         for _, monitor in self._monitors.values():
             for dependent in monitor.owned_by(uid):
                 location = self._locations.get(dependent["metadata"]["uid"])
                 if location is not None:
-                    found.append((location.resource, dependent))
-        return found
+                    dependents.append((location.resource, dependent))
+        return dependents
 
     def find_kind(self, api_version: str, kind: str) -> ServedResource | None:
         """Returns the resource of a kind, or None if it is not served in this version."""
@@ -107,8 +107,8 @@ class DependencyGraph:
     def matches_owner(self, owner: Object, reference: Object) -> bool:
         """Returns whether an owner reference, whose UID matches `owner`, also matches its group, kind and name."""
         resource = self.location_of(owner["metadata"]["uid"]).resource
-        found = (resource.name.group, resource.kind, owner["metadata"]["name"])
-        return found == (reference["apiVersion"].rpartition("/")[0], reference["kind"], reference["name"])
+        identity = (resource.name.group, resource.kind, owner["metadata"]["name"])
+        return identity == (reference["apiVersion"].rpartition("/")[0], reference["kind"], reference["name"])
 
     # ---- resources ----
 

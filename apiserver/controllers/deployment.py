@@ -297,7 +297,7 @@ class DeploymentController(ObjectController):
     async def _write_status(self, deployment: Object, status: Object) -> None:
         """Writes the status and the annotations, if either has changed."""
         stored = self._objects.store.find(key_of(deployment)) or {"metadata": {}}
-        annotations = [each["metadata"].get("annotations") or {} for each in (deployment, stored)]
+        annotations = [version["metadata"].get("annotations") or {} for version in (deployment, stored)]
         if status != stored.get("status") or annotations[0] != annotations[1]:
             await self._client.update_status(DEPLOYMENTS, {**deployment, "status": status})
 
@@ -313,7 +313,10 @@ class DeploymentController(ObjectController):
 def _find_new(deployment: Object, sets: Objects) -> Object | None:
     """Returns the ReplicaSet of the current template, or the oldest such ReplicaSet if there are several."""
     template = deployment["spec"]["template"]
-    return next((each for each in oldest_first(sets) if same_template(each["spec"]["template"], template)), None)
+    return next(
+        (replica_set for replica_set in oldest_first(sets) if same_template(replica_set["spec"]["template"], template)),
+        None,
+    )
 
 
 def _copied_annotations(deployment: Object) -> dict[str, str]:

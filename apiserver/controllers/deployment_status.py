@@ -62,7 +62,7 @@ def build_status(deployment: Object, new: Object | None, old: Objects, now_s: fl
     """Computes the status during and after a rollout."""
     status = calculate_status(deployment, new, old, now_s)
     _update_progressing(deployment, new, status, now_s)
-    conditions = [each for each in status["conditions"] if each["type"] != "ReplicaFailure"]
+    conditions = [condition for condition in status["conditions"] if condition["type"] != "ReplicaFailure"]
     for replica_set in [*([new] if new is not None else []), *old]:
         failure = find_condition(replica_set, "ReplicaFailure")
         if failure is not None and failure.get("status") == "True":
@@ -125,7 +125,7 @@ def has_deadline(deployment: Object) -> bool:
 def _update_progressing(deployment: Object, new: Object | None, status: Object, now_s: float) -> None:
     """Sets or removes the condition Progressing."""
     if not has_deadline(deployment):
-        status["conditions"] = [each for each in status["conditions"] if each["type"] != "Progressing"]
+        status["conditions"] = [condition for condition in status["conditions"] if condition["type"] != "Progressing"]
         return
     old = find_condition(deployment, "Progressing")
     finished_before = old is not None and old.get("reason") == "NewReplicaSetAvailable"

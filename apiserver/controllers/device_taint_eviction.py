@@ -52,7 +52,7 @@ class DeviceTaintEvictionController(PodEviction):
         self._rules = Indexer()
         self._evicted: Counter[str] = Counter()  # the number of evicted pods, by rule UID
         self._claims.store.add_index(_POOL, lambda claim: {_pool(device) for device in claim_devices(claim)})
-        self._slices.store.add_index(_POOL, lambda found: (_pool_of(found),))
+        self._slices.store.add_index(_POOL, lambda resource_slice: (_pool_of(resource_slice),))
         self._pods.add_handler(on_add=self._on_pod_event, on_update=self._pod_updated)
         self._claims.add_handler(
             on_add=self._enqueue_consumers, on_update=self._claim_updated, on_delete=self._enqueue_consumers
@@ -87,7 +87,7 @@ class DeviceTaintEvictionController(PodEviction):
     def _on_slice_event(self, *changed: Object) -> None:
         pool = _pool_of(changed[0])
         devices = chain.from_iterable(
-            _devices(found) for found in (*changed, *self._slices.store.by_index(_POOL, pool))
+            _devices(resource_slice) for resource_slice in (*changed, *self._slices.store.by_index(_POOL, pool))
         )
         if any(_is_evicting(taint) for device in devices for taint in device.get("taints") or ()):
             for claim in self._claims.store.by_index(_POOL, pool):
@@ -165,8 +165,12 @@ class DeviceTaintEvictionController(PodEviction):
     def _published_devices(self, pool: str) -> Iterator[Object]:
         """Returns the devices in the newest generation of a pool's ResourceSlices."""
         slices = self._slices.store.by_index(_POOL, pool)
-        newest = max((found["spec"]["pool"]["generation"] for found in slices), default=0)
-        return chain.from_iterable(_devices(found) for found in slices if found["spec"]["pool"]["generation"] == newest)
+        newest = max((resource_slice["spec"]["pool"]["generation"] for resource_slice in slices), default=0)
+        return chain.from_iterable(
+            _devices(resource_slice)
+            for resource_slice in slices
+            if resource_slice["spec"]["pool"]["generation"] == newest
+        )
 
     # ---- the status of DeviceTaintRules
 
@@ -228,20 +232,23 @@ class DeviceTaintEvictionController(PodEviction):
             if (
                 pod is not None
                 and not is_deleting(pod)
-                and any(found is rule for _, found in self._eviction_times(pod, [rule]))
+                and any(evicting_rule is rule for _, evicting_rule in self._eviction_times(pod, [rule]))
             ):
                 yield key
 
     def _count_devices(self, rule: Object) -> tuple[int, int]:
         """Returns the numbers of published and of allocated devices that the rule selects."""
-        pools = {_pool_of(found): found["spec"] for found in self._slices.list()}
+        pools = {_pool_of(resource_slice): resource_slice["spec"] for resource_slice in self._slices.list()}
         published = sum(
             rule_selects(rule, spec["driver"], spec["pool"]["name"], device["name"])
             for pool, spec in pools.items()
             for device in self._published_devices(pool)
         )
         allocated = chain.from_iterable(map(claim_devices, self._claims.list()))
-        return published, sum(rule_selects(rule, each["driver"], each["pool"], each["device"]) for each in allocated)
+        return published, sum(
+            rule_selects(rule, allocation["driver"], allocation["pool"], allocation["device"])
+            for allocation in allocated
+        )
 
 
 def _consumers(claim: Object) -> Iterator[str]:

@@ -92,8 +92,8 @@ class DisruptionController(ObjectController):
     # ------------------------------------------------------------------------------------------------ reconcile
 
     async def reconcile_object(self, key: str, pdb: Object) -> None:
-        selector, found = _selector(pdb), self._pods.list(pdb["metadata"]["namespace"])
-        pods = [pod for pod in found if selector.matches(pod["metadata"].get("labels"))]
+        selector, namespace_pods = _selector(pdb), self._pods.list(pdb["metadata"]["namespace"])
+        pods = [pod for pod in namespace_pods if selector.matches(pod["metadata"].get("labels"))]
         if not pods:
             self._recorder.event(pdb, "Normal", "NoPods", "No matching pods found")
         try:
@@ -170,17 +170,20 @@ class DisruptionController(ObjectController):
         group = str(reference["apiVersion"]).rpartition("/")[0]
         if (group, kind) not in self._plurals:
             served = (await discover(self._client)).resources
-            self._plurals = {(each.name.group, each.kind): each.name.plural for each in served}
+            self._plurals = {
+                (served_resource.name.group, served_resource.kind): served_resource.name.plural
+                for served_resource in served
+            }
         resource = f"{reference['apiVersion']}/{self._plurals.get((group, kind), kind.lower())}"
         try:
-            found = await self._client.get_subresource(resource, reference["name"], "scale", metadata["namespace"])
+            scale = await self._client.get_subresource(resource, reference["name"], "scale", metadata["namespace"])
         except StatusError as error:
             if error.code not in (404, 405):
                 raise
             plural = self._plurals.get((group, kind), kind.lower())
             message = f"{plural}{group and '.'}{group} does not implement the scale subresource"
             raise StatusError(500, "InternalError", message) from error
-        return int((found.get("spec") or {}).get("replicas") or 0)
+        return int((scale.get("spec") or {}).get("replicas") or 0)
 
     def _disrupted(self, pdb: Object, pods: Objects, now_s: float) -> tuple[dict[str, str], float | None]:
         """Returns status.disruptedPods without expired entries, and the seconds until the next entry expires."""

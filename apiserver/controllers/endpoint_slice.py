@@ -167,9 +167,13 @@ async def replace_slices(
     is reused, which saves a deletion and a creation. `trigger_time` is the annotation from `TriggerTimes`.
     """
     owned = slices.owned_by(owner["metadata"]["uid"])
-    found = [each for each in owned if (each["metadata"].get("labels") or {}).get(MANAGED_BY) == manager]
-    names = {_name(owner, index): index for index in range(len(found) + len(desired))}
-    left = sorted(found, key=lambda each: names.pop(each["metadata"]["name"], len(found)))
+    managed = [
+        endpoint_slice
+        for endpoint_slice in owned
+        if (endpoint_slice["metadata"].get("labels") or {}).get(MANAGED_BY) == manager
+    ]
+    names = {_name(owner, index): index for index in range(len(managed) + len(desired))}
+    left = sorted(managed, key=lambda endpoint_slice: names.pop(endpoint_slice["metadata"]["name"], len(managed)))
     free = iter(names)
     kept = [_pop_matching(left, built, "addressType", "ports") for built in desired]
     with ignoring_namespace_termination():
@@ -191,8 +195,8 @@ def _name(owner: Object, index: int) -> str:
 
 def _pop_matching(slices: Objects, built: Object, *fields: str) -> Object | None:
     """Removes and returns the first slice that has the same values as `built` in these fields."""
-    for index, found in enumerate(slices):
-        if all((found.get(field) or []) == built[field] for field in fields):
+    for index, endpoint_slice in enumerate(slices):
+        if all((endpoint_slice.get(field) or []) == built[field] for field in fields):
             return slices.pop(index)
     return None
 

@@ -52,9 +52,11 @@ class EndpointSliceMirroringController(ObjectController):
         for subset in endpoints.get("subsets") or ():
             ports = [{**port, "name": port.get("name") or ""} for port in subset.get("ports") or ()]
             ready, not_ready = subset.get("addresses") or [], subset.get("notReadyAddresses") or []
-            found = [_endpoint(each, is_ready=index < len(ready)) for index, each in enumerate([*ready, *not_ready])]
-            skipped += len(found[MAX_ADDRESSES:])
-            for endpoint in found[:MAX_ADDRESSES]:
+            mirrored = [
+                _endpoint(address, is_ready=index < len(ready)) for index, address in enumerate([*ready, *not_ready])
+            ]
+            skipped += len(mirrored[MAX_ADDRESSES:])
+            for endpoint in mirrored[:MAX_ADDRESSES]:
                 family = "IPv6" if ":" in endpoint["addresses"][0] else "IPv4"
                 key = template_hash({"family": family, "ports": ports})
                 group = groups.setdefault(key, {"addressType": family, "ports": ports, "endpoints": []})

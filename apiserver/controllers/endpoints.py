@@ -106,8 +106,10 @@ def _group(backends: list[Backend]) -> list[tuple[list[BackendPort], list[Backen
         for port in backend.ports or (None,):
             by_port.setdefault(port, []).append(backend)
     groups: dict[tuple[str, ...], tuple[list[BackendPort], list[Backend]]] = {}
-    for port, found in by_port.items():
-        ports, _ = groups.setdefault(tuple(backend.pod["metadata"]["uid"] for backend in found), ([], found))
+    for port, port_backends in by_port.items():
+        ports, _ = groups.setdefault(
+            tuple(backend.pod["metadata"]["uid"] for backend in port_backends), ([], port_backends)
+        )
         if port is not None:
             ports.append(port)
     return list(groups.values())

@@ -49,10 +49,10 @@ class EphemeralVolumeController(Controller):
         """Creates the PVC if it is missing. Raises StatusError while a PVC of this name has another owner."""
         built = _build_claim(pod, volume)
         metadata = built["metadata"]
-        found = self._claims.get(metadata["name"], metadata["namespace"])
-        if found is None:
+        existing = self._claims.get(metadata["name"], metadata["namespace"])
+        if existing is None:
             await self._client.create(CLAIMS, built)
-        elif (controller_of(found) or {}).get("uid") != metadata["ownerReferences"][0]["uid"]:
+        elif (controller_of(existing) or {}).get("uid") != metadata["ownerReferences"][0]["uid"]:
             detail = f"PVC {key_of(built)} was not created for pod {key_of(pod)} (pod is not owner)"
             self._recorder.event(pod, "Warning", "FailedBinding", f"ephemeral volume {volume['name']}: {detail}")
             raise already_exists("", CLAIMS, metadata["name"])

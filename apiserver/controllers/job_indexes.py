@@ -22,13 +22,13 @@ def index_of(pod: Object) -> int | None:
 
 def parse_indexes(value: str, completions: int) -> set[int]:
     """Returns the indexes in a string such as "1,3-5" that are below `completions`. Invalid intervals are ignored."""
-    found: set[int] = set()
+    indexes: set[int] = set()
     for interval in value.split(","):
         first, dash, last = interval.partition("-")
         start, end = _number(first), _number(last if dash else first)
         if start is not None and end is not None:
-            found.update(range(start, min(end + 1, completions, MAX_INDEXES)))
-    return found
+            indexes.update(range(start, min(end + 1, completions, MAX_INDEXES)))
+    return indexes
 
 
 def format_indexes(indexes: Iterable[int]) -> str:

@@ -39,15 +39,15 @@ class NodeIpamController(Controller):
         if node is None or is_deleting(node) or node["spec"].get("podCIDR"):
             return
         nodes = self._nodes.store.objects()
-        known = {each["metadata"]["name"] for each in nodes}
+        known = {node["metadata"]["name"] for node in nodes}
         self._allocated = {name: network for name, network in self._allocated.items() if name in known}
-        taken = {network for each in nodes for network in each["spec"].get("podCIDRs") or ()} | {
+        taken = {network for node in nodes for network in node["spec"].get("podCIDRs") or ()} | {
             *self._allocated.values()
         }
         count = 2 ** (NODE_BITS - RANGE.prefixlen)
         first, size = int(RANGE.network_address), 2 ** (32 - NODE_BITS)
         free = (str(IPv4Network((first + index * size, NODE_BITS))) for index in reversed(range(count)))
-        network = next((each for each in free if each not in taken), "")
+        network = next((candidate for candidate in free if candidate not in taken), "")
         if not network:
             self._recorder.event(node, "Normal", "CIDRNotAvailable", f"Node {key} status is now: CIDRNotAvailable")
             return

@@ -73,8 +73,8 @@ async def claim(
             await patch_metadata(client, resource, child, {"ownerReferences": kept})
     if deleting:
         return claimed
-    found = children.store.by_index(ORPHANS, owner["metadata"]["namespace"])
-    orphans = [orphan for orphan in found if not is_deleting(orphan) and matches(orphan)]
+    unowned = children.store.by_index(ORPHANS, owner["metadata"]["namespace"])
+    orphans = [orphan for orphan in unowned if not is_deleting(orphan) and matches(orphan)]
     if orphans:
         await _check_owner(client, owner)
     for orphan in orphans:

@@ -42,7 +42,9 @@ def is_terminating(pod: Object) -> bool:
 def long_running_containers(pod: Object) -> Objects:
     """Returns the specs of the pod's containers and sidecars, without init containers that run to completion."""
     spec = pod["spec"]
-    sidecars = [each for each in spec.get("initContainers") or () if each.get("restartPolicy") == "Always"]
+    sidecars = [
+        container for container in spec.get("initContainers") or () if container.get("restartPolicy") == "Always"
+    ]
     return [*spec["containers"], *sidecars]
 
 

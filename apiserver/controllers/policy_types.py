@@ -28,9 +28,9 @@ class PolicyTypesController(ObjectController):
 
         types: dict[str, tuple[str, Type | Object]] = {}
         for group, version, plural in explicit_resources(policy):
-            found = await self._find(group, version, plural=plural)
-            if found is not None:
-                types[f"{group}/{version}, Kind={found[0]}"] = found
+            kind_and_schema = await self._find(group, version, plural=plural)
+            if kind_and_schema is not None:
+                types[f"{group}/{version}, Kind={kind_and_schema[0]}"] = kind_and_schema
         kind, params = policy["spec"].get("paramKind"), None
         if kind is not None:
             params = await self._find(*split_api_version(kind["apiVersion"]), kind=kind["kind"])
@@ -53,7 +53,10 @@ class PolicyTypesController(ObjectController):
         for crd in crds:
             spec, names = crd["spec"], crd["spec"]["names"]
             if spec["group"] == group and (names["plural"] == plural or names["kind"] == kind):
-                schemas = {each["name"]: (each.get("schema") or {}).get("openAPIV3Schema") for each in spec["versions"]}
+                schemas = {
+                    crd_version["name"]: (crd_version.get("schema") or {}).get("openAPIV3Schema")
+                    for crd_version in spec["versions"]
+                }
                 schema = schemas.get(version)
                 if schema is not None:
                     return names["kind"], schema

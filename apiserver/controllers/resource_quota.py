@@ -95,7 +95,7 @@ class ResourceQuotaController(Controller):
                     self._served.pop(resource_name, None)
                 raise
             used = add_usage(
-                used, {each: total.get(each, "0") for each in hard if resource_name in counted_resources(each)}
+                used, {name: total.get(name, "0") for name in hard if resource_name in counted_resources(name)}
             )
         status = {"hard": hard, "used": used}
         if status != quota.get("status"):
@@ -104,13 +104,13 @@ class ResourceQuotaController(Controller):
 
     async def _count(self, resource: ResourceName, resource_name: str, quota: Object) -> Object:
         needs_full_objects = resource_name in _FULL_OBJECT_RESOURCES
-        found, _ = await self._client.list_all(
+        objects, _ = await self._client.list_all(
             resource, quota["metadata"]["namespace"], metadata_only=not needs_full_objects
         )
         total: Object = {}
         now_s = self._clock.now_s()
-        devices = await self._list_device_objects(found, quota) if resource_name == RESOURCE_CLAIMS else None
-        for obj in found:
+        devices = await self._list_device_objects(objects, quota) if resource_name == RESOURCE_CLAIMS else None
+        for obj in objects:
             if is_in_scope(quota, resource_name, obj):
                 total = add_usage(total, usage_of(resource_name, obj, now_s, devices))
         return total

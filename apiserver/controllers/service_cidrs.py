@@ -74,9 +74,9 @@ class ServiceCidrController(ObjectController):
         """
         own = networks_of(cidr)
         others = [
-            network for each in self._objects.list() if key_of(each) != key_of(cidr) for network in networks_of(each)
+            network for other in self._objects.list() if key_of(other) != key_of(cidr) for network in networks_of(other)
         ]
-        addresses = (ip_address(each["metadata"]["name"]) for each in self._addresses.list())
+        addresses = (ip_address(address["metadata"]["name"]) for address in self._addresses.list())
         return any(is_assignable(address, own) and not is_assignable(address, others) for address in addresses)
 
     async def _set_condition(self, cidr: Object, condition: Object) -> None:

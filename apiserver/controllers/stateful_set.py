@@ -163,9 +163,9 @@ class StatefulSetController(PodOwnerController):
         """
         for built in build_claims(owner, ordinal_of(pod)):
             metadata = built["metadata"]
-            found = self._claims.get(metadata["name"], metadata["namespace"])
-            if found is not None:
-                if is_deleting(found):
+            existing = self._claims.get(metadata["name"], metadata["namespace"])
+            if existing is not None:
+                if is_deleting(existing):
                     raise StatusError(409, "Conflict", f"pvc {metadata['name']} is being deleted")
                 continue
             owners = claim_owners(owner, built, pod)
@@ -191,12 +191,12 @@ class StatefulSetController(PodOwnerController):
         """Applies persistentVolumeClaimRetentionPolicy to the owners of the pod's PVCs. Returns whether any changed."""
         is_changed = False
         for name in claim_names(owner, ordinal_of(pod)).values():
-            found = self._claims.get(name, owner["metadata"]["namespace"])
-            if found is None or is_deleting(found):
+            pvc = self._claims.get(name, owner["metadata"]["namespace"])
+            if pvc is None or is_deleting(pvc):
                 continue
-            owners = claim_owners(owner, found, pod)
-            if owners != (found["metadata"].get("ownerReferences") or []):
-                await patch_metadata(self._client, CLAIMS, found, {"ownerReferences": owners})
+            owners = claim_owners(owner, pvc, pod)
+            if owners != (pvc["metadata"].get("ownerReferences") or []):
+                await patch_metadata(self._client, CLAIMS, pvc, {"ownerReferences": owners})
                 is_changed = True
         return is_changed
 
@@ -251,9 +251,9 @@ class _Sync:
         return pods
 
     def _pod_or_new(self, ordinal: int) -> Object:
-        found = self._pods.get(f"{self._owner['metadata']['name']}-{ordinal}")
-        if found is not None:
-            return found
+        pod = self._pods.get(f"{self._owner['metadata']['name']}-{ordinal}")
+        if pod is not None:
+            return pod
         revision = self._current if self._is_below_partition(ordinal) else self._update
         return build_pod(self._owner, revisions.template_of(revision), ordinal, revision["metadata"]["name"])
 

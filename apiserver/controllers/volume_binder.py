@@ -104,8 +104,8 @@ def _best_volume(volumes: list[Object], claim: Object, *, only_reserved: bool) -
         modes = len(set(volume["spec"]["accessModes"]))
         return modes, not is_prebound_to(volume, claim), size_of_volume(volume), volume["metadata"]["name"]
 
-    allowed = [each for each in volumes if is_prebound_to(each, claim)] if only_reserved else volumes
-    matching = (each for each in allowed if volume_matches_claim(each, claim) and has_access_modes(each, claim))
+    allowed = [volume for volume in volumes if is_prebound_to(volume, claim)] if only_reserved else volumes
+    matching = (volume for volume in allowed if volume_matches_claim(volume, claim) and has_access_modes(volume, claim))
     return min(matching, key=rank, default=None)
 
 
@@ -264,9 +264,10 @@ class VolumeBinder(Controller):
     def _default_class(self) -> str | None:
         """Returns the name of the newest default StorageClass, or None. Ties are broken by name."""
         defaults = [
-            each["metadata"]
-            for each in self._classes.list()
-            if "true" in (_annotations(each).get(IS_DEFAULT), _annotations(each).get(_IS_BETA_DEFAULT))
+            storage_class["metadata"]
+            for storage_class in self._classes.list()
+            if "true"
+            in (_annotations(storage_class).get(IS_DEFAULT), _annotations(storage_class).get(_IS_BETA_DEFAULT))
         ]
         defaults.sort(key=lambda metadata: metadata["name"])
         newest = max(defaults, key=lambda metadata: metadata.get("creationTimestamp", ""), default=None)
@@ -348,7 +349,7 @@ class VolumeBinder(Controller):
 
     def _report_volume_mode(self, volume: Object, claim: Object) -> None:
         message = "Cannot bind PersistentVolume{} to requested PersistentVolumeClaim{} due to incompatible volumeMode."
-        volume_name, claim_name = (f' "{each["metadata"]["name"]}"' for each in (volume, claim))
+        volume_name, claim_name = (f' "{obj["metadata"]["name"]}"' for obj in (volume, claim))
         self._recorder.event(volume, "Warning", "VolumeMismatch", message.format("", claim_name))
         self._recorder.event(claim, "Warning", "VolumeMismatch", message.format(volume_name, ""))
 

@@ -55,7 +55,7 @@ class ZoneHints:
             return
         if self._shares is None:
             self._shares = cpu_shares(self._nodes.list())
-        ready = [each for built in slices for each in built["endpoints"] if each["conditions"]["ready"]]
+        ready = [endpoint for built in slices for endpoint in built["endpoints"] if endpoint["conditions"]["ready"]]
         had_hints, self._has_hints[key] = self._has_hints.get(key, False), False
         try:
             chosen = choose_zones([endpoint.get("zone", "") for endpoint in ready], self._shares)

@@ -40,8 +40,8 @@ async def describe(client: Client, key: str) -> dict[str, Any]:
     else:
         details = await _describe_object(client, kind, rest)
     actions = [
-        {"label": each.label, "command": each.command, "isLast": each.is_irreversible}
-        for each in await find_actions(client, key)
+        {"label": action.label, "command": action.command, "isLast": action.is_irreversible}
+        for action in await find_actions(client, key)
     ]
     return {**details, "actions": actions}
 
@@ -64,13 +64,19 @@ async def _describe_object(client: Client, kind: str, key: str) -> dict[str, Any
     columns = {name: cell for name, cell in read_columns(kind, obj, time.time()).items() if name not in HIDDEN}
     facts = [[name, str(cell)] for name, cell in columns.items() if cell not in EMPTY]
     conditions = [
-        [each["type"], each["status"], ": ".join(filter(None, (each.get("reason"), each.get("message"))))]
-        for each in (obj.get("status") or {}).get("conditions") or ()
+        [
+            condition["type"],
+            condition["status"],
+            ": ".join(filter(None, (condition.get("reason"), condition.get("message")))),
+        ]
+        for condition in (obj.get("status") or {}).get("conditions") or ()
     ]
     metadata = {field: value for field, value in obj["metadata"].items() if field != "managedFields"}
     return {
         "title": title,
-        "text": "\n".join(f"{each.label.capitalize() or 'Not ready: '}{each.message}" for each in diagnosis.problems),
+        "text": "\n".join(
+            f"{problem.label.capitalize() or 'Not ready: '}{problem.message}" for problem in diagnosis.problems
+        ),
         "facts": facts + extra_facts,
         "sections": {
             "Events": events,
@@ -93,7 +99,7 @@ async def _read_extra_facts(client: Client, kind: str, obj: Object) -> list[list
     metadata = obj["metadata"]
     label = f"{SERVICE_NAME}={metadata['name']}"
     slices, _ = await client.list_all(WATCHED["EndpointSlice"], metadata["namespace"], label_selector=label)
-    endpoints = [each for slice in slices for each in slice.get("endpoints") or () if each.get("targetRef")]
+    endpoints = [endpoint for slice in slices for endpoint in slice.get("endpoints") or () if endpoint.get("targetRef")]
     return [["Pods", "\n".join(map(_describe_endpoint, endpoints)) or "none"]]
 
 

@@ -84,13 +84,13 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
 
 def _apply_changes(model: ViewModel, changes: Iterable[ObjectChange]) -> list[Message]:
     """Applies changes to the view model, and returns messages for those with a visible effect."""
-    found: list[Message] = []
+    messages: list[Message] = []
     for change in changes:
         objects = model.apply(change)
         line = {} if change.kind == "Event" or is_mirror(change.object) else _describe(change)
         if objects or line:
-            found.append({"time": change.time_s, "objects": objects, **line})
-    return found
+            messages.append({"time": change.time_s, "objects": objects, **line})
+    return messages
 
 
 def _describe(change: ObjectChange) -> Message:

@@ -100,12 +100,12 @@ def _json_response(result: object, status: int = 200) -> web.Response:
 
 def _read_file(path: list[str]) -> web.Response:
     name = "/".join(path) or "index.html"
-    found = files("apiserver.dashboard").joinpath("static")
+    file = files("apiserver.dashboard").joinpath("static")
     for segment in name.split("/"):
         if segment in ("", ".", ".."):
             raise no_such_resource()
-        found = found.joinpath(segment)
-    if not found.is_file():
+        file = file.joinpath(segment)
+    if not file.is_file():
         raise no_such_resource()
     media = guess_type(name)[0] or "text/plain"
-    return web.Response(headers={**HEADERS, "Content-Type": f"{media}; charset=utf-8"}, body=found.read_bytes())
+    return web.Response(headers={**HEADERS, "Content-Type": f"{media}; charset=utf-8"}, body=file.read_bytes())

@@ -35,8 +35,8 @@ def summarize_problems(problems: Iterable[Problem], unlisted: Sequence[str] = ()
 
     `unlisted` are the resources that could not be listed. They share the last row.
     """
-    shown = [each for each in problems if not each.obstacle.is_progressing]
-    shown.sort(key=lambda each: list(Severity).index(each.severity))
+    shown = [problem for problem in problems if not problem.obstacle.is_progressing]
+    shown.sort(key=lambda problem: list(Severity).index(problem.severity))
     groups = _group_by_cause(shown)
     seen: Counter[str] = Counter()
     rows = []
@@ -44,7 +44,7 @@ def summarize_problems(problems: Iterable[Problem], unlisted: Sequence[str] = ()
         name = group[0].name
         seen[name] += 1  # an object may have several warnings
         rows.append({"id": f"{name} {seen[name]}", **_build_row(group)})
-    totals = Counter(each.severity.value for each in shown)
+    totals = Counter(problem.severity.value for problem in shown)
     if unlisted:
         rows.append(_build_unlisted_row(unlisted))
         totals[Severity.UNKNOWN.value] += 1
@@ -57,22 +57,24 @@ def summarize_problems(problems: Iterable[Problem], unlisted: Sequence[str] = ()
 
 def _group_by_cause(problems: Iterable[Problem]) -> list[list[Problem]]:
     by_cause: defaultdict[tuple[str, str, str], list[Problem]] = defaultdict(list)
-    for each in problems:
-        by_cause[each.severity, each.reason, each.detail].append(each)
+    for problem in problems:
+        by_cause[problem.severity, problem.reason, problem.detail].append(problem)
     groups = []
     for group in by_cause.values():
-        groups += [group] if len(group) >= MIN_MERGED else [[each] for each in group]
+        groups += [group] if len(group) >= MIN_MERGED else [[problem] for problem in group]
     return groups
 
 
 def _build_row(group: Sequence[Problem]) -> dict[str, Any]:
     first = group[0]
-    pods = dict.fromkeys(f"Pod/{key_of(pod)}" for each in group for pod in each.pods)
+    pods = dict.fromkeys(f"Pod/{key_of(pod)}" for problem in group for pod in problem.pods)
     return {
         "level": first.severity.value,
         "reason": first.reason,
         "detail": first.detail,
-        "objects": [{"key": _find_key(each), "name": each.name, "text": str(each)} for each in group[:MAX_KEYS]],
+        "objects": [
+            {"key": _find_key(problem), "name": problem.name, "text": str(problem)} for problem in group[:MAX_KEYS]
+        ],
         "pods": list(pods)[:MAX_KEYS],
     }
 

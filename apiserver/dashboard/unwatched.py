@@ -52,8 +52,12 @@ class UnwatchedObjects:
         """
         self.has_changed = False
         watched = {kind: objects.values() for kind, objects in self._watched.items()}
-        found = ReadinessExplainer(watched, self._others.objects, self._targets).diagnose().problems
-        problems = [each for each in found if each.reason != DANGLING or _identify(each.object) in self._referrers]
+        diagnosed = ReadinessExplainer(watched, self._others.objects, self._targets).diagnose().problems
+        problems = [
+            problem
+            for problem in diagnosed
+            if problem.reason != DANGLING or _identify(problem.object) in self._referrers
+        ]
         return Diagnosis(problems, self._others.unlisted)
 
     def close(self) -> None:

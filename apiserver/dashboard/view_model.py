@@ -57,12 +57,12 @@ class ViewModel:
         self._slices: defaultdict[str, dict[str, Object]] = defaultdict(dict)
         for obj in self.objects.get("EndpointSlice", {}).values():
             self._slices[service_of(obj)][key_of(obj)] = obj
-        found = (
+        built = (
             (f"{kind}/{key}", self._build_item(kind, obj))
             for kind, objects in self.objects.items()
             for key, obj in objects.items()
         )
-        self.items = {key: item for key, item in found if item}
+        self.items = {key: item for key, item in built if item}
 
     def apply(self, change: ObjectChange) -> dict[str, Item | None]:
         """Applies one change. Returns the updated items by key, with None for a removed item."""
@@ -140,7 +140,7 @@ class ViewModel:
             for endpoint in slice.get("endpoints") or ()
             if (endpoint.get("targetRef") or {}).get("kind") == "Pod"
         ]
-        ready = [each["targetRef"] for each in endpoints if is_endpoint_ready(each)]
+        ready = [endpoint["targetRef"] for endpoint in endpoints if is_endpoint_ready(endpoint)]
         needs_pods = bool(service["spec"].get("selector")) and service["spec"].get("type") != "ExternalName"
         return {
             "name": service["metadata"]["name"],

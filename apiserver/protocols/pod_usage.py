@@ -43,10 +43,10 @@ def decode_summary(summary: Mapping[str, Any]) -> PodUsage:
     """Parses a Summary API response. Containers without measurements are omitted."""
     usage = {}
     for pod in summary["pods"]:
-        found = {}
-        for each in pod.get("containers") or ():
-            cpu, memory = each.get("cpu") or {}, each.get("memory") or {}
+        containers = {}
+        for container in pod.get("containers") or ():
+            cpu, memory = container.get("cpu") or {}, container.get("memory") or {}
             if "usageNanoCores" in cpu and "workingSetBytes" in memory:
-                found[each["name"]] = ContainerUsage(cpu["usageNanoCores"], memory["workingSetBytes"])
-        usage[pod["podRef"]["namespace"], pod["podRef"]["name"]] = found
+                containers[container["name"]] = ContainerUsage(cpu["usageNanoCores"], memory["workingSetBytes"])
+        usage[pod["podRef"]["namespace"], pod["podRef"]["name"]] = containers
     return usage

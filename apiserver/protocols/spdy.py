@@ -160,8 +160,10 @@ class SpdyConnection:
         self._send_control(SYN_REPLY, struct.pack(">I", stream) + self._write_headers({}))
 
     def _write_headers(self, headers: Mapping[str, str]) -> bytes:
-        strings = [each.encode() for pair in headers.items() for each in pair]
-        block = struct.pack(">I", len(headers)) + b"".join(struct.pack(">I", len(each)) + each for each in strings)
+        strings = [string.encode() for pair in headers.items() for string in pair]
+        block = struct.pack(">I", len(headers)) + b"".join(
+            struct.pack(">I", len(string)) + string for string in strings
+        )
         return self._deflate.compress(block) + self._deflate.flush(zlib.Z_SYNC_FLUSH)
 
     def send(self, stream: int, data: bytes, *, is_last: bool = False) -> None:

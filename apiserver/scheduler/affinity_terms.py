@@ -56,6 +56,8 @@ def affinity_terms(affinity: dict[str, Any], namespace: str) -> tuple[AffinityTe
     for field, is_anti in (("podAffinity", False), ("podAntiAffinity", True)):
         rules = affinity.get(field) or {}
         terms += [_parse(term, namespace, is_anti, 0) for term in rules.get(REQUIRED) or ()]
-        for each in rules.get(PREFERRED) or ():
-            terms.append(_parse(each.get("podAffinityTerm") or {}, namespace, is_anti, int(each.get("weight") or 0)))
+        for weighted in rules.get(PREFERRED) or ():
+            terms.append(
+                _parse(weighted.get("podAffinityTerm") or {}, namespace, is_anti, int(weighted.get("weight") or 0))
+            )
     return tuple(term for term in terms if term.topology_key)

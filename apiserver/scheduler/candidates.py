@@ -107,7 +107,7 @@ class Candidates:
         ]
         self._position = cache.position
         self._only = only
-        self._use([(name, found) for name, found in tracked if found and (only is None or found.filters)])
+        self._use([(name, tracker) for name, tracker in tracked if tracker and (only is None or tracker.filters)])
 
     def _use(self, trackers: list[tuple[str, Tracker]]) -> None:
         self._trackers = trackers
@@ -282,14 +282,14 @@ class Candidates:
         """Returns the weighted scores of these nodes, by plugin. All of the nodes must be feasible."""
         count = len(self._score_cache.normalized) + len(self._trackers)
         by_plugin = [self._score_column(index, groups) for index in range(count)]
-        found = {}
+        scores_by_node = {}
         for node_name in node_names:
             result = self._results[node_name]
             assert not isinstance(result, Status), "the node fits"
             values = zip(by_plugin, result[0], strict=True)
-            found[node_name] = {name: scores[value] for (name, scores), value in values if scores}
-            found[node_name].update(self._score_cache.explain(self._cache.nodes[node_name]))
-        return found
+            scores_by_node[node_name] = {name: scores[value] for (name, scores), value in values if scores}
+            scores_by_node[node_name].update(self._score_cache.explain(self._cache.nodes[node_name]))
+        return scores_by_node
 
     def check(self, node: NodeInfo) -> Status | None:
         """Filters a modified copy of a node. Returns the rejection, or None if pods of this class would fit."""
@@ -297,11 +297,11 @@ class Candidates:
         for _, name, tracker in self._filtering if status is None else ():
             self._replace(name, tracker, node)
             try:
-                found = call_for_status(name, tracker.filter, call_plugin(name, tracker.group, node.name))
+                filtered = call_for_status(name, tracker.filter, call_plugin(name, tracker.group, node.name))
             finally:
                 self._replace(name, tracker, self._cache.nodes[node.name])
-            if not found.ok:
-                return rejection_of(name, found)
+            if not filtered.ok:
+                return rejection_of(name, filtered)
         return status
 
     def _replace(self, name: str, tracker: Tracker, node: NodeInfo) -> None:

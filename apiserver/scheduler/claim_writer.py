@@ -99,7 +99,9 @@ class ClaimWriter:
         """Deletes a ResourceClaim that this scheduler created, even if it is still allocated."""
 
         async def write(claim: Object) -> Object:
-            kept = [each for each in claim["metadata"].get("finalizers") or () if each != CLAIM_PROTECTION]
+            kept = [
+                finalizer for finalizer in claim["metadata"].get("finalizers") or () if finalizer != CLAIM_PROTECTION
+            ]
             return await self._client.update(CLAIMS, _with_finalizers(claim, kept))
 
         claim = await self._retry(claim, write)
@@ -122,17 +124,20 @@ def _with_finalizers(claim: Object, finalizers: list[str]) -> Object:
 
 def check_binding_conditions(claim: Object) -> str | None:
     """Checks the binding conditions of an allocated claim. Returns the failure, "" if all are met, or None if pending."""
-    devices = {_device_id(each): each for each in (claim.get("status") or {}).get("devices") or ()}
+    devices = {_device_id(device): device for device in (claim.get("status") or {}).get("devices") or ()}
     for result in claim_devices(claim):
         wanted = result.get("bindingConditions")
         if not wanted:
             continue
-        found = {each["type"]: each for each in (devices.get(_device_id(result)) or {}).get("conditions") or ()}
+        conditions = {
+            condition["type"]: condition
+            for condition in (devices.get(_device_id(result)) or {}).get("conditions") or ()
+        }
         for name in result.get("bindingFailureConditions") or ():
-            if name in found and found[name]["status"] == "True":
-                reason, message = found[name].get("reason", ""), found[name].get("message", "")
+            if name in conditions and conditions[name]["status"] == "True":
+                reason, message = conditions[name].get("reason", ""), conditions[name].get("message", "")
                 return f'claim {claim["metadata"]["name"]} binding failed: reason={reason}, message="{message}"'
-        if any(name not in found or found[name]["status"] != "True" for name in wanted):
+        if any(name not in conditions or conditions[name]["status"] != "True" for name in wanted):
             return None
     return ""
 

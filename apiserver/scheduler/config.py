@@ -106,7 +106,9 @@ def check_config(config: SchedulerConfig) -> None:
         TypeError: It is not a `SchedulerConfig` with `ProfileConfig`s.
         PluginError: A plugin is unknown or cannot be created.
     """
-    if not isinstance(config, SchedulerConfig) or not all(isinstance(each, ProfileConfig) for each in config.profiles):
+    if not isinstance(config, SchedulerConfig) or not all(
+        isinstance(profile, ProfileConfig) for profile in config.profiles
+    ):
         message = "a scheduler needs a SchedulerConfig with ProfileConfigs, which parse_config builds from a dict"
         raise TypeError(f"{message}; this is {config!r}")
     build_profiles(config, None)
@@ -131,13 +133,13 @@ def build_profiles(
 
 def _is_enabled(name: str, config: ProfileConfig) -> bool:
     """Returns whether a default plugin is used at any extension point."""
-    named = [*(each[0] for each in config.enabled), *(each[1] for each in config.enabled_at)]
+    named = [*(entry[0] for entry in config.enabled), *(entry[1] for entry in config.enabled_at)]
     return name in named or {name, "*"}.isdisjoint(config.disabled)
 
 
 def _arguments(config: ProfileConfig, extenders: Sequence[ExtenderConfig]) -> dict[str, dict[str, Any]]:
     """Validates the arguments of the enabled built-in plugins, and returns them as keyword arguments."""
-    found: dict[str, dict[str, Any]] = {}
+    arguments: dict[str, dict[str, Any]] = {}
     for plugin, given in config.args.items():
         if plugin in VALIDATORS and _is_enabled(plugin, config):
             try:
@@ -145,13 +147,13 @@ def _arguments(config: ProfileConfig, extenders: Sequence[ExtenderConfig]) -> di
                 raise_field_errors(VALIDATORS[plugin](args, ""))
             except PluginError as cause:
                 raise PluginError(f"pluginConfig of {plugin}: {cause}") from None
-            found[plugin] = {_snake_case(key): value for key, value in args.items() if key not in IGNORED_ARGS}
+            arguments[plugin] = {_snake_case(key): value for key, value in args.items() if key not in IGNORED_ARGS}
     if ignored := [name for extender in extenders for name in extender.ignored_resources]:
         if not _is_enabled("NodeResourcesFit", config):
             raise PluginError("an extender has resources that are ignoredByScheduler, but NodeResourcesFit is disabled")
         # Like upstream's buildExtenders, this replaces the ignoredResources argument instead of adding to it.
-        found.setdefault("NodeResourcesFit", {})["ignored_resources"] = ignored
-    return found
+        arguments.setdefault("NodeResourcesFit", {})["ignored_resources"] = ignored
+    return arguments
 
 
 def _snake_case(name: str) -> str:
@@ -165,14 +167,14 @@ def _camel_case(name: str) -> str:
 def _create_extenders(configs: Sequence[ExtenderConfig]) -> list[WeightedPlugin]:
     """Creates the plugins that call extenders. As in kube-scheduler, the ignorable ones are called last."""
     created: list[WeightedPlugin] = []
-    for config in sorted(configs, key=lambda each: each.is_ignorable):
+    for config in sorted(configs, key=lambda extender_config: extender_config.is_ignorable):
         from apiserver.scheduler.plugins.extender import Extender  # noqa: PLC0415 - aiohttp is slow to load
 
         try:
             extender = Extender(config)
         except (OSError, ValueError) as cause:
             raise PluginError(f"extender {config.url}: {cause}") from cause
-        if any(each.plugin.name == extender.name for each in created):
+        if any(other.plugin.name == extender.name for other in created):
             extender.name += f" ({len(created) + 1})"
         created.append(WeightedPlugin(extender, config.weight))
     return created
@@ -224,8 +226,8 @@ def _build_profile(
 ) -> SchedulingProfile:
     registry = _Registry(config, defaults)
     kept = [(plugin.name, weight) for plugin, weight in defaults if {plugin.name, "*"}.isdisjoint(config.disabled)]
-    everywhere = _merge(kept, [registry.find(*each) for each in config.enabled])
-    everywhere = _merge(everywhere, [registry.add(each) for each in scheduler_config.plugins])
+    everywhere = _merge(kept, [registry.find(*entry) for entry in config.enabled])
+    everywhere = _merge(everywhere, [registry.add(plugin) for plugin in scheduler_config.plugins])
     single = [(point, *registry.find(name, weight)) for point, name, weight in config.enabled_at]
     plugins = {name: registry.plugins[name] for name in [*dict(everywhere), *(name for _, name, _ in single)]}
     points = {

@@ -64,7 +64,9 @@ def parse_config(document: Any) -> SchedulerConfig:
         tuple(map(_to_profile, profiles)),
         float(config["podInitialBackoffSeconds"]),
         float(config["podMaxBackoffSeconds"]),
-        extenders=tuple(_to_extender(each, f"extenders[{i}]") for i, each in enumerate(config.get("extenders", ()))),
+        extenders=tuple(
+            _to_extender(extender, f"extenders[{i}]") for i, extender in enumerate(config.get("extenders", ()))
+        ),
     )
 
 
@@ -81,12 +83,12 @@ def _decode_plugin_config(profile: Object, path: str) -> None:
 
 def _entries(profile: Object, point: str, which: str) -> list[tuple[str, int]]:
     """Returns the enabled or disabled plugins of an extension point. A missing weight is 1, not the plugin's default."""
-    return [(each.get("name", ""), each.get("weight", 1)) for each in _plugin_set(profile, point).get(which, ())]
+    return [(plugin.get("name", ""), plugin.get("weight", 1)) for plugin in _plugin_set(profile, point).get(which, ())]
 
 
 def _plugin_set(profile: Object, point: str) -> Object:
-    found: Object = profile.get("plugins", {}).get(point, {})
-    return found
+    plugin_set: Object = profile.get("plugins", {}).get(point, {})
+    return plugin_set
 
 
 def _to_profile(profile: Object) -> ProfileConfig:
@@ -99,7 +101,7 @@ def _to_profile(profile: Object) -> ProfileConfig:
         disabled_at=tuple(
             (points[point], name) for point in points for name, _ in _entries(profile, point, "disabled")
         ),
-        enabled_at=tuple((points[point], *each) for point in points for each in _entries(profile, point, "enabled")),
+        enabled_at=tuple((points[point], *entry) for point in points for entry in _entries(profile, point, "enabled")),
     )
 
 
@@ -116,8 +118,8 @@ def _to_extender(extender: Object, path: str) -> ExtenderConfig:
         weight=extender.get("weight", 1),
         timeout_s=timeout_s or ExtenderConfig("").timeout_s,
         sends_names="nodeCacheCapable" in extender,
-        resources=tuple(each["name"] for each in resources),
-        ignored_resources=tuple(each["name"] for each in resources if "ignoredByScheduler" in each),
+        resources=tuple(resource["name"] for resource in resources),
+        ignored_resources=tuple(resource["name"] for resource in resources if "ignoredByScheduler" in resource),
         is_ignorable="ignorable" in extender,
         # In upstream's makeTransport, this is the only effect of enableHTTPS. The URL decides whether TLS is used.
         is_insecure="insecure" in tls or ("enableHTTPS" in extender and not has_ca),

@@ -74,7 +74,7 @@ def _count_rules(pod: PodInfo) -> int:
     """Returns the number of affinity terms, their requirements, and spread constraints."""
     affinity = (pod.spec.get("affinity") or {}).get("nodeAffinity") or {}
     terms = [*((affinity.get(REQUIRED) or {}).get("nodeSelectorTerms") or ())]
-    terms += [each.get("preference") or {} for each in affinity.get(PREFERRED) or ()]
+    terms += [weighted.get("preference") or {} for weighted in affinity.get(PREFERRED) or ()]
     own = sum(1 + len(term.get("matchExpressions") or ()) for term in terms)
     return own + len(pod.terms) + len(pod.spec.get("topologySpreadConstraints") or ())
 
@@ -130,9 +130,9 @@ class SchedulingCycle:
             return
         key = self._class_of(pod)
         if key not in self._classes:
-            found = self._new_candidates(pod, key)
-            yield from found.scan()
-            self._classes[key] = found
+            candidates = self._new_candidates(pod, key)
+            yield from candidates.scan()
+            self._classes[key] = candidates
 
     def schedule_pod(self, pod: PodInfo) -> ScheduleResult:
         """Chooses a node for the pod. Never raises."""
@@ -229,11 +229,11 @@ class SchedulingCycle:
             for name in (buckets[score] if has_uncached else islice(buckets[score], 2))
         ]
         names = list(dict.fromkeys([node_name, *runners_up]))
-        found = candidates.explain(names, groups)
+        scores_by_node = candidates.explain(names, groups)
         for plugin, scores in score_nodes(self._profile, state, pod, [self._cache.nodes[name] for name in names]):
             for name, score in scores.items():
-                found[name][plugin] = score
-        return dict(sorted(found.items(), key=lambda item: -sum(item[1].values())))
+                scores_by_node[name][plugin] = score
+        return dict(sorted(scores_by_node.items(), key=lambda item: -sum(item[1].values())))
 
     def feasible(self, pod: PodInfo) -> list[NodeInfo]:
         """Returns the nodes that are feasible before the `prepare` methods of plugins run. Raises PluginFailure."""
@@ -242,7 +242,7 @@ class SchedulingCycle:
         if rejection is not None or not self._cache.nodes:
             return []
         _, groups, _ = self._search(state, pod, filters)
-        buckets = chain.from_iterable(each.values() for each in groups.values())
+        buckets = chain.from_iterable(group.values() for group in groups.values())
         return [self._cache.nodes[name] for name in chain.from_iterable(buckets)]
 
     # ---- candidates ----
@@ -258,14 +258,14 @@ class SchedulingCycle:
         return self._cached_candidates(self._class_of(pod), pod)
 
     def _cached_candidates(self, key: ClassKey, pod: PodInfo) -> Candidates:
-        found = self._classes.pop(key, None)  # stored again below, unless a plugin fails
-        if found is None or not found.catch_up():
-            found = self._copy_equivalent(key, pod) or self._scan(self._new_candidates(pod, key))
-        _lru_put(self._classes, key, found)
+        candidates = self._classes.pop(key, None)  # stored again below, unless a plugin fails
+        if candidates is None or not candidates.catch_up():
+            candidates = self._copy_equivalent(key, pod) or self._scan(self._new_candidates(pod, key))
+        _lru_put(self._classes, key, candidates)
         # outdated classes hold an entry per node, and cannot be reused
         while next(iter(self._classes.values())).is_outdated:
             self._classes.popitem(last=False)
-        return found
+        return candidates
 
     def _copy_equivalent(self, key: ClassKey, pod: PodInfo) -> Candidates | None:
         """Copies the candidates for the first pod of an owner, such as a new ReplicaSet.

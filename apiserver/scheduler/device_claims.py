@@ -31,8 +31,8 @@ CLAIMS, SLICES, CLASSES, RULES = (
 
 
 def allocation_of(claim: Object) -> Object | None:
-    found: Object | None = (claim.get("status") or {}).get("allocation")
-    return found
+    allocation: Object | None = (claim.get("status") or {}).get("allocation")
+    return allocation
 
 
 def _version(claim: Object) -> int:
@@ -86,7 +86,7 @@ class DeviceClaims:
         """Registers handlers with these informers. It is idempotent."""
         if self._informers:
             return
-        self._informers = {each: informers.informer(each) for each in (CLAIMS, SLICES, CLASSES, "nodes")}
+        self._informers = {resource: informers.informer(resource) for resource in (CLAIMS, SLICES, CLASSES, "nodes")}
         self._informers[SLICES].add_handler(on_change=self._set_slice, on_delete=self._remove_slice)
         self._informers[CLASSES].add_handler(on_change=self._set_class, on_delete=self._remove_class)
         if is_enabled("DRADeviceTaintRules"):

@@ -53,7 +53,11 @@ class DeviceSearch:
 
     def sign(self) -> tuple[Hashable, ...]:
         """Returns a signature that is equal for pods that can get their devices on the same nodes."""
-        selectors = [repr(found.get("nodeSelector")) for found in map(allocation_of, self.claims) if found is not None]
+        selectors = [
+            repr(allocation.get("nodeSelector"))
+            for allocation in map(allocation_of, self.claims)
+            if allocation is not None
+        ]
         needs, _ = self._device_requests_for(tuple(self._classes))
         return needs.key, self.stale_claim is None, *selectors
 
@@ -65,17 +69,17 @@ class DeviceSearch:
         needs, extended = self._device_requests_for(self._missing_resources(node))
         if not self._unallocated and not extended.requests:
             return None
-        found = allocate(needs, node, self._devices.inventory, self._devices.in_use)
-        if isinstance(found, DeviceChoice):
-            self.scores[node.name] = found.score
-        return found
+        choice = allocate(needs, node, self._devices.inventory, self._devices.in_use)
+        if isinstance(choice, DeviceChoice):
+            self.scores[node.name] = choice.score
+        return choice
 
     def explain(self, node: NodeInfo) -> list[str]:
         """Returns human-readable lines about the devices available to each request on the node."""
         needs, _ = self._device_requests_for(self._missing_resources(node))
         return explain(needs, node, self._devices.inventory, self._devices.in_use)
 
-    def assign_devices(self, node: NodeInfo, found: DeviceChoice, new_uid: Callable[[], str]) -> None:
+    def assign_devices(self, node: NodeInfo, choice: DeviceChoice, new_uid: Callable[[], str]) -> None:
         """Assigns the devices that `try_allocate` found on this node to the pod's claims."""
         _, extended = self._device_requests_for(self._missing_resources(node))
         claims = list(self._unallocated)
@@ -84,7 +88,7 @@ class DeviceSearch:
             claims.append(self._new_claim(extended, new_uid()))
         self.decided = [
             {**claim, "status": {**(claim.get("status") or {}), "allocation": allocation}}
-            for claim, allocation in zip(claims, found.allocations(new_uid), strict=True)
+            for claim, allocation in zip(claims, choice.allocations(new_uid), strict=True)
         ]
 
     def latest_claims(self) -> list[Object]:

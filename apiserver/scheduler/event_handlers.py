@@ -45,7 +45,7 @@ class EventHandlers:
     def register(self, informers: InformerFactory) -> None:
         """Watches pods, nodes, and the resources that plugins name in their `events`."""
         for resource in dict.fromkeys(
-            each for profile in self._profiles.values() for each in profile.watched_resources
+            resource for profile in self._profiles.values() for resource in profile.watched_resources
         ):
             informers.informer(resource).add_handler(
                 on_add=partial(self._on_other, f"{resource}/Add"),

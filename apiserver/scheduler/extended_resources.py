@@ -41,44 +41,45 @@ def extended_requests(pod: PodInfo, classes: Mapping[str, str]) -> ExtendedReque
         PodContainer(index, body, index < len(inits) and body.get("restartPolicy") != "Always")
         for index, body in enumerate([*inits, *mains])
     ]
-    found = ExtendedRequests([], [])
+    combined = ExtendedRequests([], [])
     for resource in sorted(classes):
         one = _requests_for(resource, classes[resource], containers)
-        found.requests.extend(one.requests)
-        found.mappings.extend(one.mappings)
-    found.requests.sort(key=lambda request: str(request["name"]))
-    return found
+        combined.requests.extend(one.requests)
+        combined.mappings.extend(one.mappings)
+    combined.requests.sort(key=lambda request: str(request["name"]))
+    return combined
 
 
 def _requests_for(resource: str, class_name: str, containers: Iterable[PodContainer]) -> ExtendedRequests:
-    wanted = [(each, int_value(each.amounts().get(resource) or 0)) for each in containers]
+    wanted = [(container, int_value(container.amounts().get(resource) or 0)) for container in containers]
     long_running = {
-        each.position: _request(each, resource, class_name, count)
-        for each, count in wanted
-        if count and not each.is_short_lived
+        container.position: _request(container, resource, class_name, count)
+        for container, count in wanted
+        if count and not container.is_short_lived
     }
     mappings = [
-        _mapping(each, resource, long_running[each.position]["name"])
-        for each, _ in wanted
-        if each.position in long_running
+        _mapping(container, resource, long_running[container.position]["name"])
+        for container, _ in wanted
+        if container.position in long_running
     ]
     largest: Object | None = None
     users = []
-    for each, count in wanted:
-        if not each.is_short_lived or not count:
+    for container, count in wanted:
+        if not container.is_short_lived or not count:
             continue
         for index, request in long_running.items():
-            if index > each.position and count > 0:
-                mappings.append(_mapping(each, resource, request["name"]))
+            if index > container.position and count > 0:
+                mappings.append(_mapping(container, resource, request["name"]))
                 count -= request["exactly"]["count"]
         if count > 0:
-            users.append(each)
+            users.append(container)
             if largest is None or count > largest["exactly"]["count"]:
-                largest = _request(each, resource, class_name, count)
+                largest = _request(container, resource, class_name, count)
     if largest is None:
         return ExtendedRequests([*long_running.values()], mappings)
     return ExtendedRequests(
-        [largest, *long_running.values()], [*mappings, *(_mapping(each, resource, largest["name"]) for each in users)]
+        [largest, *long_running.values()],
+        [*mappings, *(_mapping(container, resource, largest["name"]) for container in users)],
     )
 
 

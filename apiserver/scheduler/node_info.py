@@ -89,7 +89,7 @@ def is_same_for_plugins(old: dict[str, Any], new: dict[str, Any]) -> bool:
 
 def _used_fields(node: dict[str, Any]) -> tuple[Any, ...]:
     metadata, status = node["metadata"], node.get("status") or {}
-    conditions = [(each.get("type"), each.get("status")) for each in status.get("conditions") or ()]
+    conditions = [(condition.get("type"), condition.get("status")) for condition in status.get("conditions") or ()]
     names = ("allocatable", "capacity", "images", "volumesAttached", "features", "declaredFeatures")
     fields = [status.get(name) for name in names]
     return metadata.get("labels"), metadata.get("annotations"), node.get("spec"), conditions, fields

@@ -113,7 +113,7 @@ def _requirement(expression: Object, path: str) -> Causes:
 
 def _balanced_allocation(args: Object, path: str) -> Causes:
     resources, path = args.get("resources", []), child(path, "resources")
-    names = [each.get("name", "") for each in resources]
+    names = [resource.get("name", "") for resource in resources]
     for index, resource in enumerate(resources):
         if names[index] in names[:index]:
             yield duplicate(f"{path}[{index}].name", names[index])
@@ -151,7 +151,7 @@ def _scoring_strategy(strategy: Object, path: str) -> Causes:
 
 
 def _shape(points: list[Object], path: str) -> Causes:
-    for index, (before, utilization) in enumerate(pairwise(each.get("utilization", 0) for each in points), 1):
+    for index, (before, utilization) in enumerate(pairwise(point.get("utilization", 0) for point in points), 1):
         if before >= utilization:
             yield invalid(f"{path}[{index}].utilization", utilization, "values must be sorted in increasing order")
             break

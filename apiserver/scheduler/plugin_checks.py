@@ -51,6 +51,6 @@ def _find_similar(name: str) -> str | None:
     """Returns the known method that differs from this name only in case, underscores, letter order or a typo."""
     known = {method.replace("_", ""): method for method in METHODS} | UPSTREAM_NAMES
     letters = name.replace("_", "").lower()
-    similar = [each for each in known if sorted(each) == sorted(letters)]
+    similar = [known_name for known_name in known if sorted(known_name) == sorted(letters)]
     similar = similar or get_close_matches(letters, known, n=1, cutoff=MIN_SIMILARITY)
     return known[similar[0]] if similar else None

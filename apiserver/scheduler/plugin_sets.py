@@ -65,7 +65,7 @@ def expand(
     Raises:
         PluginError: A plugin is listed twice, or does not implement the point.
     """
-    point = next((name for name, each in POINTS.items() if each == method), method)
+    point = next((name for name, point_method in POINTS.items() if point_method == method), method)
     interface = f"{point[0].upper()}{point[1:]}Plugin"
     for name in enabled:
         if not implements(plugins[name], method):

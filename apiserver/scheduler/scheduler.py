@@ -236,8 +236,8 @@ class Scheduler:
 
     def _schedule_pod(self, info: PodInfo) -> ScheduleResult:
         try:
-            found: ScheduleResult = self._call(info, self._cycles[info.scheduler_name].schedule_pod, info)
-            return found
+            schedule_result: ScheduleResult = self._call(info, self._cycles[info.scheduler_name].schedule_pod, info)
+            return schedule_result
         except PluginFailure as failure:  # the abandoned thread may still use the old cycle
             self._cycles[info.scheduler_name] = self._new_cycle(self._profile(info))
             return ScheduleResult(None, {}, str(failure), failed=True)

@@ -34,11 +34,11 @@ def fill_informers(profile: SchedulingProfile, objects: Iterable[dict[str, Any]]
     informers = InformerFactory(cast(Client, None))  # never run, so they need no server
     for _, use in profile.points["use"]:
         use(informers)
-    found: dict[tuple[str, ...], list[dict[str, Any]]] = {}
+    by_resource: dict[tuple[str, ...], list[dict[str, Any]]] = {}
     for obj in objects:
-        found.setdefault(_resource_of(obj), []).append(obj)
+        by_resource.setdefault(_resource_of(obj), []).append(obj)
     for informer in informers:
-        informer.replace(found.get(informer.resource, []), "")
+        informer.replace(by_resource.get(informer.resource, []), "")
     return informers
 
 
@@ -60,9 +60,9 @@ def generate_claims(pods: Iterable[Object], others: Iterable[Object]) -> tuple[l
 
     If `others` has no ResourceSlices, the pods' claims are dropped.
     """
-    templates = {_key(each): each for each in others if each.get("kind") == "ResourceClaimTemplate"}
-    has_devices = any(each.get("kind") == "ResourceSlice" for each in others)
-    found, claims = [], []
+    templates = {_key(obj): obj for obj in others if obj.get("kind") == "ResourceClaimTemplate"}
+    has_devices = any(obj.get("kind") == "ResourceSlice" for obj in others)
+    pods_with_claims, claims = [], []
     for pod in pods:
         if not has_devices:
             pod = {**pod, "spec": {name: value for name, value in pod["spec"].items() if name != "resourceClaims"}}
@@ -76,8 +76,8 @@ def generate_claims(pods: Iterable[Object], others: Iterable[Object]) -> tuple[l
             status = pod.get("status") or {}
             statuses = [*(status.get("resourceClaimStatuses") or ()), *generated]
             pod = {**pod, "status": {**status, "resourceClaimStatuses": statuses}}
-        found.append(pod)
-    return found, claims
+        pods_with_claims.append(pod)
+    return pods_with_claims, claims
 
 
 def _key(obj: Object) -> tuple[str, str]:
@@ -115,7 +115,9 @@ class SimulatedClaims:
         allocations = map(
             allocation_of, {**{claim["metadata"]["uid"]: claim for claim in search.claims}, **decided}.values()
         )
-        results = [result for found in allocations if found for result in found["devices"].get("results") or ()]
+        results = [
+            result for allocation in allocations if allocation for result in allocation["devices"].get("results") or ()
+        ]
         return [f"{result['pool']}/{result['device']}" for result in results]
 
     def free(self, pod: PodInfo) -> None:
@@ -133,9 +135,9 @@ class SimulatedClaims:
 def explain_devices(state: CycleState, nodes: Iterable[NodeInfo]) -> list[str]:
     """Explains which devices are available to the pod's requests on the nodes, most frequent results first."""
     search: DeviceSearch | None = state.get(DynamicResources.name)
-    found: dict[str, list[str]] = {}
+    nodes_by_line: dict[str, list[str]] = {}
     for node in islice(nodes, MAX_EXPLAINED) if search is not None else ():
         for line in search.explain(node) if search is not None else ():
-            found.setdefault(line, []).append(node.name)
-    most_frequent = sorted(found.items(), key=lambda item: -len(item[1]))[:MAX_LINES]
+            nodes_by_line.setdefault(line, []).append(node.name)
+    most_frequent = sorted(nodes_by_line.items(), key=lambda item: -len(item[1]))[:MAX_LINES]
     return [f"{names[0] if len(names) == 1 else f'{len(names)} nodes'}: {line}" for line, names in most_frequent]

@@ -99,7 +99,7 @@ class Simulation:
             self._cache.set_node(node)
         infos = [PodInfo(pod) for pod in defaulted]
         infos = [info for info in infos if not info.is_finished]
-        if not any(each.get("kind") == "PersistentVolumeClaim" for each in others):
+        if not any(obj.get("kind") == "PersistentVolumeClaim" for obj in others):
             for info in infos:
                 info.claims = ()
         staying = [info for info in infos if info.node_name and not (reschedule and info.owner_kind != "DaemonSet")]

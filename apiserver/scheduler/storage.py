@@ -36,11 +36,11 @@ class Storage(NamedTuple):
 
     @classmethod
     def from_informers(cls, informers: InformerFactory) -> Storage:
-        found = cls(
+        storage = cls(
             *(informers.informer(resource).store for resource in (CLAIMS, VOLUMES, CLASSES, DRIVERS, CAPACITIES))
         )
-        found.volumes.add_index(_FREE_INDEX, _class_of_unbound)
-        return found
+        storage.volumes.add_index(_FREE_INDEX, _class_of_unbound)
+        return storage
 
     def find_claim(self, pod: PodInfo, name: str) -> Object | None:
         return self.claims.find(f"{pod.key.namespace}/{name}")
@@ -73,8 +73,8 @@ class Storage(NamedTuple):
         if driver is None or not driver["spec"].get("storageCapacity") or size is None:
             return None
         return [
-            label_selector_of(each.get("nodeTopology"))
-            for each in self.capacities.objects()
-            if each["storageClassName"] == storage_class["metadata"]["name"]
-            and int_value(each.get("maximumVolumeSize") or each.get("capacity") or -1) >= int_value(size)
+            label_selector_of(capacity.get("nodeTopology"))
+            for capacity in self.capacities.objects()
+            if capacity["storageClassName"] == storage_class["metadata"]["name"]
+            and int_value(capacity.get("maximumVolumeSize") or capacity.get("capacity") or -1) >= int_value(size)
         ]

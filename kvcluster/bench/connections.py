@@ -92,7 +92,7 @@ async def open_channels(
     endpoints = parse_endpoints(plan.endpoints, is_tls=any(plan.tls))
     has_tls = any(endpoint.is_tls for endpoint in endpoints)
     context = build_grpc_client_context(**plan.tls._asdict()) if has_tls else None
-    tokens: dict[Endpoint, Token] = {each: Token(plan.user, plan.password) for each in endpoints if plan.user}
+    tokens: dict[Endpoint, Token] = {endpoint: Token(plan.user, plan.password) for endpoint in endpoints if plan.user}
     channels: list[BenchChannel] = []
     try:
         for number in range(count):

@@ -109,13 +109,13 @@ class Recorder:
 def percentiles_of(counts: Mapping[Any, int]) -> dict[str, float]:
     """Returns p50 and p99 (nearest rank) and max. `counts` maps each value to its frequency."""
     total, seen = sum(counts.values()), 0
-    found = {"p50": 0.0, "p99": 0.0, "max": max(counts, default=0.0)}
+    percentiles = {"p50": 0.0, "p99": 0.0, "max": max(counts, default=0.0)}
     wanted = [("p50", 0.5 * total), ("p99", 0.99 * total)]
     for value in sorted(counts):
         seen += counts[value]
         while wanted and seen >= wanted[0][1]:
-            found[wanted.pop(0)[0]] = value
-    return found
+            percentiles[wanted.pop(0)[0]] = value
+    return percentiles
 
 
 def merge(partial_results: Sequence[PartialResult]) -> dict[str, Any]:
@@ -209,11 +209,11 @@ def latencies_ms(histogram: Any) -> dict[str, float]:
     cells = list(buckets_of(histogram))
     mean = sum(middle * count for middle, count in cells) / histogram.get_total_count()
     variance = sum((middle - mean) ** 2 * count for middle, count in cells) / histogram.get_total_count()
-    found = {"mean": mean / 1e3, "min": histogram.get_min_value() / 1e3, "stddev": variance**0.5 / 1e3}
+    latencies = {"mean": mean / 1e3, "min": histogram.get_min_value() / 1e3, "stddev": variance**0.5 / 1e3}
     values = histogram.get_percentile_to_value_dict([percent for _, percent in PERCENTILES])
-    found.update((name, values[percent] / 1e3) for name, percent in PERCENTILES)
-    found["max"] = histogram.get_max_value() / 1e3
-    return {name: round(value, 4) for name, value in found.items()}
+    latencies.update((name, values[percent] / 1e3) for name, percent in PERCENTILES)
+    latencies["max"] = histogram.get_max_value() / 1e3
+    return {name: round(value, 4) for name, value in latencies.items()}
 
 
 def decode_histogram(encoded: str) -> Any:

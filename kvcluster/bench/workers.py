@@ -227,8 +227,8 @@ class BenchRun:
             self._on_progress(
                 BenchProgress(
                     time.perf_counter() - self._start_s,
-                    sum(each["operations"] for each in done),
-                    sum(each["errors"] for each in done),
+                    sum(totals["operations"] for totals in done),
+                    sum(totals["errors"] for totals in done),
                 )
             )
 

@@ -196,10 +196,10 @@ class AsyncCluster:
             ValueError: The member is not running.
         """
         self._members.check_loop()
-        found = self._members[member]
-        found.running.member.log.snapshot_now()
-        await self._stop(found)
-        found.ports.reserve()
+        local_member = self._members[member]
+        local_member.running.member.log.snapshot_now()
+        await self._stop(local_member)
+        local_member.ports.reserve()
 
     async def _stop(self, member: LocalMember) -> None:
         stopped = await self._members.stop(member)
@@ -219,11 +219,11 @@ class AsyncCluster:
         """
         self._members.check_loop()
         (name,) = self._members.resolve(member, down_state="exited")
-        found = self._members[name]
-        if found.driver is not None:
+        local_member = self._members[name]
+        if local_member.driver is not None:
             raise ValueError(f"member {member} is running")
-        self._members.start(found)
-        await found.reopen_ports()
+        self._members.start(local_member)
+        await local_member.reopen_ports()
         for client in list(self._clients):
             client.resume_watches()
 
@@ -373,10 +373,10 @@ class AsyncCluster:
             if member.leader == member.id:
                 return driver
         number = self.leader()
-        for found in self._members if number is None else [self._members[number]]:
-            if found.driver is not None and not found.driver.is_paused:
-                self._last_leader = found
-                return found.driver
+        for local_member in self._members if number is None else [self._members[number]]:
+            if local_member.driver is not None and not local_member.driver.is_paused:
+                self._last_leader = local_member
+                return local_member.driver
         raise StoppedError
 
     async def listen(
@@ -405,11 +405,11 @@ class AsyncCluster:
             ValueError: The member is not running.
         """
         self._members.check_loop()
-        found = self._members[member]
+        local_member = self._members[member]
         address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         url = f"unix://{path}" if path else f"{'https' if tls.is_on else 'http'}://{address}"
-        url = await found.ports.open(found.running, found.services, url, tls)
-        driver = self._advertise(found, url)
+        url = await local_member.ports.open(local_member.running, local_member.services, url, tls)
+        driver = self._advertise(local_member, url)
         state = driver.member
         with suppress(StoppedError):  # the URL is advertised when the member restarts
             await driver.until(lambda: not state.leader or state.is_published)
@@ -485,16 +485,16 @@ class AsyncCluster:
             ValueError: It is the only member.
             NotEnoughStartedMembersError: The removal would cause quorum loss.
         """
-        found = self._members[member]
+        local_member = self._members[member]
         if len(self) == 1:
             raise ValueError(f"member {member} is the only one")
-        if self._members[await self.wait_leader()] is found:
+        if self._members[await self.wait_leader()] is local_member:
             await self.move_leader()
-        await self.client().member_remove(found.config.id)
-        found.is_removed = True
-        if found.driver is not None:
-            await self._stop(found)
-        found.ports.release()
+        await self.client().member_remove(local_member.config.id)
+        local_member.is_removed = True
+        if local_member.driver is not None:
+            await self._stop(local_member)
+        local_member.ports.release()
 
     async def move_leader(self, member: MemberRef | None = None) -> int:
         """Transfers leadership.
@@ -512,7 +512,10 @@ class AsyncCluster:
         """
         old_leader = self._members[await self.wait_leader()]
         if member is None:
-            member = next((each.name for each in self._members if each is not old_leader and _can_lead(each)), None)
+            member = next(
+                (candidate.name for candidate in self._members if candidate is not old_leader and _can_lead(candidate)),
+                None,
+            )
             if member is None:
                 raise ValueError("no other member can lead")
         number = self._members.index_of(member)

@@ -52,8 +52,8 @@ class _Survey:
     def __init__(self, endpoints: Sequence[str], tls: TlsConfig) -> None:
         self._tls = tls
         self._endpoints = [
-            MemberStatus(each.path or each.authority, 0, str(each), True, "no response")
-            for each in parse_endpoints(endpoints, is_tls=any(tls))
+            MemberStatus(endpoint.path or endpoint.authority, 0, str(endpoint), True, "no response")
+            for endpoint in parse_endpoints(endpoints, is_tls=any(tls))
         ]
         self._members: list[tuple[MemberStatus, int]] = []
         self._has_quorum = False
@@ -62,7 +62,7 @@ class _Survey:
     async def run(self) -> list[MemberStatus]:
         with suppress(TimeoutError):
             async with response_timeout(QUORUM_TIMEOUT_S):
-                while not self._has_quorum and (pending := [each for each in self.tasks if not each.done()]):
+                while not self._has_quorum and (pending := [task for task in self.tasks if not task.done()]):
                     await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
         if not self._members:
             return self._endpoints

@@ -188,7 +188,9 @@ class LocalMembers:
         """Returns a member's number. Raises ValueError if there is no such member."""
         if member in ROLES:
             (member,) = self.resolve(member)
-        numbers = {each.name: number for number, each in enumerate(self.all) if not each.is_removed}
+        numbers = {
+            local_member.name: number for number, local_member in enumerate(self.all) if not local_member.is_removed
+        }
         number = member if isinstance(member, int) else numbers.get(member.strip(), -1)
         if number not in numbers.values():
             raise ValueError(f"there is no member {member}; there are: {', '.join(numbers)}, numbered from 0")

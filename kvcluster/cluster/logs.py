@@ -63,8 +63,8 @@ class LogReader:
 def _parse_line(line: str) -> tuple[float, str] | None:
     """Returns the Unix time and the message of a log record, or None if the line does not begin one."""
     try:
-        if found := _CONSOLE_LINE.fullmatch(line):
-            timestamp, message = found.groups()
+        if match := _CONSOLE_LINE.fullmatch(line):
+            timestamp, message = match.groups()
         else:
             fields = json.loads(line)
             timestamp, message = fields["ts"], str(fields["msg"])

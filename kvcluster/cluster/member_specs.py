@@ -141,8 +141,8 @@ class MemberPlanner:
         if self.data_dir is None:
             return []
         specs = read_member_specs(self.data_dir)
-        if not specs and (found := find_members(self.data_dir)):
-            rows = zip(found.items(), self.new(len(found)), strict=True)
+        if not specs and (stored_members := find_members(self.data_dir)):
+            rows = zip(stored_members.items(), self.new(len(stored_members)), strict=True)
             specs = [spec._replace(name=name, peer_url=url) for (name, url), spec in rows]
         if not self._client_urls or not specs:
             return [spec._replace(client_urls=list(map(self._with_scheme, spec.client_urls))) for spec in specs]
@@ -197,9 +197,12 @@ class MemberPlanner:
         self.save(
             [
                 MemberSpec(
-                    each.name, each.flags["listen-client-urls"].split(","), each.peer_url, self.has_data(each.name)
+                    member.name,
+                    member.flags["listen-client-urls"].split(","),
+                    member.peer_url,
+                    self.has_data(member.name),
                 )
-                for each in members
+                for member in members
             ]
         )
 

@@ -173,7 +173,7 @@ class ProcessCluster:
         for member in self.members:
             if member.name == name:
                 return member
-        raise ClusterError(f"there is no member {name}; there are: {', '.join(each.name for each in self.members)}")
+        raise ClusterError(f"there is no member {name}; there are: {', '.join(member.name for member in self.members)}")
 
     async def resolve(self, *names: str, down_state: str = "") -> list[str]:
         """Replaces "leader" and "follower" by names of members. During an election it waits for the new leader.
@@ -348,7 +348,7 @@ class ProcessCluster:
         return len(self.members) > 1 and not self._planner.has_data(name)
 
     async def _connect(self, *, exclude: str = "") -> RemoteClient:
-        return await connect_as_admin([each for each in self.members if each.name != exclude], self._credentials)
+        return await connect_as_admin([member for member in self.members if member.name != exclude], self._credentials)
 
     def _count_votes(self, learners: Collection[str], *, exclude: str = "") -> tuple[int, int]:
         """Returns the number of voters that are running and not paused, and the number of all voters."""
@@ -385,7 +385,7 @@ class ProcessCluster:
 
         If that fails, the member is removed again, because the cluster accepts only a few learners.
         """
-        is_new = all(each.name != member.name for each in self.members)
+        is_new = all(other.name != member.name for other in self.members)
         try:
             await self._try_join(client, member, is_learner=is_learner)
         except BaseException:
@@ -548,10 +548,12 @@ class ProcessCluster:
         await self.wait_leader()
         try:
             async with asyncio.timeout(self._ready_s), await self._connect() as client:
-                found = await find_member(client, member.peer_url)
-                if found is None or not found.is_learner:
-                    raise ClusterError(f"member {name} is {'not a learner' if found else 'no longer in the cluster'}")
-                await promote(client, found.id)
+                membership = await find_member(client, member.peer_url)
+                if membership is None or not membership.is_learner:
+                    raise ClusterError(
+                        f"member {name} is {'not a learner' if membership else 'no longer in the cluster'}"
+                    )
+                await promote(client, membership.id)
         except TimeoutError:
             raise build_process_error(member, f"did not catch up within {self._ready_s:g} s") from None
 
@@ -579,7 +581,7 @@ class ProcessCluster:
             raise ClusterError(
                 f"member {member.name} was not removed within {self._ready_s:g} s; this requires a quorum"
             ) from None
-        await terminate_processes([each for each in self.members if each.name == member.name])
+        await terminate_processes([other for other in self.members if other.name == member.name])
 
     async def _unregister(self, name: str) -> None:
         """Removes an exited member from the member lists of the state directory and the data directory."""

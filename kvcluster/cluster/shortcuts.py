@@ -42,8 +42,8 @@ async def keys(cluster: AsyncCluster, prefix: str | bytes = b"") -> list[str]:
         The keys as strings, sorted.
     """
     start = _encode(prefix)
-    found = await cluster.client().range(start or b"\0", prefix_end(start), keys_only=True)
-    return [kv.key.decode(errors="backslashreplace") for kv in found.kvs]
+    response = await cluster.client().range(start or b"\0", prefix_end(start), keys_only=True)
+    return [kv.key.decode(errors="backslashreplace") for kv in response.kvs]
 
 
 def _encode(text: str | bytes) -> bytes:

@@ -155,8 +155,8 @@ class StateDir:
 
     def member_logs(self) -> dict[str, Path]:
         """Returns the log file of each member by name, including those of removed members."""
-        found = {path.stem: path for pattern in MEMBER_LOGS for path in sorted(self.path.glob(pattern))}
-        return {member.name: Path(member.log) for member in self.members()} | found
+        log_files = {path.stem: path for pattern in MEMBER_LOGS for path in sorted(self.path.glob(pattern))}
+        return {member.name: Path(member.log) for member in self.members()} | log_files
 
     def proxy(self) -> MemberProcess | None:
         """Returns the peer proxy's process, or None."""

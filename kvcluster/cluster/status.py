@@ -76,9 +76,9 @@ def describe_alarms(rows: Sequence[MemberStatus]) -> list[str]:
 def describe_disks(rows: Sequence[MemberStatus]) -> list[str]:
     """Returns a line for each member whose disk is full or cannot be written."""
     return [
-        f"the disk of member {row.name} cannot be written: {found[1]}"
+        f"the disk of member {row.name} cannot be written: {match[1]}"
         for row in rows
-        if (found := _DISK_ERROR.search(row.error))
+        if (match := _DISK_ERROR.search(row.error))
     ]
 
 
@@ -189,7 +189,7 @@ async def query_status(client: UnaryCalls, base: MemberStatus) -> tuple[MemberSt
         state=describe_state(status.member_id, status.leader, is_learner=status.is_learner),
         id=status.member_id, is_leader=is_leader, leader=status.leader, term=status.raft_term, index=status.raft_index,
         revision=status.revision, db_size_bytes=status.db_size_bytes,
-        alarms=tuple(dict.fromkeys(found[1] for error in status.errors if (found := _ALARM.fullmatch(error)))),
+        alarms=tuple(dict.fromkeys(match[1] for error in status.errors if (match := _ALARM.fullmatch(error)))),
         error="; ".join(errors),
     )  # fmt: skip
     return row, status.raft_applied_index
@@ -208,10 +208,10 @@ def client_tls(flags: Mapping[str, str]) -> TlsConfig:
 
 def etcdctl_environment(members: Sequence[MemberProcess]) -> dict[str, str]:
     """Returns the environment variables that point etcdctl at these members."""
-    found = {"ETCDCTL_ENDPOINTS": ",".join(member.client_url for member in members)}
+    variables = {"ETCDCTL_ENDPOINTS": ",".join(member.client_url for member in members)}
     if members[0].client_url.startswith("https:"):
         tls = client_tls(members[0].flags)
-        found |= {
+        variables |= {
             "ETCDCTL_CACERT": tls.ca_file,
             "ETCDCTL_CERT": tls.cert_file,
             "ETCDCTL_KEY": tls.key_file,
@@ -220,4 +220,4 @@ def etcdctl_environment(members: Sequence[MemberProcess]) -> dict[str, str]:
             if tls.insecure_skip_verify
             else "",  # otherwise etcdctl ignores the line above
         }
-    return {name: value for name, value in found.items() if value}
+    return {name: value for name, value in variables.items() if value}

@@ -57,7 +57,7 @@ class Timeline:
         events = sorted(self._events, key=lambda event: event.time_s)
         self._events.clear()
         return [
-            TimelineEvent(time_s, _MEMBER_ID.sub(lambda found: self._names.get(found[1], found[0]), message))
+            TimelineEvent(time_s, _MEMBER_ID.sub(lambda match: self._names.get(match[1], match[0]), message))
             for time_s, message in events
         ]
 
@@ -65,17 +65,17 @@ class Timeline:
         """Adds the events among the lines, which must be sorted by time."""
         for time_s, member, _, message in lines:
             event = message.removeprefix(member).lstrip(": ")
-            if found := _STARTED.match(event):
-                self._names[found[1]] = member
+            if match := _STARTED.match(event):
+                self._names[match[1]] = member
                 self._add(time_s, f"{member} started")
                 if member == self._leader:
                     self._leader = ""
-            elif (found := _LEADER_FOUND.match(event)) and int(found[1]) == self._term:
+            elif (match := _LEADER_FOUND.match(event)) and int(match[1]) == self._term:
                 self._last_contact_s = 0.0
-            elif found := _ELECTED.match(event):
-                self._add_election(time_s, member, int(found[1]))
-            elif found := _LEADER_LOST.match(event):
-                change, term, reason, silence_s = found[1], int(found[2]), found[3], float(found[4])
+            elif match := _ELECTED.match(event):
+                self._add_election(time_s, member, int(match[1]))
+            elif match := _LEADER_LOST.match(event):
+                change, term, reason, silence_s = match[1], int(match[2]), match[3], float(match[4])
                 if term == self._term:
                     self._last_contact_s = max(self._last_contact_s, time_s - silence_s)
                 if reason or silence_s >= MIN_OUTAGE_S:  # otherwise the leadership was transferred

@@ -142,5 +142,5 @@ def _is_pod(transport: asyncio.Transport) -> bool:
 def _count_filters(process: int) -> int:
     """Returns the number of seccomp filters of a process; 0 before Linux 5.9, which does not report it."""
     with open(f"/proc/{process}/status") as file:
-        found = re.search(r"^Seccomp_filters:\s*(\d+)", file.read(), re.MULTILINE)
-    return int(found[1]) if found else 0
+        match = re.search(r"^Seccomp_filters:\s*(\d+)", file.read(), re.MULTILINE)
+    return int(match[1]) if match else 0

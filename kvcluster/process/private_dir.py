@@ -69,16 +69,16 @@ def hide_from_pods(path: str | Path) -> None:
 def private_paths() -> list[str]:
     """Returns the hidden paths as absolute paths, omitting those inside another hidden path. Some may not exist."""
     directory = _temporary_dir()
-    found = [str(directory)]
+    paths = [str(directory)]
     for entry in os.scandir(directory / _LIST) if (directory / _LIST).exists() else ():
         with suppress(OSError):  # another process has removed it
             path = os.readlink(entry)
             if os.path.lexists(path) or entry.stat(follow_symlinks=False).st_mtime > time.time() - MISSING_PATH_TTL_S:
-                found.append(path)
+                paths.append(path)
             else:
                 os.unlink(entry)
     kept: list[str] = []
-    for path in sorted(found, key=lambda path: path.split("/")):  # a directory sorts directly before its contents
+    for path in sorted(paths, key=lambda path: path.split("/")):  # a directory sorts directly before its contents
         if not kept or not path.startswith(kept[-1] + "/"):
             kept.append(path)
     return kept
@@ -91,8 +91,8 @@ def _temporary_dir() -> Path:
     directory.mkdir(mode=0o700, exist_ok=True)
     if user is None:  # Windows, where each user has a directory for temporary files
         return directory
-    found = directory.lstat()
-    if not stat.S_ISDIR(found.st_mode) or found.st_uid != user or found.st_mode & 0o077:
+    status = directory.lstat()
+    if not stat.S_ISDIR(status.st_mode) or status.st_uid != user or status.st_mode & 0o077:
         raise PermissionError(f"{directory} belongs to another user, or others can open it; remove it, or set TMPDIR")
     return directory
 

@@ -62,10 +62,10 @@ class RpcAuthorizer:
         """Returns the user of a call. Raises InvalidAuthTokenError."""
         token = extract_token(call)
         if token is not None:
-            found = self._tokens.find(token)
-            if found is None:
+            auth_info = self._tokens.find(token)
+            if auth_info is None:
                 raise InvalidAuthTokenError
-            return found
+            return auth_info
         if self._use_common_name and call.common_name and GATEWAY_METADATA_KEY not in call.metadata:
             return AuthInfo(call.common_name, self.auth.revision)
         return self._anonymous

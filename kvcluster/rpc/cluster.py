@@ -97,9 +97,9 @@ class ClusterService:
             )
 
         def response() -> Any:
-            found = self._members(pb.MemberAddResponse)
-            found.member.CopyFrom(next(member for member in found.members if id == member.ID))
-            return found
+            added = self._members(pb.MemberAddResponse)
+            added.member.CopyFrom(next(member for member in added.members if id == member.ID))
+            return added
 
         try:
             urls = membership.check_urls(request.peerURLs)

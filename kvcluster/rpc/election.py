@@ -83,21 +83,21 @@ class ElectionService:
     # ---- observers ----
 
     async def leader(self, session: RecipeSession, request: pb.LeaderRequest) -> None:
-        found = await session.range(first_key_request(*queue_range(request.name)))
-        if not found.kvs:
+        oldest = await session.range(first_key_request(*queue_range(request.name)))
+        if not oldest.kvs:
             raise RecipeError(NO_LEADER)
-        response = pb.LeaderResponse(kv=found.kvs[0])
-        session.call.respond(self._member.header(found.header.revision), response.SerializeToString())
+        response = pb.LeaderResponse(kv=oldest.kvs[0])
+        session.call.respond(self._member.header(oldest.header.revision), response.SerializeToString())
 
     async def observe(self, session: RecipeSession, request: pb.LeaderRequest) -> None:
         """Streams each leader and each value that it proclaims, from now on."""
         prefix, end = queue_range(request.name)
         while True:
-            found = await session.range(first_key_request(prefix, end))
-            if found.kvs:
-                kv, revision = found.kvs[0], found.header.revision
+            oldest = await session.range(first_key_request(prefix, end))
+            if oldest.kvs:
+                kv, revision = oldest.kvs[0], oldest.header.revision
             else:
-                kv = await self._first_put(session, prefix, end, found.header.revision)
+                kv = await self._first_put(session, prefix, end, oldest.header.revision)
                 revision = kv.mod_revision
             await self._send_leader(session, kv, revision)
             queue = session.events(kv.key, b"", revision + 1)

@@ -71,13 +71,13 @@ class LockService:
         """Waits for the lock and returns the revision at which it is held. If it fails, the key is removed from the queue."""
         try:
             await session.wait_deleted(prefix, end, own_revision - 1)
-            found = await session.range(pb.RangeRequest(key=key))
+            response = await session.range(pb.RangeRequest(key=key))
         except BaseException:
             session.propose_detached(ops.DELETE_RANGE, pb.DeleteRangeRequest(key=key))
             raise
-        if not found.kvs:
+        if not response.kvs:
             raise RecipeError(SESSION_EXPIRED)
-        return int(found.header.revision)
+        return int(response.header.revision)
 
     async def unlock(self, session: RecipeSession, request: pb.UnlockRequest) -> None:
         """Deletes the key. Succeeds even if it does not exist."""

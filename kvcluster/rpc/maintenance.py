@@ -64,7 +64,7 @@ class MaintenanceService:
         def list_alarms(error: EtcdError | None) -> None:
             if error is None:
                 alarms = member.applier.state.alarms
-                self._respond(call, alarms_body([each for each in alarms if request.alarm in (0, each[0])]))
+                self._respond(call, alarms_body([alarm for alarm in alarms if request.alarm in (0, alarm[0])]))
             else:
                 call.fail(*status_of(error))
 

@@ -105,21 +105,21 @@ class RangeStream:
             self._fair_queue.charge(KEY_COST * wanted + len(applied.body))
             self._send(pb.RangeResponse.FromString(applied.body), len(applied.body))
 
-    def _send(self, found: pb.RangeResponse, size_bytes: int) -> None:
+    def _send(self, page: pb.RangeResponse, size_bytes: int) -> None:
         target_bytes = self._member.config.max_request_bytes // 2
         if size_bytes > target_bytes:
             self._chunk_keys = max(self._chunk_keys // 2, 1)
         elif size_bytes * 2 <= target_bytes:
             self._chunk_keys = min(self._chunk_keys * 2, MAX_KEYS)
         if self._remaining:
-            self._remaining -= len(found.kvs)
-        is_last = not found.more or (not self._remaining and self._request is not None and self._request.limit > 0)
-        if found.kvs:
-            self._key = found.kvs[-1].key + b"\x00"
-            message = pb.RangeStreamResponse(range_response=pb.RangeResponse(kvs=found.kvs))
+            self._remaining -= len(page.kvs)
+        is_last = not page.more or (not self._remaining and self._request is not None and self._request.limit > 0)
+        if page.kvs:
+            self._key = page.kvs[-1].key + b"\x00"
+            message = pb.RangeStreamResponse(range_response=pb.RangeResponse(kvs=page.kvs))
             self._call.send(message.SerializeToString())
         if is_last:
-            self._finish(found.more)
+            self._finish(page.more)
 
     def _finish(self, more: bool) -> None:
         """Sends the last chunk, with the fields that concern the whole response; its revision is the store's, as in etcd."""

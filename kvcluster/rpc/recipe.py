@@ -300,10 +300,10 @@ class RecipeSession:
             sort_target=pb.RangeRequest.CREATE, sort_order=pb.RangeRequest.DESCEND,
         )  # fmt: skip
         while True:
-            found = await self.range(newest)
-            if not found.kvs:
+            predecessor = await self.range(newest)
+            if not predecessor.kvs:
                 return
-            queue = self.events(found.kvs[0].key, b"", found.header.revision)
+            queue = self.events(predecessor.kvs[0].key, b"", predecessor.header.revision)
             try:
                 is_deleted = False
                 while not is_deleted:

@@ -18,14 +18,14 @@ _ALPHA: Final = "grpc.reflection.v1alpha.ServerReflection"
 @cache
 def _files_by_symbol() -> dict[str, Any]:
     """Maps the full name of every service, method, message, field, enum and value to its file."""
-    found: dict[str, Any] = {}
+    files: dict[str, Any] = {}
 
     def add_message(message: Any, file: Any) -> None:
-        found[message.full_name] = file
+        files[message.full_name] = file
         for field in message.fields:
-            found[field.full_name] = file
+            files[field.full_name] = file
         for enum in message.enum_types:
-            found[enum.full_name] = file
+            files[enum.full_name] = file
         for nested in message.nested_types:
             add_message(nested, file)
 
@@ -33,12 +33,12 @@ def _files_by_symbol() -> dict[str, Any]:
         for message in file.message_types_by_name.values():
             add_message(message, file)
         for enum in file.enum_types_by_name.values():
-            found[enum.full_name] = file
+            files[enum.full_name] = file
         for service in file.services_by_name.values():
-            found[service.full_name] = file
+            files[service.full_name] = file
             for method in service.methods:
-                found[method.full_name] = file
-    return found
+                files[method.full_name] = file
+    return files
 
 
 def _services() -> list[str]:

@@ -141,14 +141,14 @@ def text_response(status: int, text: str, headers: dict[str, str] | None = None)
 
 def extract_metadata(request: web.BaseRequest) -> Metadata:
     """Returns the metadata of a call: Grpc-Metadata-… headers, the token, and the marker of the gateway."""
-    found: dict[str, str | bytes] = {"grpcgateway-accept": request.headers.get("Accept", "*/*")}
+    metadata: dict[str, str | bytes] = {"grpcgateway-accept": request.headers.get("Accept", "*/*")}
     for name, value in request.headers.items():
         lowered = name.lower()
         if lowered.startswith("grpc-metadata-"):
-            found[lowered.removeprefix("grpc-metadata-")] = value
+            metadata[lowered.removeprefix("grpc-metadata-")] = value
         elif lowered == "authorization":
-            found[lowered] = value
-    return found
+            metadata[lowered] = value
+    return metadata
 
 
 class Gateway:
@@ -282,8 +282,8 @@ class Gateway:
                 await response.prepare(request)
             await response.write_eof()
         finally:
-            for each in pending:
-                each.cancel()
+            for task in pending:
+                task.cancel()
             self._abandon(call, handler)
         return response
 

@@ -81,8 +81,8 @@ _BASE64 = re.compile(r"[A-Za-z0-9+/_-]*(={0,2})")
 
 def _is_base64(value: Any) -> bool:
     """Returns whether the value is a string in base64. Its padding must be complete or absent."""
-    found = _BASE64.fullmatch(value) if isinstance(value, str) else None
-    return found is not None and not (found[1] and len(value) % 4)
+    match = _BASE64.fullmatch(value) if isinstance(value, str) else None
+    return match is not None and not (match[1] and len(value) % 4)
 
 
 def decode_utf8(data: bytes) -> str:
@@ -156,13 +156,13 @@ class JsonStreamSplitter:
             self._buffer += self._utf8.decode(data)
         except UnicodeDecodeError as error:
             raise BadRequest(f"the body is not UTF-8: {error}") from error
-        found = []
+        documents = []
         while (end := self._find_end()) is not None:
-            found.append(first_document(self._buffer[:end]))
+            documents.append(first_document(self._buffer[:end]))
             self._buffer, self._offset = self._buffer[end:], 0
         if len(self._buffer) > MAX_STREAM_DOCUMENT_BYTES:
             raise BadRequest("a request of the stream is too large", grpc_codes.RESOURCE_EXHAUSTED)
-        return found
+        return documents
 
     def _find_end(self) -> int | None:
         """Returns the end offset of the first object, or None. Continues where the last search stopped."""

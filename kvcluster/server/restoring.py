@@ -28,8 +28,8 @@ def extract_database(file: bytes, *, skip: bool = False) -> bytes:
 
     With `skip` the hash is not verified, and may be missing, as in a copy of etcd's file `db`.
     """
-    if found := find_snapshot(file):
-        return export_snapshot(found)
+    if snapshot := find_snapshot(file):
+        return export_snapshot(snapshot)
     if len(file) % SECTOR_BYTES != HASH_BYTES:
         if skip:
             return file

@@ -62,13 +62,13 @@ class _Selector(selectors.DefaultSelector):
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         """Polls the sockets, and calls `when_idle` before it blocks. `timeout` is 0 if callbacks are ready."""
-        found = super().select(0)
-        if not found and (timeout is None or timeout > 0):
+        ready = super().select(0)
+        if not ready and (timeout is None or timeout > 0):
             if self._loop.when_idle():
                 return []
-            found = super().select(timeout)
-        self._loop.io_count += bool(found)
-        return found
+            ready = super().select(timeout)
+        self._loop.io_count += bool(ready)
+        return ready
 
 
 class ClockFollower(Protocol):

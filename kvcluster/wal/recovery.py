@@ -73,8 +73,8 @@ class Recovery:
         self.size_bytes = self.total_bytes = self.snapshot_bytes = 0
         self.snapshot: Snapshot | None = None
         segments = [int(name[1]) for name in map(_SEGMENT_NAME.fullmatch, names) if name]
-        found = [name for name in map(_SNAPSHOT_NAME.fullmatch, names) if name]
-        self.saved = [LogPosition(int(name[1], 16), int(name[2], 16)) for name in found]
+        matches = [name for name in map(_SNAPSHOT_NAME.fullmatch, names) if name]
+        self.saved = [LogPosition(int(name[1], 16), int(name[2], 16)) for name in matches]
         self.newest_saved = LogPosition(0, 0)
         synced = (0, 0)
         if SYNCED in names:
@@ -96,10 +96,10 @@ class Recovery:
 
     def _read_synced(self) -> tuple[int, int]:
         """Returns the end of the synced log: the number of a segment, and its size."""
-        found = _SYNCED_PATTERN.fullmatch(self._files.read(SYNCED))
-        if found is None:
+        match = _SYNCED_PATTERN.fullmatch(self._files.read(SYNCED))
+        if match is None:
             raise CorruptLogError(SYNCED, "is corrupt: it does not contain the position in the log")
-        return int(found[1]), int(found[2])
+        return int(match[1]), int(match[2])
 
     def _read_segment(self, number: int, synced: tuple[int, int], *, is_last: bool) -> None:
         name = segment_name(number)

@@ -68,23 +68,25 @@ class DiskStorage:
     ) -> None:
         """Recovers the log from `files`. Raises CorruptLogError or OSError."""
         names = files.names()
-        found = Recovery(files, names, must_exist=must_exist)
+        recovery = Recovery(files, names, must_exist=must_exist)
         self._files = files
         self._snapshot_entries = snapshot_entries
         self._segment_bytes = segment_bytes
         self._unsynced: list[
             HardState | Sequence[Entry] | LogPosition | Snapshot
         ] = []  # a LogPosition marks a truncation
-        self._segments = found.segments  # number, and the index before its first entry
-        self._size_bytes = found.size_bytes  # the size of the newest segment
-        self._bytes_since_snapshot = found.total_bytes  # written since the last snapshot was created
-        self._end = found.end  # the last synced entry
-        self._synced_state = found.hard_state
-        self._created = found.snapshot.index if found.snapshot else 0  # the last snapshot that was created or received
-        self._snapshot_bytes = found.snapshot_bytes
+        self._segments = recovery.segments  # number, and the index before its first entry
+        self._size_bytes = recovery.size_bytes  # the size of the newest segment
+        self._bytes_since_snapshot = recovery.total_bytes  # written since the last snapshot was created
+        self._end = recovery.end  # the last synced entry
+        self._synced_state = recovery.hard_state
+        self._created = (
+            recovery.snapshot.index if recovery.snapshot else 0
+        )  # the last snapshot that was created or received
+        self._snapshot_bytes = recovery.snapshot_bytes
         self._unsaved: Snapshot | None = None
-        self._saved = found.saved  # the positions that have a snapshot file
-        self._newest_saved = found.newest_saved  # the newest of them that the log contains
+        self._saved = recovery.saved  # the positions that have a snapshot file
+        self._newest_saved = recovery.newest_saved  # the newest of them that the log contains
         self._failure: OSError | None = None
         if self._segments:
             self._record_synced()
@@ -96,7 +98,7 @@ class DiskStorage:
         """Set by the driver. Estimates the cost of a new snapshot in bytes. A cost below its size makes it due earlier."""
 
         recent = self._recent = MemoryStorage(voters, learners)
-        recent.load(found.hard_state, *found.previous, found.entries, found.snapshot)
+        recent.load(recovery.hard_state, *recovery.previous, recovery.entries, recovery.snapshot)
         # The methods of LogStorage that concern only the memory. Raft calls them often.
         self.initial_state = recent.initial_state
         self.entries = recent.entries

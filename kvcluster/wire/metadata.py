@@ -32,18 +32,18 @@ _UNIT_S: Final = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b
 
 def decode_metadata(headers: Iterable[tuple[bytes, bytes]]) -> dict[str, str | bytes]:
     """Returns the metadata in a list of headers. Raises ValueError for a binary value that is not base64."""
-    found: dict[str, str | bytes] = {}
+    metadata: dict[str, str | bytes] = {}
     for raw_name, raw_value in headers:
         name = bytes(raw_name).decode("latin-1")
         if name.startswith(":") or name in RESERVED:
             continue
         if name.endswith("-bin"):
-            found[name] = _decode_binary(name, bytes(raw_value))
+            metadata[name] = _decode_binary(name, bytes(raw_value))
             continue
         value = bytes(raw_value).decode("utf-8", "replace")
-        before = found.get(name)
-        found[name] = f"{before},{value}" if isinstance(before, str) else value
-    return found
+        before = metadata.get(name)
+        metadata[name] = f"{before},{value}" if isinstance(before, str) else value
+    return metadata
 
 
 def _decode_binary(name: str, value: bytes) -> bytes:

@@ -40,7 +40,7 @@ class _SyncAbortedError(Exception):
 
 
 def _is_scaled_to_zero(status: Object) -> bool:
-    return any(each["type"] == ZERO and each["status"] == "True" for each in status["conditions"])
+    return any(condition["type"] == ZERO and condition["status"] == "True" for condition in status["conditions"])
 
 
 def _can_scale_to_zero(spec: Object) -> bool:
@@ -130,7 +130,7 @@ class HorizontalPodAutoscalerController(Controller):
             )
         status["lastScaleTime"] = format_time(now_s)
         if spec.get("behavior") is not None:
-            history.changes[:] = [each for each in history.changes if each[0] > now_s - 3600]
+            history.changes[:] = [change for change in history.changes if change[0] > now_s - 3600]
             history.changes.append((now_s, wanted.replicas - current))
 
     async def _desired_replicas(self, key: str, autoscaler: Object, scale: Object, status: Object) -> _Desired:
@@ -172,12 +172,12 @@ class HorizontalPodAutoscalerController(Controller):
         present = scale["status"].get("replicas", 0)
         target = ScaleTarget(namespace, workload, present, str(selector), self._metrics_client, self._find_resource)
         results = [await propose(target, metric) for metric in spec["metrics"]]
-        proposals = [each for each in results if isinstance(each, MetricProposal)]
-        failed = [each for each in results if isinstance(each, FailedMetric)]
-        metrics = [each.status if isinstance(each, MetricProposal) else {"type": ""} for each in results]
-        for each in failed:
-            self._recorder.event(autoscaler, "Warning", each.reason, each.message)
-        best = max(proposals, key=lambda each: each.replicas, default=None)
+        proposals = [proposal for proposal in results if isinstance(proposal, MetricProposal)]
+        failed = [failure for failure in results if isinstance(failure, FailedMetric)]
+        metrics = [outcome.status if isinstance(outcome, MetricProposal) else {"type": ""} for outcome in results]
+        for failure in failed:
+            self._recorder.event(autoscaler, "Warning", failure.reason, failure.message)
+        best = max(proposals, key=lambda proposal: proposal.replicas, default=None)
         if best is None or (failed and best.replicas < replicas):
             message = f"the HPA was unable to compute the replica count: {failed[0].message}"
             self._set_condition(status, "ScalingActive", "False", failed[0].reason, message)
@@ -208,7 +208,7 @@ class HorizontalPodAutoscalerController(Controller):
             other
             for other, other_selector in self._selectors.items()
             if split_key(other)[0] == namespace
-            and any(selector.matches(each) and other_selector.matches(each) for each in labels)
+            and any(selector.matches(pod_labels) and other_selector.matches(pod_labels) for pod_labels in labels)
         ]
         if len(others) > 1:
             message = f"pods by selector {expression} are controlled by multiple HPAs: [{' '.join(sorted(others))}]"

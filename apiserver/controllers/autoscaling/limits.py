@@ -43,7 +43,9 @@ class LimitedReplicas(NamedTuple):
 def apply_limits(history: ScalingHistory, spec: Object, current: int, desired: int, now_s: float) -> LimitedReplicas:
     """Applies the limits of an HPA's spec to `desired`, and records it in `history`."""
     behavior = spec.get("behavior")
-    history.recommendations[:] = [each for each in history.recommendations if each[0] > now_s - _LONGEST_S]
+    history.recommendations[:] = [
+        recommendation for recommendation in history.recommendations if recommendation[0] > now_s - _LONGEST_S
+    ]
     stable = _stabilize(history, behavior, current, desired, now_s)
     history.recommendations.append((now_s, desired))
     able = ("True", "ReadyForNewScale", "recommended size matches current size")

@@ -42,7 +42,7 @@ class MetricsClient:
             samples = {}
             for pod in await self._items("resource", self._client.raw(path, query={"labelSelector": selector})):
                 name = pod["metadata"]["name"]
-                usages = [each["usage"] for each in pod["containers"] if container in ("", each["name"])]
+                usages = [measured["usage"] for measured in pod["containers"] if container in ("", measured["name"])]
                 if container and not usages:
                     raise MetricError(f"container {container} not present in metrics for pod {namespace}/{name}")
                 if usages and all(resource in usage for usage in usages):
@@ -57,14 +57,18 @@ class MetricsClient:
     ) -> dict[str, Sample]:
         """Returns a custom metric of the pods, by pod name."""
         try:
-            found = await self._custom(f"namespaces/{quote(namespace)}/pods/*", metric, selector, metric_selector)
+            metric_values = await self._custom(
+                f"namespaces/{quote(namespace)}/pods/*", metric, selector, metric_selector
+            )
         except MetricError as error:
             raise MetricError(f"unable to get metric {metric}: {error}") from error
         return {
-            each["describedObject"]["name"]: Sample(
-                milli_value(each["value"]), parse_time(each["timestamp"]), each.get("windowSeconds") or _WINDOW_S
+            metric_value["describedObject"]["name"]: Sample(
+                milli_value(metric_value["value"]),
+                parse_time(metric_value["timestamp"]),
+                metric_value.get("windowSeconds") or _WINDOW_S,
             )
-            for each in found
+            for metric_value in metric_values
         }
 
     async def get_object_metric(
@@ -78,17 +82,17 @@ class MetricsClient:
             plural = f"{resource.plural}.{resource.group}" if resource.group else resource.plural
             path = f"namespaces/{quote(namespace)}/{plural}/{name}"
         try:
-            found = await self._custom(path, metric, "", metric_selector)
+            metric_values = await self._custom(path, metric, "", metric_selector)
         except MetricError as error:
             where = f"{reference['kind']} {namespace}/{reference['name']}"
             raise MetricError(f"unable to get metric {metric}: {error} on {where}") from error
-        return milli_value(found[0]["value"])
+        return milli_value(metric_values[0]["value"])
 
     async def get_external_metric(self, namespace: str, metric: str, selector: str) -> int:
         """Returns the sum of the values of an external metric."""
         path = f"{EXTERNAL}/namespaces/{quote(namespace)}/{quote(metric)}"
-        found = await self._items("external", self._client.raw(path, query={"labelSelector": selector}))
-        return sum(milli_value(each["value"]) for each in found)
+        metric_values = await self._items("external", self._client.raw(path, query={"labelSelector": selector}))
+        return sum(milli_value(metric_value["value"]) for metric_value in metric_values)
 
     async def _custom(self, path: str, metric: str, selector: str, metric_selector: str) -> list[Object]:
         try:
@@ -103,9 +107,9 @@ class MetricsClient:
     async def _items(self, api: str, request: Awaitable[Object]) -> list[Object]:
         """Returns the items of the response. `api` names the API in error messages."""
         try:
-            found = (await request).get("items") or []
+            metric_values = (await request).get("items") or []
         except (StatusError, ServerUnreachableError) as error:
             raise MetricError(f"unable to fetch metrics from {api} metrics API: {error}") from error
-        if not found:
+        if not metric_values:
             raise MetricError(f"no metrics returned from {api} metrics API")
-        return found
+        return metric_values

@@ -194,11 +194,11 @@ def _check_pods(workload: ScaledWorkload) -> None:
 def _requested(pod: Object, resource: str, container: str) -> int:
     """Returns the requests for a resource of one container, or of all if `container` is "". Raises MetricError."""
     total = 0
-    for each in long_running_containers(pod):
-        if container in ("", each["name"]):
-            request = ((each.get("resources") or {}).get("requests") or {}).get(resource)
+    for container_spec in long_running_containers(pod):
+        if container in ("", container_spec["name"]):
+            request = ((container_spec.get("resources") or {}).get("requests") or {}).get(resource)
             if request is None:
-                where = f"container {each['name']} of Pod {pod['metadata']['name']}"
+                where = f"container {container_spec['name']} of Pod {pod['metadata']['name']}"
                 raise MetricError(f"missing request for {resource} in {where}")
             total += milli_value(request)
     return total

@@ -97,7 +97,7 @@ class LocalCloud(Cloud):
     def _read_ports(self, service: Object) -> Ports:
         protocols = ("TCP",) if self._connect_datagrams is None else ("TCP", "UDP")
         ports = [
-            (each["port"], each.get("nodePort", 0), each.get("protocol", "TCP")) for each in service["spec"]["ports"]
+            (port["port"], port.get("nodePort", 0), port.get("protocol", "TCP")) for port in service["spec"]["ports"]
         ]
         return tuple(port for port in ports if port[2] in protocols)
 

@@ -47,7 +47,7 @@ class SimulatedCloud(Cloud):
             return [{"ip": wanted}]
         if key not in self._allocated:
             services, _ = await self._client.list_all("services")
-            held = {key_of(each): _address_of(each) for each in services}
+            held = {key_of(other): _address_of(other) for other in services}
             used = {*held.values(), *self._allocated.values()}
             free = (str(address) for address in ADDRESSES.hosts() if str(address) not in used)
             address = held.get(key) or next(free, "")

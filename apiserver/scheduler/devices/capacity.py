@@ -82,7 +82,7 @@ def _round_up_in_range(request: Quantity, valid_range: Object) -> str:
     problem = "capacity request cannot be represented in the device's range arithmetic"
     if unit == _MILLI and (amount % unit or amount // unit > _MAX):
         raise CapacityError(f"{problem}: request {canonical_quantity(request)} is not a representable milli value")
-    amount, lowest, size = (-(-each // unit) for each in (amount, lowest, nano_value(step)))
+    amount, lowest, size = (-(-nanos // unit) for nanos in (amount, lowest, nano_value(step)))
     rounded = lowest + -(-(amount - lowest) // max(size, 1)) * size
     if rounded > _MAX:
         limit = "the milli-value range" if unit == _MILLI else "MaxInt64"
@@ -111,6 +111,6 @@ def _allows(policy: Object | None, quantity: str) -> bool:
     if unit == _MILLI and amount % unit:
         return False
     amount, lowest, size = (
-        -(-each // unit) for each in (amount, nano_value(valid_range["min"]), nano_value(valid_range["step"]))
+        -(-nanos // unit) for nanos in (amount, nano_value(valid_range["min"]), nano_value(valid_range["step"]))
     )
     return (amount - lowest) % max(size, 1) == 0

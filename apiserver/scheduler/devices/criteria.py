@@ -55,17 +55,17 @@ class Criteria:
 
     def match(self, device: PoolDevice) -> DeviceMatch:
         """Matches one device. The result is cached in the device, because a selector takes several microseconds."""
-        found: DeviceMatch | None = device.matches.get(self)
-        if found is None:
+        match: DeviceMatch | None = device.matches.get(self)
+        if match is None:
             if len(device.matches) >= MAX_CACHED_MATCHES:
                 device.matches.clear()
-            found = device.matches[self] = self._match(device)
-        return found
+            match = device.matches[self] = self._match(device)
+        return match
 
     def matching_devices(self, pool: Pool) -> MatchingDevices:
         """Returns the pool's matching devices. The result is cached in the pool."""
-        found: MatchingDevices | None = pool.matching.get(self)
-        if found is None:
+        matching: MatchingDevices | None = pool.matching.get(self)
+        if matching is None:
             devices = []
             has_errors = False
             for device in pool.devices:
@@ -75,8 +75,8 @@ class Criteria:
                     devices.append(device)
             if len(pool.matching) >= MAX_CACHED_MATCHES:
                 pool.matching.clear()
-            found = pool.matching[self] = MatchingDevices(devices, has_errors)
-        return found
+            matching = pool.matching[self] = MatchingDevices(devices, has_errors)
+        return matching
 
     def tolerates(self, device: PoolDevice) -> bool:
         return all(tolerates(self.tolerations, taint) for taint in device.taints)

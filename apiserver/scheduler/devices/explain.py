@@ -21,18 +21,18 @@ def explain(needs: PodDeviceRequests, node: NodeLike, inventory: DeviceInventory
     lines = [f"pool {'/'.join(pool.id)}: {pool.problem}" for pool in pools if pool.problem]
     for request in [request for requests in needs.requests for request in requests]:
         usage = PartialAllocation(needs, pools, in_use)
-        found: list[PoolDevice] = []
+        fitting: list[PoolDevice] = []
         obstacles: Counter[str] = Counter()
         for device in [device for pool in pools for device in pool.devices]:
             obstacle = _find_rejection_reason(usage, request, device)
             if obstacle:
                 obstacles[obstacle] += 1
             else:
-                found.append(device)
+                fitting.append(device)
         needed = "all" if request.number is None else str(request.number)
-        summary = f"{needed} devices needed, {len(found)} of {len(found) + sum(obstacles.values())} fit"
+        summary = f"{needed} devices needed, {len(fitting)} of {len(fitting) + sum(obstacles.values())} fit"
         reasons = ", ".join(f"{count} {obstacle}" for obstacle, count in obstacles.most_common())
-        phrases = [summary, *([reasons] if reasons else ()), *_groups(needs, request, found)]
+        phrases = [summary, *([reasons] if reasons else ()), *_groups(needs, request, fitting)]
         lines.append(f"claim {needs.name_of(request)}, request {request.name}: {'; '.join(phrases)}")
     return lines
 
@@ -53,11 +53,11 @@ def _find_rejection_reason(usage: PartialAllocation, request: DeviceRequest, dev
 
 def _groups(needs: PodDeviceRequests, request: DeviceRequest, devices: list[PoolDevice]) -> list[str]:
     """Describes, for each constraint, how many of the devices can be allocated together."""
-    found = []
+    descriptions = []
     for constraint in [needs.constraints[number] for number in request.constraints] if devices else ():
         sizes = Counter(str(device.attribute(constraint.attribute)) for device in devices)
         if constraint.is_distinct:
-            found.append(f"{len(sizes)} different values of {constraint.attribute}")
+            descriptions.append(f"{len(sizes)} different values of {constraint.attribute}")
         else:
-            found.append(f"at most {max(sizes.values())} with the same {constraint.attribute}")
-    return found
+            descriptions.append(f"at most {max(sizes.values())} with the same {constraint.attribute}")
+    return descriptions

@@ -35,8 +35,8 @@ class DeviceInventory:
         self._of_pool: dict[PoolId, dict[str, Slice]] = {}
         self._of_node: dict[str, dict[str, Slice]] = {}
         self._shared: dict[str, Slice] = {}
-        # The cached pools: `_found` by node name, and `_built` by pool ID and the slices that a node reaches.
-        self._found: dict[str, NodePools] = {}
+        # The cached pools: `_by_node` by node name, and `_built` by pool ID and the slices that a node reaches.
+        self._by_node: dict[str, NodePools] = {}
         self._built: dict[PoolId, dict[tuple[Slice, ...], Pool | None]] = {}
         self._classes: dict[str, Object] = {}
         self._rules: dict[str, Object] = {}
@@ -72,7 +72,7 @@ class DeviceInventory:
 
     def nodes_of(self, pool: PoolId) -> list[str] | None:
         """Returns the names of the nodes that may reach a pool, or None for all. The pool never affects other nodes."""
-        names = dict.fromkeys(each.node_name for each in self._of_pool.get(pool, {}).values())
+        names = dict.fromkeys(resource_slice.node_name for resource_slice in self._of_pool.get(pool, {}).values())
         return None if "" in names else list(names)
 
     def _invalidate(self, pool: PoolId) -> None:
@@ -80,31 +80,31 @@ class DeviceInventory:
         self._built.pop(pool, None)
         names = self.nodes_of(pool)
         if names is None:
-            self._found.clear()
+            self._by_node.clear()
         for name in names or ():
-            self._found.pop(name, None)
+            self._by_node.pop(name, None)
 
     def pools_for(self, node: NodeLike) -> list[Pool]:
         """Returns the pools accessible from the node, in the order in which their devices are tried."""
-        found = self._found.get(node.name)
-        if found is None or (found.labels is not node.labels and found.labels != node.labels):
-            if len(self._found) >= MAX_NODES:
-                self._found.clear()
-            found = self._found[node.name] = NodePools(node.labels, self._find_pools(node))
-        return found.pools
+        cached = self._by_node.get(node.name)
+        if cached is None or (cached.labels is not node.labels and cached.labels != node.labels):
+            if len(self._by_node) >= MAX_NODES:
+                self._by_node.clear()
+            cached = self._by_node[node.name] = NodePools(node.labels, self._find_pools(node))
+        return cached.pools
 
     def _find_pools(self, node: NodeLike) -> list[Pool]:
         reachable: dict[PoolId, list[Slice]] = {}
-        for _, each in sorted({**self._of_node.get(node.name, {}), **self._shared}.items()):
-            if each.is_for(node):
-                reachable.setdefault(each.pool, []).append(each)
+        for _, resource_slice in sorted({**self._of_node.get(node.name, {}), **self._shared}.items()):
+            if resource_slice.is_for(node):
+                reachable.setdefault(resource_slice.pool, []).append(resource_slice)
         pools = [self._build(id, tuple(slices), node) for id, slices in sorted(reachable.items())]
         return sorted((pool for pool in pools if pool is not None), key=lambda pool: pool.has_conditions)
 
     def _build(self, id: PoolId, reachable: tuple[Slice, ...], node: NodeLike) -> Pool | None:
         """Builds a pool. Nodes that reach the same slices share the result, unless each device selects its nodes."""
         all_slices = list(self._of_pool[id].values())
-        if any(each.spec.get("perDeviceNodeSelection") for each in reachable):
+        if any(resource_slice.spec.get("perDeviceNodeSelection") for resource_slice in reachable):
             return build_pool(reachable, all_slices, node)
         built = self._built.setdefault(id, {})
         if reachable not in built:
@@ -145,6 +145,6 @@ class DeviceInventory:
             self._apply_rules()
 
     def _apply_rules(self) -> None:
-        for each in self._slices.values():
-            if each.set_rules(self._rules.values()):
-                self._invalidate(each.pool)
+        for resource_slice in self._slices.values():
+            if resource_slice.set_rules(self._rules.values()):
+                self._invalidate(resource_slice.pool)

@@ -82,7 +82,9 @@ class Options:
         for options in affected:
             request, devices, size = options[0]
             devices = [
-                each for each in devices if len(groups.get(str(each.attribute(constraint.attribute)), ())) >= total
+                device
+                for device in devices
+                if len(groups.get(str(device.attribute(constraint.attribute)), ())) >= total
             ]
             options[0] = Option(request, devices, size)
             self.has_enough_devices &= size <= len(devices)
@@ -105,19 +107,19 @@ class Options:
         return Option(request, self._free_devices(request), request.number)
 
     def _free_devices(self, request: DeviceRequest) -> list[PoolDevice]:
-        found: list[PoolDevice] = []
+        free: list[PoolDevice] = []
         for pool in self._pools:
             devices, has_errors = request.criteria.matching_devices(pool)
             self.has_errors |= has_errors
             taken = self._in_use.pool_use(pool.id).whole
             if taken and not request.is_admin:
                 devices = [device for device in devices if device.id[2] not in taken]
-            found = found + devices if found else devices
-        return found
+            free = free + devices if free else devices
+        return free
 
     def _all_devices(self, request: DeviceRequest) -> list[PoolDevice]:
         """Returns the devices for allocation mode All, which fails while a pool is incomplete or invalid."""
-        found = []
+        devices = []
         for pool in self._pools:
             if pool.problem or pool.is_incomplete:
                 problem = "being updated" if pool.is_incomplete else "invalid"
@@ -125,5 +127,5 @@ class Options:
                     f"claim {self._needs.name_of(request)}, request {request.short_name}: asks for all devices, but resource "
                     f"pool {'/'.join(pool.id)} is currently {problem}"
                 )
-            found += [device for device in pool.devices if self._needs.consumption(request, device) is not None]
-        return found
+            devices += [device for device in pool.devices if self._needs.consumption(request, device) is not None]
+        return devices

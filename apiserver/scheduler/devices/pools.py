@@ -67,8 +67,8 @@ class PoolDevice:
         """
         attributes = self.body.get("attributes") or {}
         domain, _, short_name = name.partition("/")
-        found = attributes.get(name)
-        return attributes.get(short_name) if found is None and domain == self.id[0] else found
+        value = attributes.get(name)
+        return attributes.get(short_name) if value is None and domain == self.id[0] else value
 
 
 class Slice:
@@ -81,7 +81,7 @@ class Slice:
         self.pool: PoolId = (spec["driver"], spec["pool"]["name"])
         self.generation: int = spec["pool"].get("generation", 0)
         self.node_name: str = spec.get("nodeName") or ""
-        self.devices = [PoolDevice((*self.pool, each["name"]), each, body) for each in spec.get("devices") or ()]
+        self.devices = [PoolDevice((*self.pool, device["name"]), device, body) for device in spec.get("devices") or ()]
         self.has_conditions = any(device.body.get("bindingConditions") for device in self.devices)
         self.set_rules(rules)
 
@@ -90,7 +90,7 @@ class Slice:
         has_changed = False
         for device in self.devices:
             taints = [
-                each for each in device_taints(self.body, device.body, rules) if each.get("effect") in HARD_EFFECTS
+                taint for taint in device_taints(self.body, device.body, rules) if taint.get("effect") in HARD_EFFECTS
             ]
             has_changed |= taints != device.taints
             device.taints = taints
@@ -146,15 +146,15 @@ def build_pool(reachable: Sequence[Slice], all_slices: Sequence[Slice], node: No
 
     Returns None if the reachable slices are outdated.
     """
-    generation = max(each.generation for each in reachable)
-    reachable = [each for each in reachable if each.generation == generation]
+    generation = max(resource_slice.generation for resource_slice in reachable)
+    reachable = [resource_slice for resource_slice in reachable if resource_slice.generation == generation]
     size = reachable[0].spec["pool"].get("resourceSliceCount", 1)
     if len(reachable) == size:
         all_slices = reachable
-    elif any(each.generation > generation for each in all_slices):
+    elif any(resource_slice.generation > generation for resource_slice in all_slices):
         return None
     else:
-        all_slices = [each for each in all_slices if each.generation == generation]
+        all_slices = [resource_slice for resource_slice in all_slices if resource_slice.generation == generation]
     id = reachable[0].pool
     is_incomplete = len(all_slices) != size
     if is_incomplete and is_enabled("IncompletePoolsIgnored"):
@@ -164,12 +164,20 @@ def build_pool(reachable: Sequence[Slice], all_slices: Sequence[Slice], node: No
     problem = _find_duplicate(reachable) or _find_invalid_counter(all_slices)
     if problem:
         return Pool(id, problem=problem)
-    pool = Pool(id, [device for each in reachable if not _has_counters(each) for device in each.devices_for(node)])
+    pool = Pool(
+        id,
+        [
+            device
+            for resource_slice in reachable
+            if not _has_counters(resource_slice)
+            for device in resource_slice.devices_for(node)
+        ],
+    )
     pool.is_incomplete = is_incomplete
-    pool.has_conditions = any(each.has_conditions for each in reachable)
+    pool.has_conditions = any(resource_slice.has_conditions for resource_slice in reachable)
     pool.counters = _counters(all_slices)
-    for each in all_slices:
-        for device in each.devices:
+    for resource_slice in all_slices:
+        for device in resource_slice.devices:
             if device.consumes:
                 pool.users.setdefault(device.id[2], []).append(device)
     return pool
@@ -182,16 +190,16 @@ def _has_counters(slice: Slice) -> bool:
 def _counters(slices: Iterable[Slice]) -> dict[CounterName, int]:
     return {
         (counter_set["name"], name): nano_value(counter["value"])
-        for each in slices
-        for counter_set in each.spec.get("sharedCounters") or ()
+        for resource_slice in slices
+        for counter_set in resource_slice.spec.get("sharedCounters") or ()
         for name, counter in (counter_set.get("counters") or {}).items()
     }
 
 
 def _find_duplicate(slices: Iterable[Slice]) -> str:
     names: dict[str, None] = {}
-    for each in slices:
-        for device in each.devices if not _has_counters(each) else ():
+    for resource_slice in slices:
+        for device in resource_slice.devices if not _has_counters(resource_slice) else ():
             if device.id[2] in names:
                 return f"duplicate device name {device.id[2]}"
             names[device.id[2]] = None
@@ -200,13 +208,13 @@ def _find_duplicate(slices: Iterable[Slice]) -> str:
 
 def _find_invalid_counter(slices: Sequence[Slice]) -> str:
     sets: dict[str, Object] = {}
-    for each in slices:
-        for counter_set in each.spec.get("sharedCounters") or ():
+    for resource_slice in slices:
+        for counter_set in resource_slice.spec.get("sharedCounters") or ():
             if counter_set["name"] in sets:
                 return f"duplicate counter set name {counter_set['name']}"
             sets[counter_set["name"]] = counter_set.get("counters") or {}
-    for each in slices:
-        for device in each.devices if not _has_counters(each) else ():
+    for resource_slice in slices:
+        for device in resource_slice.devices if not _has_counters(resource_slice) else ():
             for used in device.body.get("consumesCounters") or ():
                 if used["counterSet"] not in sets:
                     return f"counter set {used['counterSet']} not found"

@@ -70,9 +70,9 @@ class PodDeviceRequests:
         self.constraints: list[DeviceConstraint] = []
         for claim, spec in enumerate(self.specs):
             scopes = {}
-            for number, each in enumerate(spec.get("constraints") or ()):
-                scopes[len(self.constraints)] = each.get("requests") or ()
-                distinct, same = each.get("distinctAttribute"), each.get("matchAttribute")
+            for number, constraint in enumerate(spec.get("constraints") or ()):
+                scopes[len(self.constraints)] = constraint.get("requests") or ()
+                distinct, same = constraint.get("distinctAttribute"), constraint.get("matchAttribute")
                 if not distinct and not same:
                     raise DeviceAllocationError(
                         f"claim {self._name(claim)}, constraint #{number}: empty constraint (unsupported constraint type?)"

@@ -44,7 +44,7 @@ class DeviceChoice:
         `new_uid` returns a new UUID, which becomes the shareID of a device that several claims share.
         """
         requests = self._chosen()
-        found: list[Object] = []
+        allocations: list[Object] = []
         for claim, spec in enumerate(self._needs.specs):
             picks = [pick for pick in self._picks if pick.request.claim == claim]
             devices: Object = {"results": [_result(pick, new_uid) for pick in picks]} if picks else {}
@@ -52,8 +52,8 @@ class DeviceChoice:
             if config:
                 devices["config"] = config
             selector = _node_selector(picks, self._node_name)
-            found.append({"devices": devices, **({"nodeSelector": selector} if selector else {})})
-        return found
+            allocations.append({"devices": devices, **({"nodeSelector": selector} if selector else {})})
+        return allocations
 
     def _chosen(self) -> list[DeviceRequest]:
         """Returns the chosen alternative (firstAvailable subrequest) of each request."""
@@ -86,18 +86,18 @@ def _config(spec: Object, requests: list[DeviceRequest]) -> list[Object]:
     of_class: dict[str, list[DeviceRequest]] = {}
     for request in requests:
         of_class.setdefault(request.criteria.device_class["metadata"]["name"], []).append(request)
-    found = [
-        ("FromClass", [request.name for request in users], each)
+    configs = [
+        ("FromClass", [request.name for request in users], config)
         for users in of_class.values()
-        for each in users[0].criteria.device_class["spec"].get("config") or ()
+        for config in users[0].criteria.device_class["spec"].get("config") or ()
     ]
-    for each in spec.get("config") or ():
-        names = each.get("requests") or []
+    for claim_config in spec.get("config") or ():
+        names = claim_config.get("requests") or []
         if not names or any(_is_named(request, names) for request in requests):
-            found.append(("FromClaim", names, each))
+            configs.append(("FromClaim", names, claim_config))
     config = []
-    for source, names, each in found:
-        entry = {**each, "source": source, "requests": names}
+    for source, names, claim_config in configs:
+        entry = {**claim_config, "source": source, "requests": names}
         if not names or all(_is_named(request, names) for request in requests):
             del entry["requests"]
         config.append(entry)

@@ -26,7 +26,7 @@ class NodeResourcesBalancedAllocation:
     events = ()
 
     def __init__(self, resources: Sequence[Mapping[str, Any]] = ()) -> None:
-        self._resources = [each.get("name", "") for each in resources] or SCORED_RESOURCES
+        self._resources = [resource.get("name", "") for resource in resources] or SCORED_RESOURCES
 
     def sign(self, pod: PodInfo) -> Hashable:
         return tuple(pod.requests.items())

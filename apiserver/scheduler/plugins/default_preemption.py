@@ -65,7 +65,7 @@ def select_victims(
         return rejection
     protected = _pdb_violating_pods(lower, pdbs)
     victims = []
-    for other in protected + [each for each in lower if each not in protected]:
+    for other in protected + [victim for victim in lower if victim not in protected]:
         node_copy.add_pod(other)
         if check(node_copy) is not None:
             node_copy.remove_pod(other.key)
@@ -84,7 +84,7 @@ def candidate_sort_key(candidate: Candidate) -> tuple[Any, ...]:
 def best_candidate(candidates: Sequence[Candidate]) -> Candidate:
     ranks = list(map(candidate_sort_key, candidates))
     lowest = min(ranks)
-    equal = [candidate for candidate, found in zip(candidates, ranks, strict=True) if found == lowest]
+    equal = [candidate for candidate, rank in zip(candidates, ranks, strict=True) if rank == lowest]
     return max(equal, key=_earliest_start)
 
 
@@ -145,11 +145,11 @@ class DefaultPreemption:
         candidates: list[Candidate] = []
         for name, node in rejections.nodes.items():
             if rejections[name].code is not Code.UNRESOLVABLE:
-                found = self._select(pod, node, rejections, pdbs)
-                if isinstance(found, Status):
-                    counts[found] += 1
+                selection = self._select(pod, node, rejections, pdbs)
+                if isinstance(selection, Status):
+                    counts[selection] += 1
                 else:
-                    candidates.append(found)
+                    candidates.append(selection)
                     if len(candidates) == limit:
                         break
         return candidates
@@ -162,6 +162,6 @@ class DefaultPreemption:
         cached = self._results.get(node.name)
         if cached is not None and cached[0] is node and cached[1] == nominated:
             return cached[2]
-        found = select_victims(pod, node, rejections.check, pdbs)
-        self._results[node.name] = node, nominated, found
-        return found
+        selection = select_victims(pod, node, rejections.check, pdbs)
+        self._results[node.name] = node, nominated, selection
+        return selection

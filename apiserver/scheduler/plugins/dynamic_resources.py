@@ -100,14 +100,14 @@ class DynamicResources:
     # ---- the claims of a pod ----
 
     def pre_enqueue(self, pod: PodInfo) -> Status:
-        found = self._claims_of(pod)
-        return found if isinstance(found, Status) else SUCCESS
+        claims = self._claims_of(pod)
+        return claims if isinstance(claims, Status) else SUCCESS
 
     def _claims_of(self, pod: PodInfo) -> list[Object] | Status:
         """Returns the pod's claims, or the rejection if the pod has to wait for a claim."""
         if "resourceClaims" not in pod.spec or not self._is_used:
             return []
-        found = {}
+        claims = {}
         for reference in pod_claims(pod.pod):
             key = f"{pod.key.namespace}/{reference.claim_name}"
             claim = self._devices.find(key)
@@ -120,8 +120,8 @@ class DynamicResources:
             if reference.template_name and not is_owned_by_pod(claim, pod.pod):
                 message = f"ResourceClaim {key} was not created for Pod {pod.name} (Pod is not owner)"
                 return unresolvable(message, f"{CLAIMS}/Add {key}", f"{CLAIMS}/Update {key}")
-            found[key] = claim  # several entries may name the same claim
-        return list(found.values())
+            claims[key] = claim  # several entries may name the same claim
+        return list(claims.values())
 
     def _needs_devices(self, pod: PodInfo) -> bool:
         return "resourceClaims" in pod.spec or not self._devices.resources.keys().isdisjoint(pod.requests)
@@ -131,8 +131,8 @@ class DynamicResources:
         if not self._needs_devices(pod):
             return None
         if self._last is None or self._last.pod is not pod:
-            found = self._claims_of(pod)
-            self._last = self._new_search(pod, [] if isinstance(found, Status) else found)
+            claims = self._claims_of(pod)
+            self._last = self._new_search(pod, [] if isinstance(claims, Status) else claims)
         return self._last
 
     def _new_search(self, pod: PodInfo, claims: list[Object]) -> DeviceSearch:
@@ -148,7 +148,11 @@ class DynamicResources:
         if not claims or isinstance(claims, Status):
             return 0
         constraints = [(claim["spec"].get("devices") or {}).get("constraints") or () for claim in claims]
-        return sum(RULES_OF_CONSTRAINTS * len(each) for each in constraints if len(each) > 1)
+        return sum(
+            RULES_OF_CONSTRAINTS * len(claim_constraints)
+            for claim_constraints in constraints
+            if len(claim_constraints) > 1
+        )
 
     def stale_nodes(self) -> list[str]:
         return self._devices.stale_nodes()
@@ -200,11 +204,11 @@ class DynamicResources:
         if search.stale_claim is not None:
             return STALE_CLAIM
         try:
-            found = search.try_allocate(node)
+            choice = search.try_allocate(node)
         except DeviceAllocationError as problem:
             return error(str(problem))
-        if isinstance(found, DeviceRejection):
-            return unresolvable(found.reason)
+        if isinstance(choice, DeviceRejection):
+            return unresolvable(choice.reason)
         if not all(self._is_available(claim, node) for claim in search.claims):
             return NOT_AVAILABLE
         return SUCCESS
@@ -250,11 +254,11 @@ class DynamicResources:
         node = self._devices.find_node(node_name)
         if node is None:
             return SUCCESS
-        found = search.try_allocate(node)
-        if isinstance(found, DeviceRejection):
-            return unresolvable(found.reason)
-        if found is not None:
-            search.assign_devices(node, found, lambda: str(uuid4()))
+        choice = search.try_allocate(node)
+        if isinstance(choice, DeviceRejection):
+            return unresolvable(choice.reason)
+        if choice is not None:
+            search.assign_devices(node, choice, lambda: str(uuid4()))
         for claim in search.decided:
             self._devices.assume(claim)
         return SUCCESS

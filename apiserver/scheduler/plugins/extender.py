@@ -144,7 +144,7 @@ class Extender:
         """Returns the scores by node, or {} if the extender does not respond."""
         try:
             response = await self._post(self._config.prioritize_verb, self._arguments(pod, nodes))
-            return {each["host"]: int(each["score"]) for each in map(_lowercase_keys, response)}
+            return {priority["host"]: int(priority["score"]) for priority in map(_lowercase_keys, response)}
         except (ServerUnreachableError, KeyError, TypeError, ValueError) as failure:
             log.warning("pod %s: %s: no scores: %r", pod.name, self.name, failure)
             return {}
@@ -180,11 +180,11 @@ class Extender:
         if not self._config.preempt_verb or not self._is_interested(pod):
             return candidates
         by_name = {
-            each.node_name: {
-                "Pods": [{"UID": v.key.uid} if self._config.sends_names else v.pod for v in each.victims],
-                "NumPDBViolations": each.violations,
+            candidate.node_name: {
+                "Pods": [{"UID": v.key.uid} if self._config.sends_names else v.pod for v in candidate.victims],
+                "NumPDBViolations": candidate.violations,
             }
-            for each in candidates
+            for candidate in candidates
         }
         field = "NodeNameToMetaVictims" if self._config.sends_names else "NodeNameToVictims"
         try:
@@ -192,14 +192,17 @@ class Extender:
         except ServerUnreachableError as failure:
             log.warning("pod %s: %s: preemption: %s", pod.name, self.name, failure)
             return candidates if self._config.is_ignorable else ()
-        allowed = {name: _lowercase_keys(each) for name, each in (response.get("nodenametometavictims") or {}).items()}
+        allowed = {
+            name: _lowercase_keys(meta_victims)
+            for name, meta_victims in (response.get("nodenametometavictims") or {}).items()
+        }
         narrowed = []
-        for each in candidates:
-            if each.node_name in allowed:
-                found = allowed[each.node_name]
-                uids = [_lowercase_keys(victim).get("uid") for victim in found.get("pods") or ()]
-                victims = tuple(victim for victim in each.victims if victim.key.uid in uids)
-                narrowed.append(Candidate(each.node_name, victims, int(found.get("numpdbviolations") or 0)))
+        for candidate in candidates:
+            if candidate.node_name in allowed:
+                meta_victims = allowed[candidate.node_name]
+                uids = [_lowercase_keys(victim).get("uid") for victim in meta_victims.get("pods") or ()]
+                victims = tuple(victim for victim in candidate.victims if victim.key.uid in uids)
+                narrowed.append(Candidate(candidate.node_name, victims, int(meta_victims.get("numpdbviolations") or 0)))
         return narrowed
 
     async def bind(self, state: CycleState, pod: PodInfo, node_name: str) -> Status:

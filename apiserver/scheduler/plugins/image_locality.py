@@ -23,7 +23,7 @@ MIN_BYTES, MAX_BYTES_PER_CONTAINER = 23 * 1024 * 1024, 1000 * 1024 * 1024
 def _images(pod: PodInfo) -> tuple[str, ...]:
     """Returns the image of each container with a tag, as nodes report images."""
     containers = [*(pod.spec.get("initContainers") or ()), *(pod.spec.get("containers") or ())]
-    names = [each.get("image") or "" for each in containers]
+    names = [container.get("image") or "" for container in containers]
     return tuple(name if name.rfind(":") > name.rfind("/") else f"{name}:latest" for name in names)
 
 

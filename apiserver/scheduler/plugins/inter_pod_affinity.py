@@ -135,8 +135,8 @@ class AffinityTracker:
         return tuple(sums.get((HOSTNAME, host), 0) for sums in self._sums)
 
     def _sum(self, index: int, key: str, domain: Any) -> int:
-        found: int = domain[index] if key == HOSTNAME else self._sums[index].get((key, domain), 0)
-        return found
+        total: int = domain[index] if key == HOSTNAME else self._sums[index].get((key, domain), 0)
+        return total
 
     def filter(self, group: tuple[Any, ...]) -> Status:
         domains = dict(group)

@@ -56,9 +56,9 @@ class NodeAffinity:
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
         preferred = [*(_node_affinity(pod).get(PREFERRED) or ()), *(self._added.get(PREFERRED) or ())]
         return sum(
-            int(each.get("weight", 0))
-            for each in preferred
-            if term_matches(each.get("preference") or {}, node.name, node.labels)
+            int(weighted.get("weight", 0))
+            for weighted in preferred
+            if term_matches(weighted.get("preference") or {}, node.name, node.labels)
         )
 
     def normalize_scores(self, state: CycleState, pod: PodInfo, scores: dict[str, int]) -> None:

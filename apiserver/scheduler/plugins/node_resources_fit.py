@@ -66,7 +66,7 @@ class NodeResourcesFit:
         strategy = scoring_strategy or {}
         strategy_type = strategy.get("type") or "LeastAllocated"
         resources = strategy.get("resources") or [{"name": name} for name in SCORED_RESOURCES]
-        self._weights = [(each.get("name", ""), each.get("weight", 1)) for each in resources]
+        self._weights = [(resource.get("name", ""), resource.get("weight", 1)) for resource in resources]
         self._ignored = ignored_resources or []
         self._ignored_groups = ignored_resource_groups or []
         self._devices = devices or DeviceClaims()

@@ -45,8 +45,8 @@ class NodeVolumeLimits:
 
     def _is_required(self, driver: str) -> bool:
         assert self._storage is not None
-        found = self._storage.drivers.find(driver)
-        return found is not None and bool(found["spec"].get("preventPodSchedulingIfMissing"))
+        csi_driver = self._storage.drivers.find(driver)
+        return csi_driver is not None and bool(csi_driver["spec"].get("preventPodSchedulingIfMissing"))
 
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
         if not pod.claims or self._storage is None or not (len(self._nodes) or len(self._storage.drivers)):

@@ -156,7 +156,7 @@ class SpreadTracker:
     def _includes(self, constraint: SpreadConstraint, node: NodeInfo) -> bool:
         """Returns whether the node's pods are counted, given nodeAffinityPolicy, nodeTaintsPolicy and required labels."""
         if self._needs_all_labels:
-            keys = [each.key for each in self._constraints if each.is_hard is constraint.is_hard]
+            keys = [other.key for other in self._constraints if other.is_hard is constraint.is_hard]
             if any(key not in node.labels for key in keys):
                 return False
         if (
@@ -182,7 +182,7 @@ class SpreadTracker:
             if domain is not None and node_domain.counts:
                 domains.add_node(domain)
         pods = node.pods.values()
-        for pod in [each for each in pods if each.owner == self._pod.owner] if self._is_by_owner else pods:
+        for pod in [other for other in pods if other.owner == self._pod.owner] if self._is_by_owner else pods:
             self.add_pod(pod, node.name)
 
     def remove_node(self, name: str) -> None:
@@ -276,11 +276,13 @@ class PodTopologySpread:
     def __init__(
         self, default_constraints: list[dict[str, Any]] | None = None, defaulting_type: str = "System"
     ) -> None:
-        given = [{**each, "labelSelector": {}} for each in default_constraints or ()]
+        given = [{**constraint, "labelSelector": {}} for constraint in default_constraints or ()]
         self._list_services: Callable[[str], list[dict[str, Any]]] = lambda namespace: []
         self._selectors: dict[Hashable, LabelSelector | None] = {}  # by namespace and labels of pods
         self._is_system = defaulting_type == "System"
-        self._defaults = DEFAULTS if self._is_system else [_parse(each, {})._replace(selector=None) for each in given]
+        self._defaults = (
+            DEFAULTS if self._is_system else [_parse(constraint, {})._replace(selector=None) for constraint in given]
+        )
 
     def use(self, informers: InformerFactory) -> None:
         services = informers.informer("services")
@@ -315,7 +317,9 @@ class PodTopologySpread:
     def track(self, pod: PodInfo, topology_keys: Iterable[str]) -> SpreadTracker | None:
         constraints = pod.spec.get("topologySpreadConstraints")
         if constraints:
-            return SpreadTracker(pod, [_parse(each, pod.labels) for each in constraints], needs_all_labels=True)
+            return SpreadTracker(
+                pod, [_parse(constraint, pod.labels) for constraint in constraints], needs_all_labels=True
+            )
         has_owner = pod.owner_kind in SPREAD_OWNERS
         selector = None if has_owner else self._service_selector(pod)
         if not self._defaults or not (has_owner or selector):

@@ -156,7 +156,7 @@ class VolumeBinding:
         annotations, uid = claim["metadata"].get("annotations") or {}, claim["metadata"]["uid"]
         storage_class = storage.class_of(claim) or {}
         reserved = self._reserved.get(uid)
-        taken = [each.volume for each in self._reserved.values() if each.volume]
+        taken = [reservation.volume for reservation in self._reserved.values() if reservation.volume]
         by_host: dict[str, list[Object]] = {}
         for volume in storage.volumes_for(claim):
             if volume["metadata"]["name"] not in taken:
@@ -175,15 +175,15 @@ class VolumeBinding:
             return NODE_AFFINITY_CONFLICT
         chosen: list[tuple[Object, Object | None]] = []
         for unbound in needs.unbound:
-            found = None if unbound.selected else _choose(unbound.volumes, node, [volume for _, volume in chosen])
+            free_volume = None if unbound.selected else _choose(unbound.volumes, node, [volume for _, volume in chosen])
             can_provision = unbound.can_provision and _allows(unbound.zones, node.labels)
             if unbound.selected not in ("", node.name) or (
-                found is None and not can_provision and not unbound.selected
+                free_volume is None and not can_provision and not unbound.selected
             ):
                 return NO_VOLUME
-            if found is None and not unbound.has_capacity(node):
+            if free_volume is None and not unbound.has_capacity(node):
                 return NO_CAPACITY
-            chosen.append((unbound.claim, found))
+            chosen.append((unbound.claim, free_volume))
         needs.chosen[node.name] = chosen
         return SUCCESS
 
@@ -203,8 +203,8 @@ class VolumeBinding:
 
     def _is_reserved_by(self, pod: PodInfo, claim: Object) -> bool:
         """Returns whether the PVC's reservation is this pod's, and not that of another pod with the same PVC."""
-        found = self._reserved.get(claim["metadata"]["uid"])
-        return found is not None and found.pod == pod.key
+        reservation = self._reserved.get(claim["metadata"]["uid"])
+        return reservation is not None and reservation.pod == pod.key
 
     async def pre_bind(self, state: CycleState, pod: PodInfo, node_name: str) -> Status:
         chosen = _chosen(state, node_name)

@@ -129,8 +129,8 @@ def _find_unusable_runs(side: Side) -> Iterator[str]:
 
 def _spreads(runs: Runs) -> dict[str, Spread]:
     metrics = [metrics_of(run) for run in runs]
-    names = [name for name in metrics[0] if all(name in each for each in metrics)]
-    return {name: Spread(tuple(each[name] for each in metrics)) for name in names}
+    names = [name for name in metrics[0] if all(name in run_metrics for run_metrics in metrics)]
+    return {name: Spread(tuple(run_metrics[name] for run_metrics in metrics)) for name in names}
 
 
 def _compare_spreads(name: str, a: Spread, b: Spread) -> Row:

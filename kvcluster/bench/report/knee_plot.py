@@ -57,7 +57,7 @@ def _draw(report: Json) -> Any:
 def _find_latency_limit(report: Json) -> FailCondition | None:
     """Returns the first condition of the SLO that limits a latency."""
     latencies = [f"{name}_ms" for name in LATENCIES]
-    return next((each for each in map(parse_condition, report["slo"]) if each.metric in latencies), None)
+    return next((condition for condition in map(parse_condition, report["slo"]) if condition.metric in latencies), None)
 
 
 def _plot_curve(axes: Any, curve: Json, metric: str, color: str, label: str) -> None:

@@ -81,23 +81,23 @@ METRICS: dict[str, Metric] = {
 
 def metrics_of(result: Mapping[str, Any]) -> dict[str, float]:
     """Returns the metrics of a result, in the order of METRICS."""
-    found: dict[str, float] = {
+    metrics: dict[str, float] = {
         "throughput": result["throughput"],
         "mb_per_s": result.get("mb_per_s", 0.0),
         "errors": result["errors"],
         **{f"{name}_ms": value for name, value in result["latency_ms"].items()},
     }
     if servers := result.get("servers"):
-        found["cpu_us_per_op"] = sum(server["cpu_us_per_op"] for server in servers)
-        found["rss_mb"] = sum(server["rss_mb"] for server in servers)
+        metrics["cpu_us_per_op"] = sum(server["cpu_us_per_op"] for server in servers)
+        metrics["rss_mb"] = sum(server["rss_mb"] for server in servers)
     if generator := result.get("generator"):
-        found["generator_share"] = generator["cpu_share"]
+        metrics["generator_share"] = generator["cpu_share"]
     if watch := result.get("watch"):
         for block in (watch, watch.get("scenario") or {}):
-            found.update((name, value) for name, value in block.items() if name in METRICS)
-        found["skew_p99_ms"] = watch.get("skew_ms", {}).get("p99", 0.0)
-        found["lag_p99"] = watch.get("lag_revisions", {}).get("p99", 0.0)
-    return {name: found[name] for name in METRICS if name in found}
+            metrics.update((name, value) for name, value in block.items() if name in METRICS)
+        metrics["skew_p99_ms"] = watch.get("skew_ms", {}).get("p99", 0.0)
+        metrics["lag_p99"] = watch.get("lag_revisions", {}).get("p99", 0.0)
+    return {name: metrics[name] for name in METRICS if name in metrics}
 
 
 def describe_environment(result: Mapping[str, Any]) -> list[str]:
@@ -191,12 +191,12 @@ class FailCondition(NamedTuple):
 
 def parse_condition(expression: str, *, is_relative: bool = False) -> FailCondition:
     """Parses a condition such as "p99_ms > 20" or, if `is_relative`, "throughput < -10%". Raises FailConditionError."""
-    found = _PATTERN.fullmatch(expression.strip().removesuffix("%") if is_relative else expression)
-    if found is None:
+    match = _PATTERN.fullmatch(expression.strip().removesuffix("%") if is_relative else expression)
+    if match is None:
         raise FailConditionError(
             f"--fail-if {expression!r}: expected a metric, a comparison and a number, as in 'p99_ms > 20'"
         )
-    metric, comparison, number = found.groups()
+    metric, comparison, number = match.groups()
     if metric not in METRICS:
         raise FailConditionError(
             f"--fail-if {expression!r}: unknown metric {metric!r}; expected one of {', '.join(METRICS)}"

@@ -72,14 +72,14 @@ def _achieved_rate(result: Result) -> float:
 
 
 def _find_errors(result: Result) -> list[str]:
-    found = [result.interrupted] if result.interrupted else []
+    errors = [result.interrupted] if result.interrupted else []
     if result.errors:
         messages = result.error_messages
-        found.append(f"{result.errors:,} errors: {max(messages, key=messages.__getitem__)}")
+        errors.append(f"{result.errors:,} errors: {max(messages, key=messages.__getitem__)}")
     metrics = metrics_of(result.to_json())
     if "failover_ms" in metrics:
-        found.append("a member failed")
-    return found + [f"{metrics[name]:,} {title}" for name, title in WATCH_ERRORS.items() if metrics.get(name)]
+        errors.append("a member failed")
+    return errors + [f"{metrics[name]:,} {title}" for name, title in WATCH_ERRORS.items() if metrics.get(name)]
 
 
 def _find_rate_shortfall(result: Result) -> list[str]:
@@ -113,7 +113,7 @@ def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, h
     if not has_failed:
         return None if result.operations else "no watched key was written: lower --watched-keys"
     delay_ms = result.generator["longest_delay_ms"]
-    is_delay_above_slo = any(each.metric.endswith("_ms") and not each.is_true(delay_ms) for each in slo)
+    is_delay_above_slo = any(condition.metric.endswith("_ms") and not condition.is_true(delay_ms) for condition in slo)
     # A stall explains a latency of about its own length, but no errors, and no backlog of many times that length.
     if is_delay_above_slo and not _find_errors(result) and result.latency_ms["max"] < 2 * delay_ms:
         return f"generator stalled for {format_number(delay_ms)} ms"

@@ -73,7 +73,8 @@ def _merge_scenario(partial_results: Sequence[PartialResult]) -> dict[str, Any] 
         "backlog": sum(catch_up["backlog"] for catch_up in catch_ups),
         "not_caught_up": sum(catch_up["behind"] for catch_up in catch_ups),
         "generator_saturated": any(
-            each["span_s"] > MIN_SATURATED_S and each["cpu_s"] > SATURATED * each["span_s"] for each in catch_ups
+            catch_up["span_s"] > MIN_SATURATED_S and catch_up["cpu_s"] > SATURATED * catch_up["span_s"]
+            for catch_up in catch_ups
         ),
     }
     times_ms: Counter[float] = Counter()

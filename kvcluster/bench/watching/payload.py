@@ -55,12 +55,12 @@ def make_receiver(
         if body == last_body:
             batch = last_batch
         else:
-            found = find(body)
-            if found is None:
+            parsed = find(body)
+            if parsed is None:
                 fallback(payload)
                 return
-            batch = found
-            last_batch = found
+            batch = parsed
+            last_batch = parsed
             last_body = body
         if batch.first > last_of_watcher:
             lasts[watch_id] = batch.last

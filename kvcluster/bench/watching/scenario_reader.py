@@ -61,8 +61,8 @@ class ScenarioReader(Reader):
         """Ends the outage, and polls until every watcher has caught up or was cancelled by compaction."""
         started_s, started_cpu_s = self._context.now(), time.process_time()
         expect = self._selection.expected(puts, unacknowledged)
-        behind = [(stream, each, expect(stream.number(each))) for stream, each in self._watchers()]
-        backlog = sum(max(wanted - stream.watchers.counts[each], 0) for stream, each, wanted in behind)
+        behind = [(stream, watcher, expect(stream.number(watcher))) for stream, watcher in self._watchers()]
+        backlog = sum(max(wanted - stream.watchers.counts[watcher], 0) for stream, watcher, wanted in behind)
         times_ms: Counter[float] = Counter()
         try:
             await self._end_outage()

@@ -14,6 +14,7 @@ from typing import get_args
 
 import pytest
 
+from apiserver import LocalCluster
 from kvcluster import AsyncCluster
 from kvcluster.bench import Plan
 from kvcluster.bench.plan import CHOICES
@@ -86,6 +87,24 @@ async def test_fail_if_gives_exit_code_1(url: str):
     )
     assert output.code == 1
     assert "kvcluster: throughput > 1: it is" in output.err and "errors" not in output.err
+
+
+async def test_a_sweep_without_a_sustained_step_gives_exit_code_1(url: str, tmp_path: Path):
+    step = ("--start", "200", "--max-steps", "1", "--duration", "0.1", "--warm-up", "0")
+    files = ("--csv", str(tmp_path / "steps.csv"), "--json", str(tmp_path / "steps.json"))
+    output = await run_bench("sweep", "put", "--endpoints", f"ours={url}", "--slo", "max_ms < 0.001", *step, *files)
+    assert (output.code, output.err) == (1, "")
+    report = json.loads((tmp_path / "steps.json").read_text())
+    assert (report["slo"], [curve["name"] for curve in report["curves"]]) == (["max_ms < 0.001"], ["ours"])
+    assert (tmp_path / "steps.csv").read_text().splitlines()[1].startswith("ours,")
+
+
+async def test_kube_watch_takes_the_server_from_a_kubeconfig():
+    async with LocalCluster(nodes=0, controllers=None, scheduler=None) as kube:
+        load = ("--informers", "3", "--put-total", "5", "--warm-up", "0", "--namespace", "load", "--no-progress")
+        output = await run_bench("kube-watch", "--kubeconfig", str(kube.kubeconfig_path), *load)
+        assert output.code == 0 and "15 of 15 events delivered" in output.out
+        assert kube.requests.count(verb="watch", resource="configmaps", namespace="load") == 3
 
 
 @pytest.mark.parametrize(

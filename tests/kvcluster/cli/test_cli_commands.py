@@ -227,6 +227,12 @@ def test_a_used_port_is_reported(kvcluster: Command, environment: dict[str, str]
         assert output.err == f"kvcluster: --listen-client-urls: cannot listen on {address}: Address already in use\n"
 
 
+def test_a_configuration_file_overrides_the_flags_of_serve(run_invalid: RunInvalid, tmp_path: Path):
+    (tmp_path / "etcd.yaml").write_text("force-new-cluster: true")
+    error = run_invalid("serve", "--config-file", str(tmp_path / "etcd.yaml"), "--log-level=loud")
+    assert "--force-new-cluster: needs --data-dir" in error
+
+
 def test_serve_logs_the_line_that_tools_wait_for(environment: dict[str, str]):
     with serving(environment) as (process, _):
         assert process.stderr is not None

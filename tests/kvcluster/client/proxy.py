@@ -16,6 +16,7 @@ class Proxy:
         self._tasks: list[asyncio.Task[None]] = []
         self._server: asyncio.Server | None = None
         self.drops_requests = False
+        self.forwarded = bytearray()  # what the server got from all clients
         self.connections = 0
         self.swallowed = asyncio.Event()
         self.connected = asyncio.Event()
@@ -41,6 +42,8 @@ class Proxy:
                 if from_client and self.drops_requests:
                     self.swallowed.set()
                     continue
+                if from_client:
+                    self.forwarded += data
                 writer.write(data)
                 await writer.drain()
         except OSError:

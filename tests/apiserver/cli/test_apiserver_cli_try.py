@@ -374,3 +374,25 @@ async def test_warnings_fail_only_with_strict(tmp_path: Path):
         code, out, _ = await run(tmp_path, "all.yaml", *flags)
         assert (code, out.splitlines()[-1]) == (expected_code, summary)
         assert 'dangling reference in imagePullSecrets: secret "registry" not found' in out
+
+
+ON_THE_FOURTH_NODE = """
+apiVersion: batch/v1
+kind: Job
+metadata: {name: endless}
+spec:
+  template:
+    spec:
+      nodeSelector: {kubernetes.io/hostname: node-3}
+      restartPolicy: Never
+      containers: [{name: c, image: i, command: [sleep, infinity]}]
+"""
+
+
+async def test_a_strict_check_on_github_with_more_nodes(tmp_path: Path):
+    """With the default of three nodes, the Job is not ready. With four it runs, and its readiness is unknown."""
+    (tmp_path / "job.yaml").write_text(ON_THE_FOURTH_NODE)
+    process = await start(tmp_path, "try", "job.yaml", "--nodes=4", "--strict", GITHUB_STEP_SUMMARY="summary.md")
+    out, _ = await process.communicate()
+    assert (process.returncode, out.decode().splitlines()[0]) == (3, "unknown: job/endless (job.yaml)")
+    assert "job/endless" in (tmp_path / "summary.md").read_text()

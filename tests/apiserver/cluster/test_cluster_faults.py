@@ -196,3 +196,10 @@ def test_events_are_held_until_the_block_ends(kube: LocalCluster, core: CoreV1Ap
         rule.wait()
         assert not event.done()
     assert name_of(event.result()) == "login"
+
+
+def test_all_faults_can_be_ended_at_once(kube: LocalCluster, core: CoreV1Api):
+    faults = [kube.fail(500, resource="pods"), kube.fail(503, verb="list")]
+    kube.end_faults()
+    assert core.list_namespaced_pod("default").items == []
+    assert [fault.hits for fault in faults] == [0, 0]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from urllib.request import urlopen
+
 import pytest
 
 from apiserver import LocalCluster
@@ -54,3 +56,12 @@ async def test_webhooks_are_called_for_reviews_until_a_gate_excludes_them(versio
         configuration = {"metadata": {"name": "reviews"}, "webhooks": [unreachable]}
         await api.must("POST", "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations", configuration)
         assert (await api.call("POST", reviews, {})).code == code
+
+
+def test_a_metric_shows_the_gates_of_a_running_server():
+    gates = {"DeploymentReplicaSetTerminatingReplicas": True, "MaxUnavailableStatefulSet": False}
+    cluster = LocalCluster(version="1.34", feature_gates=gates, nodes=0, controllers=None, scheduler=None)
+    with cluster, urlopen(f"{cluster.url}/metrics") as response:
+        metrics = response.read().decode()
+    for name, is_enabled in gates.items():
+        assert f'kubernetes_feature_enabled{{name="{name}",stage="ALPHA"}} {is_enabled:d}' in metrics

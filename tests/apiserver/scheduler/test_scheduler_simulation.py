@@ -73,6 +73,14 @@ def dump(tmp_path: Path) -> str:
     return str(file)
 
 
+def test_the_command_places_bound_pods_only_with_reschedule(tmp_path: Path):
+    file = tmp_path / "dump.yaml"
+    file.write_text(yaml.safe_dump_all([node_manifest("n", "2"), pod_manifest("a", nodeName="n")]))
+    for flags in ([], ["--reschedule"]):
+        result = CliRunner().invoke(app, ["scheduler", "simulate", "--nodes", str(file), *flags])
+        assert ("default/a" in result.output) == bool(flags)
+
+
 def test_the_command_prints_placements_and_the_usage_of_nodes(dump: str):
     result = CliRunner().invoke(app, ["scheduler", "simulate", "--nodes", dump, "--scores"], env={"COLUMNS": "200"})
     assert result.exit_code == 1, "the exit code does not show that b fits nowhere"

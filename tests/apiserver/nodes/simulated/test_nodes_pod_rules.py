@@ -139,6 +139,21 @@ async def test_the_rule_not_ready_applies_from_the_start_of_a_pod(fleet, client,
     assert readiness == ["", "False", "True"]
 
 
+@pytest.mark.parametrize(("seconds", "exit_code", "exit_s"), [(10, 3, 10), (60, 137, 30)], ids=["in time", "too late"])
+async def test_a_container_handles_sigterm_within_its_grace_period(
+    fleet, client, api, pod, eventually, clock, seconds, exit_code, exit_s
+):
+    nodes = await fleet(1)
+    nodes.pods("app=web").handle_term(exit_code=3, seconds=seconds)
+    await create_pod(client, finalizers=["example.com/keep"])
+    await eventually(lambda: pod() == RUNNING)
+    await client.delete("pods", "web-0", "default")
+    deleted_s = clock.monotonic_s()
+    await eventually(lambda: "terminated" in container_status(api)["state"], step_s=0.5)
+    assert container_status(api)["state"]["terminated"]["exitCode"] == exit_code
+    assert clock.monotonic_s() - deleted_s == pytest.approx(exit_s, abs=2.0)
+
+
 async def test_the_newest_rule_applies_first(fleet, client, pod, eventually):
     nodes = await fleet(1)
     nodes.pods().not_ready()

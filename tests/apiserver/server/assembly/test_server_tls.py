@@ -415,3 +415,12 @@ async def test_clients_that_do_not_read_a_list_get_no_copies_of_it(secure, tmp_p
         for response in unread:
             response.close()
     assert peak_bytes < list_bytes
+
+
+async def test_tokens_have_the_configured_audiences_and_maximum_lifetime(start):
+    access = SECURE._replace(api_audiences=("shop",), service_account_max_token_expiration_s=7200)
+    server = await start(access)
+    await call(server, ADMIN_USER, "POST", "/api/v1/namespaces/default/serviceaccounts", {"metadata": {"name": "bot"}})
+    _, response = await call(server, ADMIN_USER, "POST", TOKENS, token_request(expirationSeconds=86400))
+    claims = jwt.decode(response["status"]["token"], options={"verify_signature": False})
+    assert (claims["aud"], claims["exp"] - claims["iat"]) == (["shop"], 7200)

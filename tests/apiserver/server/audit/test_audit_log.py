@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 from pathlib import Path
 
 import pytest
@@ -103,6 +104,16 @@ def test_large_files_are_rotated_and_old_ones_are_deleted(tmp_path: Path):
     files = sorted(tmp_path.iterdir())
     assert [file.read_bytes()[:1] for file in files] == [b"2", b"3", b"4"]
     assert files[-1].name == "audit.log" and files[0].name.startswith("audit-2")
+
+
+def test_a_rotation_deletes_files_beyond_the_maximum_age(tmp_path: Path):
+    (old := tmp_path / "audit-2001-01-01T00-00-00.000000.log").touch()
+    os.utime(old, (0, 0))
+    log = LogFile(AuditConfig(str(tmp_path / "audit.log"), max_size_mb=1, max_age_days=30))
+    for _ in range(2):
+        log.write(b"x" * (600 << 10) + b"\n")
+    log.close()
+    assert not old.exists() and len(list(tmp_path.iterdir())) == 2
 
 
 def test_a_full_disk_is_logged_once_and_raises_nothing(caplog: pytest.LogCaptureFixture):

@@ -13,13 +13,15 @@ import os
 import socket
 import tempfile
 
-_PORTS = range(20_000, 30_000)
-"""NodePorts begin at 30000, and the ports of outgoing connections at 32768."""
+from kvcluster.cluster.member_specs import CHOSEN_PORTS
+
+_PORTS = range(7_000, CHOSEN_PORTS.start)
+"""Higher ports are chosen by clusters of processes and by the kernel, which know nothing of these locks."""
 
 _lock_path = os.path.join(tempfile.gettempdir(), f"kvcluster-test-ports-{os.getuid()}")
 _lock_file = os.open(_lock_path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
 _first = os.getpid() % len(_PORTS)  # other users have their own file, so their runs should begin elsewhere
-_untried = itertools.chain(_PORTS[_first:], _PORTS[:_first])
+_candidates = itertools.cycle([*_PORTS[_first:], *_PORTS[:_first]])
 
 
 def reserve(port: int) -> bool:
@@ -34,7 +36,8 @@ def reserve(port: int) -> bool:
 
 
 def free_ports(count: int) -> list[int]:
-    """Returns free ports of 127.0.0.1 that no other call gets, in this process or in another one."""
-    ports = list(itertools.islice(filter(reserve, _untried), count))
+    """Returns free ports of 127.0.0.1 that no other process gets. This one gets them again only after all others."""
+    one_round = itertools.islice(_candidates, len(_PORTS))
+    ports = list(itertools.islice(filter(reserve, one_round), count))
     assert len(ports) == count, f"all ports from {_PORTS[0]} to {_PORTS[-1]} are reserved or in use"
     return ports

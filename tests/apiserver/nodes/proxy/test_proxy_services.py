@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import random
 import socket
-from contextlib import suppress
 from typing import Any
 
 import dns.message
@@ -16,6 +15,7 @@ from apiserver.nodes.proxy import ServiceProxy
 from apiserver.nodes.proxy.service_proxy import BRIDGE_FILTER
 from apiserver.nodes.runtimes.node_network import NodeNamespace
 from tests.apiserver.changes import until
+from tests.ports import reserve
 from tests.processes import needs_nftables
 from tests.waiting import WAIT_S
 
@@ -110,11 +110,7 @@ async def ask_here(address: str, port: int) -> str:
 
 def node_port() -> list[dict]:
     """Returns the ports of a Service, with a NodePort that is free on the host."""
-    for number in random.sample(range(30000, 32768), 100):
-        with socket.socket() as probe, suppress(OSError):
-            probe.bind(("127.0.0.1", number))
-            return [{"port": 80, "nodePort": number}]
-    raise AssertionError("no free port")
+    return [{"port": 80, "nodePort": next(filter(reserve, random.sample(range(30000, 32768), 100)))}]
 
 
 async def test_node_ports_are_open_on_the_node_and_on_the_host(world):

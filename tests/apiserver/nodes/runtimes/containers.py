@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import io
 import os
 import pwd
@@ -33,11 +34,13 @@ class UnsupportedError(Exception):
 
 def make_account() -> int:
     """Returns a user with subordinate ids, which are needed for unpacking images with files of several users."""
-    try:
-        return pwd.getpwnam(ACCOUNT).pw_uid
-    except KeyError:
-        subprocess.run(["useradd", "--system", "--add-subids-for-system", ACCOUNT], check=True)
-        return pwd.getpwnam(ACCOUNT).pw_uid
+    with open(__file__) as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # another worker may be creating the account
+        try:
+            return pwd.getpwnam(ACCOUNT).pw_uid
+        except KeyError:
+            subprocess.run(["useradd", "--system", "--add-subids-for-system", ACCOUNT], check=True)
+            return pwd.getpwnam(ACCOUNT).pw_uid
 
 
 async def _mount_below_var_lib() -> None:

@@ -5,7 +5,8 @@ With on_disk=True both wait for an fsync before they acknowledge a write. CPU ti
 it they are 0.
 
 The etcd binary is the one that the environment variable ETCD names, or else the first on the PATH. Prefer a recent one: a
-single member of 3.5.1 acknowledges writes before its fsync has completed (docs/decisions/0022).
+single member of 3.5.1 acknowledges writes before its fsync has completed
+(docs/decisions/0022-own-files-for-the-raft-log.md).
 """
 
 from __future__ import annotations

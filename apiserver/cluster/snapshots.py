@@ -3,7 +3,8 @@
     restore:  stop the components ─▶ end faults and writes ─▶ restore the store ─▶ relist ─▶ build new components
 
 All objects are in the store, and everything else is in components that a restore discards. A reset is therefore
-either a full restore or, if the cluster is unchanged since the previous reset, a no-op (docs/decisions/0023).
+either a full restore or, if the cluster is unchanged since the previous reset, a no-op
+(docs/decisions/0023-one-cluster-for-all-tests.md).
 """
 
 from __future__ import annotations

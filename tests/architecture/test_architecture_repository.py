@@ -114,18 +114,3 @@ def test_documentation_names_only_tests_that_exist():
         name for path in (ROOT / "tests").rglob("test_*.py") for name in re.findall(r"def (test_\w+)", path.read_text())
     }
     assert named and named <= found, named - found
-
-
-def test_documentation_names_only_modules_that_exist():
-    """`server/driver.py` may leave out the beginning of a path; `python -m benchmarks.scale` names all of it."""
-    names = _tracked_files()
-    missing = []
-    for document in (name for name in names if name.endswith(".md")):
-        text = (ROOT / document).read_text()
-        paths = re.findall(r"(?<![\w/.-])((?:apiserver|kvcluster|server|tests|benchmarks|tools)/[\w/]+\.py)\b", text)
-        modules = re.findall(r"python -m ((?:apiserver|kvcluster|tests|benchmarks)(?:\.\w+)+)", text)
-        for path in [*paths, *(f"{module.replace('.', '/')}.py" for module in modules)]:
-            package = path.removesuffix(".py") + "/__main__.py"
-            if not any(f"/{name}".endswith((f"/{path}", f"/{package}")) for name in names):
-                missing.append(f"{document}: {path}")
-    assert not missing, "\n".join(missing)

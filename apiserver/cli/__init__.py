@@ -13,7 +13,7 @@ app.py defines the commands and their flags. Each command imports its implementa
 code 2 and a failure gives 1, each with a one-line error message. Ctrl-C and SIGTERM stop a command with exit code 0;
 only an interrupted `explore` exits with 130, so that it does not pass in CI.
 
-`serve` bypasses typer: it takes kube-apiserver's flags in Go's notation (serve_flags.py), and must start fast.
+`serve` bypasses click: it takes kube-apiserver's flags in Go's notation (serve_flags.py), and must start fast.
 """
 
 # ruff: noqa: PLC0415 - each command loads only its own modules, after the GC is tuned for imports

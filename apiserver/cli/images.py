@@ -8,20 +8,19 @@ import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Annotated
 
-import typer
+import click
 
+from kvcluster.cli.click_flags import PATH, Group, option
 from kvcluster.terminal import echo
 
-app = typer.Typer(no_args_is_help=True, help="Build, load, run and list images for the nodes of `up --runtime cri`.")
+app = Group("image", help="Build, load, run and list images for the nodes of `up --runtime cri`.")
 
 
 @app.command()
-def build(
-    directory: Path = typer.Argument(help="Directory with the Dockerfile."),
-    tag: str = typer.Option(..., "--tag", "-t", help="Name of the image, such as web:1."),
-) -> None:
+@click.argument("directory", type=PATH, help="Directory with the Dockerfile.")
+@option("--tag", "-t", required=True, help="Name of the image, such as web:1.")
+def build(directory: Path, tag: str) -> None:
     """Build an image from a Dockerfile, with buildah, podman or docker. Pods then find it by its name."""
     from apiserver.nodes.runtimes.cri import build_image
 
@@ -29,7 +28,8 @@ def build(
 
 
 @app.command()
-def load(file: Path = typer.Argument(help="Archive as `docker save` writes it, or an OCI archive.")) -> None:
+@click.argument("file", type=PATH, help="Archive as `docker save` writes it, or an OCI archive.")
+def load(file: Path) -> None:
     """Load images from a file. Pods then find them by their names."""
     from apiserver.nodes.runtimes.cri import ImageArchives
 
@@ -45,9 +45,9 @@ def _print_names(add: Callable[[], list[str]]) -> None:
         for name in add():
             echo(name)
     except FileNotFoundError as error:
-        raise typer.Exit(fail(f"no such file: {error.filename}", 1)) from error
+        sys.exit(fail(f"no such file: {error.filename}", 1))
     except (ArchiveError, BuildError, OSError) as error:
-        raise typer.Exit(fail(str(error), 1)) from error
+        sys.exit(fail(str(error), 1))
 
 
 def _parse_port(text: str) -> tuple[int, int]:
@@ -59,21 +59,15 @@ def _parse_port(text: str) -> tuple[int, int]:
         and 0 < int(host_port) < 65536
         and 0 < int(container_port) < 65536
     ):
-        raise typer.BadParameter(f'"{text}"; expected for example 8080:80')
+        raise click.BadParameter(f'"{text}"; expected for example 8080:80')
     return int(host_port), int(container_port)
 
 
 @app.command(context_settings={"allow_interspersed_args": False})  # flags after the image belong to the command
-def run(
-    name: Annotated[str, typer.Argument(metavar="IMAGE", help="Name of the image, such as web:1.")],
-    command: Annotated[
-        list[str] | None, typer.Argument(metavar="[COMMAND…]", help="Command to run instead of that of the image.")
-    ] = None,
-    port: Annotated[
-        list[str],
-        typer.Option("--port", "-p", help="8080:80 publishes container port 80 on host port 8080. Can be repeated."),
-    ] = [],  # noqa: B006
-) -> None:
+@click.argument("name", metavar="IMAGE", help="Name of the image, such as web:1.")
+@click.argument("command", nargs=-1, metavar="[COMMAND…]", help="Command to run instead of that of the image.")
+@option("--port", "-p", multiple=True, help="8080:80 publishes container port 80 on host port 8080. Can be repeated.")
+def run(name: str, command: tuple[str, ...], port: tuple[str, ...]) -> None:
     """Run one container of an image, without a cluster, until it exits or you press Ctrl-C."""
     from apiserver.cluster import check_runtime, run_container
     from apiserver.nodes.runtimes import RuntimeFailure
@@ -90,7 +84,7 @@ def run(
         check_runtime("cri")
         return await run_container(name, write, command=command or (), ports=ports)
 
-    raise typer.Exit(run_command(start, RuntimeFailure, NamespacesRejectedError, ValueError, OSError, prog="apiserver"))
+    sys.exit(run_command(start, RuntimeFailure, NamespacesRejectedError, ValueError, OSError, prog="apiserver"))
 
 
 @app.command(name="list")

@@ -6,7 +6,7 @@ The flags of the API server are in apiserver/config.py.
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
-import typer
+import click
 
 from apiserver.cli.serve_flags import CONTROLLERS
 from apiserver.config import ApiServerConfig, Cloud, Runtime
@@ -33,9 +33,9 @@ class RuntimeOptions(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The internal runtime name (see apiserver.cluster.runtimes). Raises typer.BadParameter."""
+        """The internal runtime name (see apiserver.cluster.runtimes). Raises click.BadParameter."""
         if self.socket is not None and self.kind != "cri":
-            raise typer.BadParameter("--runtime-socket is for --runtime cri")
+            raise click.BadParameter("--runtime-socket is for --runtime cri")
         from apiserver.cluster import runtime_name  # noqa: PLC0415 - --help needs no cluster
 
         return runtime_name(self.kind, self.socket)

@@ -4,7 +4,7 @@ app.py defines the commands, serving.py runs a member, and clusters.py, snapshot
 A usage error exits with code 2 and a failure with code 1, each with one line that says what to do. Ctrl-C and SIGTERM
 stop every command within two seconds.
 
-`serve` bypasses typer, because the imports of the other commands (typer, rich, cluster) would double a member's
+`serve` bypasses click, because the imports of the other commands (click, rich, cluster) would double a member's
 start-up time.
 
 Upstream: server/etcdmain and etcdutl.
@@ -31,6 +31,6 @@ def run(arguments: list[str]) -> None:
         from kvcluster.cli.serving import main_serve  # noqa: PLC0415 - only `serve` needs the server
 
         sys.exit(main_serve(arguments[1:]))
-    from kvcluster.cli.app import app  # noqa: PLC0415 - `serve` starts faster without typer
+    from kvcluster.cli.app import app  # noqa: PLC0415 - `serve` starts faster without click
 
     app(arguments)

@@ -1,22 +1,16 @@
-"""The typer application that assembles all `kvcluster` subcommands."""
+"""The click group that assembles all `kvcluster` subcommands."""
 
 from __future__ import annotations
 
-import typer
+import sys
+
+import click
 
 from kvcluster.cli.bench import bench
 from kvcluster.cli.bench_sweep import sweep
+from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, Group, version_option
 from kvcluster.cli.clusters import clusters
 from kvcluster.cli.snapshots import snapshots
-from kvcluster.cli.typer_flags import add_version_flag
-
-app = typer.Typer(
-    no_args_is_help=True,
-    add_completion=False,
-    rich_markup_mode=None,
-    pretty_exceptions_enable=False,
-    help="Run an etcd-compatible key-value store in Python, and load-test any etcd.",
-)
 
 
 def _etcd_version() -> str:
@@ -25,18 +19,21 @@ def _etcd_version() -> str:
     return f"etcd {SERVER_VERSION}"
 
 
-add_version_flag(app, _etcd_version)
+@click.group(cls=Group)
+@version_option(_etcd_version)
+def app() -> None:
+    """Run an etcd-compatible key-value store in Python, and load-test any etcd."""
 
 
-@app.command(add_help_option=False, context_settings={"ignore_unknown_options": True, "allow_extra_args": True})
-def serve(context: typer.Context) -> None:
+@app.command(add_help_option=False, context_settings=PASS_ON_UNKNOWN)
+@click.pass_context
+def serve(context: click.Context) -> None:
     """Run one member in the foreground. It accepts etcd's flags."""
     from kvcluster.cli.serving import main_serve  # noqa: PLC0415 - --help needs no server
 
-    raise typer.Exit(main_serve(context.args))
+    sys.exit(main_serve(context.args))
 
 
-app.add_typer(clusters)
-app.add_typer(snapshots, name="snapshot")
-bench.add_typer(sweep, name="sweep")
-app.add_typer(bench, name="bench")
+bench.add_command(sweep)
+for _command in (*clusters.commands.values(), snapshots, bench):
+    app.add_command(_command)

@@ -13,23 +13,26 @@ Upstream: etcd's tools/benchmark/cmd.
 from __future__ import annotations
 
 import asyncio
-import inspect
-from collections.abc import Callable, Mapping
+import sys
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Any
-
-import typer
+from typing import Any, get_args, get_origin
 
 from kvcluster.cli.bench_compare import compare_command
+from kvcluster.cli.click_flags import (
+    Decorator,
+    Group,
+    click_type,
+    option,
+    with_flags,
+    with_options,
+)
 from kvcluster.cli.connection import ConnectionFlags, remove_password_from_argv
 from kvcluster.cli.running import fail, run_command
-from kvcluster.cli.typer_flags import with_flags, with_parameters
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.terminal import echo
 
-bench = typer.Typer(
-    no_args_is_help=True, rich_markup_mode=None, help="Load-test any etcd v3 server, or the watches of any API server."
-)
+bench = Group("bench", help="Load-test any etcd v3 server, or the watches of any API server.")
 
 Flag = tuple[Any, Any, str]
 """A flag's (type, default, help). It is named after the field of Plan, unless FLAG_NAMES overrides the name."""
@@ -150,34 +153,33 @@ OUTPUT: dict[str, Flag] = {
     "dask": (str, "", "Address of a Dask scheduler to run the workers on (needs the package distributed)."),
     "no_progress": (bool, False, "Do not print progress."),
 }
-CONNECTION = inspect.Parameter("connection", inspect.Parameter.KEYWORD_ONLY, annotation=ConnectionFlags)
-"""The parameter that `with_flags` expands to etcdctl's connection flags."""
 
 
-def build_parameter(
-    name: str, flag_type: Any, default: Any, help_text: str, *, envvar: str | None = None
-) -> inspect.Parameter:
-    """Builds the parameter that typer turns into a flag."""
+def build_option(name: str, flag_type: Any, default: Any, help_text: str, *, envvar: str | None = None) -> Decorator:
+    """Builds the option for a flag. A list can be repeated."""
     flag = FLAG_NAMES.get(name, f"--{name.replace('_', '-')}")
-    option = Annotated[flag_type, typer.Option(flag, help=help_text, envvar=envvar)]
-    return inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=default, annotation=option)
+    if get_origin(flag_type) is list:
+        attributes = {"type": get_args(flag_type)[0], "multiple": True, "callback": lambda _, __, values: list(values)}
+    else:
+        attributes = {"is_flag": True} if flag_type is bool else {"type": click_type(flag_type)}
+    return option(flag, name, default=default, help=help_text, envvar=envvar, **attributes)
 
 
-def _make_command(workload: str, help_text: str, fields: dict[str, Flag]) -> Callable[..., None]:
-    def command(**values: Any) -> None:
-        raise typer.Exit(run_bench(workload, values))
-
-    parameters = [build_parameter(name, *flag) for name, flag in (fields | OUTPUT).items()]
+def _add_command(workload: str, help_text: str, fields: dict[str, Flag]) -> None:
+    options = [build_option(name, *flag) for name, flag in (fields | OUTPUT).items()]
     if "endpoints" not in fields:  # kube-watch has the connection flags of an API server
-        parameters.insert(0, CONNECTION)
-    return with_flags(with_parameters(command, parameters, workload, help_text))
+        options.insert(0, with_flags("connection", ConnectionFlags))
+
+    @bench.command(workload, help=help_text)
+    @with_options(*options)
+    def command(**values: Any) -> None:
+        sys.exit(run_bench(workload, values))
 
 
 for _name, (_help, _fields) in WORKLOADS.items():
-    bench.command(_name)(_make_command(_name, _help, _fields))
+    _add_command(_name, _help, _fields)
 
-
-bench.command("compare")(compare_command)
+bench.add_command(compare_command)
 
 
 def run_bench(workload: str, values: dict[str, Any]) -> int:

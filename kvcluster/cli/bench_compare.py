@@ -7,12 +7,16 @@ Exit codes: 0 on success; 1 if --fail-if is true; 2 for invalid flags or files, 
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated
 
-import typer
+import click
 
+from kvcluster.cli.click_flags import (
+    PATH,
+    option,
+)
 from kvcluster.cli.running import fail
 from kvcluster.errors import ConfigError
 from kvcluster.terminal import echo
@@ -23,20 +27,20 @@ FAIL_IF_HELP = (
 )
 
 
-def compare_command(
-    a: Annotated[Path, typer.Argument(help="The baseline: a result file (--runs 5 --json), or a directory of them.")],
-    b: Annotated[Path, typer.Argument(help="Result file or directory to compare with the baseline.")],
-    fail_if: Annotated[list[str] | None, typer.Option(help=FAIL_IF_HELP)] = None,
-    html: Annotated[Path | None, typer.Option(help="Write the comparison as an HTML page.")] = None,
-) -> None:
+@click.command("compare")
+@click.argument("a", type=PATH, help="The baseline: a result file (--runs 5 --json), or a directory of them.")
+@click.argument("b", type=PATH, help="Result file or directory to compare with the baseline.")
+@option("--fail-if", multiple=True, help=FAIL_IF_HELP)
+@option("--html", type=PATH, help="Write the comparison as an HTML page.")
+def compare_command(a: Path, b: Path, fail_if: tuple[str, ...], html: Path | None) -> None:
     """Compare two sets of runs: print the medians, their ratio and the spread of each metric."""
     try:
-        code = _compare(a, b, fail_if or (), html)
+        code = _compare(a, b, fail_if, html)
     except ConfigError as error:
         code = fail(str(error), 2)
     except OSError as error:
         code = fail(f"{error.filename}: {error.strerror}", 2)
-    raise typer.Exit(code)
+    sys.exit(code)
 
 
 def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) -> int:

@@ -7,35 +7,36 @@ Exit codes: 0 if every server sustained a step; 1 if one did not, or a sweep was
 
 from __future__ import annotations
 
-import inspect
+import sys
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
-import typer
-
 from kvcluster.cli.bench import (
-    CONNECTION,
     OUTPUT,
     WORKLOADS,
     Flag,
     OutputFile,
-    build_parameter,
+    build_option,
     build_plan,
     check_files,
     delete_test_keys,
     split_endpoints,
 )
+from kvcluster.cli.click_flags import (
+    Group,
+    with_flags,
+    with_options,
+)
+from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.running import UsageError, fail, run_command
-from kvcluster.cli.typer_flags import with_flags, with_parameters
+from kvcluster.configuration.settings import settings_of
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.terminal import echo
 
-sweep = typer.Typer(
-    no_args_is_help=True, rich_markup_mode=None, help="Raise the load in steps, and find the highest that meets an SLO."
-)
+sweep = Group("sweep", help="Raise the load in steps, and find the highest that meets an SLO.")
 
 SWEEP: dict[str, Flag] = {
     "slo": (list[str], ["p99_ms < 100"], "Upper limit that each step must meet. Can be repeated."),
@@ -63,32 +64,25 @@ SWEEP_OUTPUT: dict[str, Flag] = {
 GROUPS_HELP = "URLs of one cluster, separated by commas, optionally after NAME=. Repeat the flag for more curves."
 
 
-def _make_command(workload: str, help_text: str, fields: dict[str, Flag]) -> Callable[..., None]:
+def _add_command(workload: str, help_text: str, fields: dict[str, Flag]) -> None:
+    """Adds the sweep of a workload. Its --endpoints can be repeated, and the command receives them as `groups`."""
+    own = {name: STEP.get(name, flag) for name, flag in fields.items() if name not in (*CLOSED_LOOP, "endpoints")}
+    options = [build_option(name, *flag) for name, flag in (SWEEP | own | SWEEP_OUTPUT).items()]
+    if "endpoints" in fields:  # kube-watch has the connection flags of an API server
+        groups = build_option("groups", list[str], [""], GROUPS_HELP)
+    else:
+        single = settings_of(ConnectionFlags)["endpoints"]
+        groups = build_option("groups", list[str], [single.default], GROUPS_HELP, envvar=single.flag.envvar)
+        options.append(with_flags("connection", ConnectionFlags, without=["endpoints"]))
+
+    @sweep.command(workload, help=help_text)
+    @with_options(groups, *options)
     def command(**values: Any) -> None:
-        raise typer.Exit(run_sweeps(workload, values))
-
-    own = {name: STEP.get(name, flag) for name, flag in fields.items() if name not in CLOSED_LOOP}
-    parameters = [build_parameter(name, *flag) for name, flag in (SWEEP | own | SWEEP_OUTPUT).items()]
-    if "endpoints" not in fields:  # kube-watch has the connection flags of an API server
-        parameters.append(CONNECTION)
-    return _with_endpoint_groups(with_flags(with_parameters(command, parameters, workload, help_text)))
-
-
-def _with_endpoint_groups(command: Callable[..., None]) -> Callable[..., None]:
-    """Makes the command's --endpoints repeatable. It receives the values as `groups`."""
-    parameters = dict(inspect.signature(command).parameters)
-    single = parameters.pop("endpoints")
-    envvar = single.annotation.__metadata__[0].envvar
-    groups = build_parameter("groups", list[str], [single.default], GROUPS_HELP, envvar=envvar)
-
-    def run(**values: Any) -> None:
-        command(endpoints=single.default, **values)
-
-    return with_parameters(run, [groups, *parameters.values()], command.__name__, command.__doc__)
+        sys.exit(run_sweeps(workload, values))
 
 
 for _name, (_help, _fields) in WORKLOADS.items():
-    sweep.command(_name)(_make_command(_name, _help, _fields))
+    _add_command(_name, _help, _fields)
 
 
 def run_sweeps(workload: str, values: dict[str, Any]) -> int:

@@ -8,21 +8,21 @@ exits with code 1.
 from __future__ import annotations
 
 import asyncio
+import functools
 import json as jsonlib
 import re
 import shlex
 import sys
-from collections.abc import Awaitable, Callable, Mapping
-from inspect import signature
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any, Never
+from typing import Any, Never
 
-import typer
+import click
 
+from kvcluster.cli.click_flags import INTERRUPTED, PASS_ON_UNKNOWN, PATH, Group, option
 from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.flags import FLAGS, parse_flags
 from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
-from kvcluster.cli.typer_flags import with_parameters
 from kvcluster.cluster import (
     BASE_PORT,
     RESERVED_FLAGS,
@@ -38,35 +38,36 @@ from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.terminal import echo
 
 FOLLOW_POLL_S = 0.1
-INTERRUPTED = 130
-"""The shell's exit code for Ctrl-C (SIGINT)."""
 TERMINATE_S = 10.0
 """The timeout for an interrupted `up` to stop the members. A member that ignores SIGTERM is killed after 3 s."""
 
-clusters = typer.Typer()
+clusters = Group()
 
-StateDirOption = Annotated[
-    Path | None,
-    typer.Option(metavar="DIR", help="Directory for process ids and logs. Default: $XDG_STATE_HOME/kvcluster."),
-]
-Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
-User = Annotated[
-    str,
-    typer.Option(
-        metavar="NAME[:PASSWORD]",
-        envvar="ETCDCTL_USER",
-        help="A user with the root role, if authentication is enabled.",
-    ),
-]
-Password = Annotated[
-    str, typer.Option(envvar="ETCDCTL_PASSWORD", help="Password of --user, which is then only a name.")
-]
-Name = Annotated[str, typer.Argument(metavar="NAME", help="A member, such as m0, leader or follower.")]
-Names = Annotated[list[str], typer.Argument(metavar="NAME", help="Members, such as m0 m1, leader or follower.")]
+state_dir_option = option(
+    "--state-dir",
+    type=PATH,
+    metavar="DIR",
+    help="Directory for process ids and logs. Default: $XDG_STATE_HOME/kvcluster.",
+)
+json_option = option("--json", is_flag=True, help="Print JSON.")
+user_option = option(
+    "--user",
+    default="",
+    metavar="NAME[:PASSWORD]",
+    envvar="ETCDCTL_USER",
+    help="A user with the root role, if authentication is enabled.",
+)
+password_option = option(
+    "--password", default="", envvar="ETCDCTL_PASSWORD", help="Password of --user, which is then only a name."
+)
+name_argument = click.argument("name", metavar="NAME", help="A member, such as m0, leader or follower.")
+names_argument = click.argument(
+    "names", nargs=-1, required=True, metavar="NAME", help="Members, such as m0 m1, leader or follower."
+)
 
 
 def _run(command: Callable[[], Awaitable[int]], stop_s: float = STOP_S) -> Never:
-    raise typer.Exit(run_command(command, KvClusterError, OSError, ValueError, stop_s=stop_s))
+    sys.exit(run_command(command, KvClusterError, OSError, ValueError, stop_s=stop_s))
 
 
 def _read_credentials(user: str, password: str) -> tuple[str, str]:
@@ -80,9 +81,10 @@ Done = tuple[str, Mapping[str, Any]]
 """A command's result: a message, and a JSON document."""
 
 
-def _cluster_command(command: Callable[..., Awaitable[Done]], *, has_user: bool = False) -> Callable[..., None]:
+def _cluster_command(command: Callable[..., Awaitable[Done]], *, has_user: bool = False) -> click.Command:
     """Turns a function whose first parameter is the running cluster into a command with --state-dir and --json."""
 
+    @functools.wraps(command)
     def run(state_dir: Path | None, json: bool, user: str = "", password: str = "", **values: Any) -> None:
         async def act() -> int:
             cluster = ProcessCluster.attach(state_dir, credentials=_read_credentials(user, password))
@@ -92,18 +94,14 @@ def _cluster_command(command: Callable[..., Awaitable[Done]], *, has_user: bool 
 
         _run(act)
 
-    def common(state_dir: StateDirOption = None, json: Json = False) -> None: ...
-
-    def login(user: User = "", password: Password = "") -> None: ...
-
-    _, *own = signature(command, eval_str=True).parameters.values()
-    parameters = [*own, *signature(common, eval_str=True).parameters.values()]
-    if has_user:
-        parameters += signature(login, eval_str=True).parameters.values()
-    return clusters.command()(with_parameters(run, parameters, command.__name__, command.__doc__))
+    # Applied to a Command, the decorator of an option adds it after those that the command has.
+    created = clusters.command()(run)
+    for add_option in (state_dir_option, json_option, *((user_option, password_option) if has_user else ())):
+        add_option(created)
+    return created
 
 
-def _admin_command(command: Callable[..., Awaitable[Done]]) -> Callable[..., None]:
+def _admin_command(command: Callable[..., Awaitable[Done]]) -> click.Command:
     """Like `_cluster_command`, with --user and --password."""
     return _cluster_command(command, has_user=True)
 
@@ -111,43 +109,55 @@ def _admin_command(command: Callable[..., Awaitable[Done]]) -> Callable[..., Non
 # -- lifecycle ----------------------------------------------------------------------------------------------------------
 
 
-@clusters.command(context_settings={"ignore_unknown_options": True, "allow_extra_args": True})
+@clusters.command(context_settings=PASS_ON_UNKNOWN)
+@option(
+    "--members",
+    "--replicas",
+    type=click.IntRange(1, 5),
+    default=3,
+    metavar="NUMBER",
+    help="Number of members of a new cluster.",
+)
+@option(
+    "--base-port",
+    "--port",
+    type=click.IntRange(0, 65535),
+    default=BASE_PORT,
+    metavar="PORT",
+    help="Client port of the first member; 0 means any free ports.",
+)
+@option("--host", default="127.0.0.1", metavar="ADDRESS", help="Address that the members listen on.")
+@option("--faults", is_flag=True, help="Route peer traffic through a proxy, to enable partition, delay and drop.")
+@option(
+    "--from-snapshot",
+    type=PATH,
+    metavar="FILE",
+    help="Restore this etcd or kvcluster snapshot. Without --data-dir, `down` removes the copy.",
+)
+@state_dir_option
+@json_option
+@option(
+    "--timeout",
+    type=click.FloatRange(min=1),
+    default=20.0,
+    metavar="SECONDS",
+    help="How long to wait for the cluster to be ready.",
+)
+@user_option
+@password_option
+@click.pass_context
 def up(
-    context: typer.Context,
-    members: Annotated[
-        int,
-        typer.Option(
-            "--members", "--replicas", min=1, max=5, metavar="NUMBER", help="Number of members of a new cluster."
-        ),
-    ] = 3,
-    base_port: Annotated[
-        int,
-        typer.Option(
-            *("--base-port", "--port"),
-            min=0,
-            max=65535,
-            metavar="PORT",
-            help="Client port of the first member; 0 means any free ports.",
-        ),
-    ] = BASE_PORT,
-    host: Annotated[str, typer.Option(metavar="ADDRESS", help="Address that the members listen on.")] = "127.0.0.1",
-    faults: Annotated[
-        bool, typer.Option("--faults", help="Route peer traffic through a proxy, to enable partition, delay and drop.")
-    ] = False,
-    from_snapshot: Annotated[
-        Path | None,
-        typer.Option(
-            metavar="FILE",
-            help="Restore this etcd or kvcluster snapshot. Without --data-dir, `down` removes the copy.",
-        ),
-    ] = None,
-    state_dir: StateDirOption = None,
-    json: Json = False,
-    timeout: Annotated[
-        float, typer.Option(min=1, metavar="SECONDS", help="How long to wait for the cluster to be ready.")
-    ] = 20.0,
-    user: User = "",
-    password: Password = "",
+    context: click.Context,
+    members: int,
+    base_port: int,
+    host: str,
+    faults: bool,
+    from_snapshot: Path | None,
+    state_dir: Path | None,
+    json: bool,
+    timeout: float,
+    user: str,
+    password: str,
 ) -> None:
     """Start a cluster in the background.
 
@@ -217,16 +227,11 @@ def _describe_started(replaced: Mapping[str, bool]) -> str:
 
 
 @clusters.command()
-def status(
-    watch: Annotated[
-        bool, typer.Option("--watch", "-w", help="Keep the table and a timeline up to date, until Ctrl-C.")
-    ] = False,
-    timeline: Annotated[
-        bool, typer.Option("--timeline", help="Also show past elections, lost peers, membership changes and alarms.")
-    ] = False,
-    state_dir: StateDirOption = None,
-    json: Json = False,
-) -> None:
+@option("--watch", "-w", is_flag=True, help="Keep the table and a timeline up to date, until Ctrl-C.")
+@option("--timeline", is_flag=True, help="Also show past elections, lost peers, membership changes and alarms.")
+@state_dir_option
+@json_option
+def status(watch: bool, timeline: bool, state_dir: Path | None, json: bool) -> None:
     """Show the members and their problems. Exit code 1 if one is unhealthy.
 
     LAG: committed log entries that a member has not applied yet.
@@ -246,12 +251,8 @@ def status(
 
 
 @_cluster_command
-async def env(
-    cluster: ProcessCluster,
-    name: Annotated[
-        str, typer.Argument(metavar="NAME", help="Connect to this member only, such as m0 or leader.")
-    ] = "",
-) -> Done:
+@click.argument("name", default="", metavar="[NAME]", help="Connect to this member only, such as m0 or leader.")
+async def env(cluster: ProcessCluster, name: str) -> Done:
     """Print the environment variables for etcdctl: eval "$(kvcluster env)"."""
     if name:
         (name,) = await cluster.resolve(name)
@@ -264,20 +265,17 @@ def _to_shell(variables: Mapping[str, str]) -> str:
 
 
 @clusters.command()
-def logs(
-    names: Annotated[
-        list[str] | None, typer.Argument(metavar="NAME", help="Members, such as m0 or leader; by default all.")
-    ] = None,
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new lines, until Ctrl-C.")] = False,
-    state_dir: StateDirOption = None,
-    json: Json = False,
-) -> None:
+@click.argument("names", nargs=-1, metavar="[NAME]", help="Members, such as m0 or leader; by default all.")
+@option("--follow", "-f", is_flag=True, help="Keep printing new lines, until Ctrl-C.")
+@state_dir_option
+@json_option
+def logs(names: tuple[str, ...], follow: bool, state_dir: Path | None, json: bool) -> None:
     """Print the logs of the members, merged by time."""
 
     async def command() -> int:
         cluster = ProcessCluster.attach(state_dir)
-        selected = [name for name in names or () if name in cluster.log_files]  # perhaps of removed members
-        selected += await cluster.resolve(*(name for name in names or () if name not in selected))
+        selected = [name for name in names if name in cluster.log_files]  # perhaps of removed members
+        selected += await cluster.resolve(*(name for name in names if name not in selected))
         reader = LogReader()
         while cluster.members:
             files = {name: path for name, path in cluster.log_files.items() if not names or name in selected}
@@ -292,7 +290,9 @@ def logs(
 
 
 @clusters.command()
-def down(state_dir: StateDirOption = None, json: Json = False) -> None:
+@state_dir_option
+@json_option
+def down(state_dir: Path | None, json: bool) -> None:
     """Stop the cluster and all its members. Data in memory is lost."""
 
     async def command() -> int:
@@ -306,7 +306,7 @@ def down(state_dir: StateDirOption = None, json: Json = False) -> None:
 # -- members ------------------------------------------------------------------------------------------------------------
 
 
-async def _for_each_member(names: list[str], method: Callable[[str], Awaitable[None]], done: str) -> Done:
+async def _for_each_member(names: Sequence[str], method: Callable[[str], Awaitable[None]], done: str) -> Done:
     """Calls the method once for each member. `done` is the past participle for the output, such as "killed"."""
     names = list(dict.fromkeys(names))
     for name in names:
@@ -315,66 +315,64 @@ async def _for_each_member(names: list[str], method: Callable[[str], Awaitable[N
 
 
 @_cluster_command
-async def kill(cluster: ProcessCluster, names: Names) -> Done:
+@names_argument
+async def kill(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Kill members with SIGKILL, to simulate a crash."""
     return await _for_each_member(await cluster.resolve(*names), cluster.faults.kill, "killed")
 
 
 @_cluster_command
-async def stop(cluster: ProcessCluster, names: Names) -> Done:
+@names_argument
+async def stop(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Stop members gracefully. A leader transfers leadership first."""
     return await _for_each_member(await cluster.resolve(*names), cluster.stop_member, "stopped")
 
 
-async def _start(names: list[str], method: Callable[[str], Awaitable[bool]]) -> Done:
+async def _start(names: Sequence[str], method: Callable[[str], Awaitable[bool]]) -> Done:
     names = list(dict.fromkeys(names))
     replaced = {name: await method(name) for name in names}
     return _describe_started(replaced), {"started": names, "replaced": [name for name in names if replaced[name]]}
 
 
 @_admin_command
-async def start(cluster: ProcessCluster, names: Names) -> Done:
+@names_argument
+async def start(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Start exited members again. A member whose data was in memory is replaced by a new one."""
     return await _start(await cluster.resolve(*names, down_state="exited"), cluster.start_member)
 
 
 @_admin_command
-async def restart(cluster: ProcessCluster, names: Names) -> Done:
+@names_argument
+async def restart(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Restart members one at a time (a rolling restart)."""
     return await _start(await cluster.resolve(*names), cluster.restart_member)
 
 
 @_cluster_command
-async def pause(cluster: ProcessCluster, names: Names) -> Done:
+@names_argument
+async def pause(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Freeze members with SIGSTOP. They keep their connections."""
     return await _for_each_member(await cluster.resolve(*names), cluster.faults.pause, "paused")
 
 
 @_cluster_command
-async def resume(cluster: ProcessCluster, names: Names) -> Done:
+@names_argument
+async def resume(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Resume paused members."""
     return await _for_each_member(await cluster.resolve(*names, down_state="paused"), cluster.faults.resume, "resumed")
 
 
 @_admin_command
-async def move_leader(
-    cluster: ProcessCluster,
-    name: Annotated[
-        str, typer.Argument(metavar="NAME", help="The new leader, such as m0; by default any follower.")
-    ] = "",
-) -> Done:
+@click.argument("name", default="", metavar="[NAME]", help="The new leader, such as m0; by default any follower.")
+async def move_leader(cluster: ProcessCluster, name: str) -> Done:
     """Transfer leadership to another member."""
     leader = await cluster.move_leader(name)
     return f"{leader} leads", {"leader": leader}
 
 
 @_admin_command
-async def add(
-    cluster: ProcessCluster,
-    learner: Annotated[
-        bool, typer.Option("--learner", help="Add it as a non-voting learner, until `promote`.")
-    ] = False,
-) -> Done:
+@option("--learner", is_flag=True, help="Add it as a non-voting learner, until `promote`.")
+async def add(cluster: ProcessCluster, learner: bool) -> Done:
     """Add a member to the cluster and start it."""
     name = await cluster.add_member(learner=learner)
     url = cluster.member(name).client_url
@@ -382,13 +380,15 @@ async def add(
 
 
 @_admin_command
-async def promote(cluster: ProcessCluster, names: Names) -> Done:
+@names_argument
+async def promote(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Promote learners to voting members."""
     return await _for_each_member(await cluster.resolve(*names), cluster.promote, "promoted")
 
 
 @_admin_command
-async def remove(cluster: ProcessCluster, names: Names) -> Done:
+@names_argument
+async def remove(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Remove members from the cluster and stop them."""
     return await _for_each_member(await cluster.resolve(*names), cluster.remove_member, "removed")
 
@@ -397,10 +397,8 @@ async def remove(cluster: ProcessCluster, names: Names) -> Done:
 
 
 @_cluster_command
-async def partition(
-    cluster: ProcessCluster,
-    groups: Annotated[list[str], typer.Argument(metavar="GROUP", help="Comma-separated members, such as: m0 m1,m2")],
-) -> Done:
+@click.argument("groups", nargs=-1, required=True, metavar="GROUP", help="Comma-separated members, such as: m0 m1,m2")
+async def partition(cluster: ProcessCluster, groups: tuple[str, ...]) -> Done:
     """Partition the network between groups of members, until `heal`.
 
     Unlisted members form one more group, so `partition m0` isolates m0, and `partition leader` the leader.
@@ -423,23 +421,19 @@ def _parse_delay(argument: str) -> float:
     try:
         return parse_duration("", argument)
     except ConfigError:
-        raise typer.BadParameter(f'"{argument}" is not a duration; expected for example 50ms or 1s') from None
+        raise click.BadParameter(f'"{argument}" is not a duration; expected for example 50ms or 1s') from None
 
 
 def _parse_percentage(argument: str) -> float:
     if not re.fullmatch(r"\d+(\.\d+)?%", argument) or float(argument[:-1]) > 100:
-        raise typer.BadParameter(f'"{argument}" is not a percentage; expected for example 10%')
+        raise click.BadParameter(f'"{argument}" is not a percentage; expected for example 10%')
     return float(argument[:-1]) / 100
 
 
 @_cluster_command
-async def delay(
-    cluster: ProcessCluster,
-    name: Name,
-    time: Annotated[
-        float, typer.Argument(parser=_parse_delay, metavar="TIME", help="For example 50ms; 0 removes the delay.")
-    ],
-) -> Done:
+@name_argument
+@click.argument("time", type=_parse_delay, metavar="TIME", help="For example 50ms; 0 removes the delay.")
+async def delay(cluster: ProcessCluster, name: str, time: float) -> Done:
     """Delay all messages from and to a member."""
     (name,) = await cluster.resolve(name)
     await cluster.faults.delay(name, time)
@@ -448,13 +442,9 @@ async def delay(
 
 
 @_cluster_command
-async def drop(
-    cluster: ProcessCluster,
-    name: Name,
-    fraction: Annotated[
-        float, typer.Argument(parser=_parse_percentage, metavar="SHARE", help="For example 10%; 0% stops the loss.")
-    ],
-) -> Done:
+@name_argument
+@click.argument("fraction", type=_parse_percentage, metavar="SHARE", help="For example 10%; 0% stops the loss.")
+async def drop(cluster: ProcessCluster, name: str, fraction: float) -> Done:
     """Drop a percentage of the messages from and to a member."""
     (name,) = await cluster.resolve(name)
     await cluster.faults.drop(name, fraction)

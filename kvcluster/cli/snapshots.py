@@ -11,15 +11,21 @@ from __future__ import annotations
 
 import json as jsonlib
 import os
+import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Annotated, Never
+from typing import Never
 
-import typer
+import click
 
+from kvcluster.cli.click_flags import (
+    PATH,
+    Group,
+    option,
+    with_flags,
+)
 from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.running import fail, run_command
-from kvcluster.cli.typer_flags import with_flags
 from kvcluster.client import connect
 from kvcluster.configuration.config import ServerConfig
 from kvcluster.errors import ConfigError, EtcdError, KvClusterError, PermissionDeniedError
@@ -27,12 +33,12 @@ from kvcluster.process.private_dir import open_private_file
 from kvcluster.process.user_files import read_file
 from kvcluster.terminal import echo
 
-snapshots = typer.Typer(no_args_is_help=True, help="Save the store to a file, and start a new cluster from it.")
+snapshots = Group("snapshot", help="Save the store to a file, and start a new cluster from it.")
 
-File = Annotated[Path, typer.Argument(help="The snapshot.", show_default=False)]
-SkipHashCheck = Annotated[
-    bool, typer.Option("--skip-hash-check", help="Accept a file without a hash, such as a copy of etcd's `db` file.")
-]
+file_argument = click.argument("file", type=PATH, help="The snapshot.")
+skip_hash_check_option = option(
+    "--skip-hash-check", is_flag=True, help="Accept a file without a hash, such as a copy of etcd's `db` file."
+)
 
 
 def _run(command: Callable[[], Awaitable[None]]) -> Never:
@@ -40,17 +46,18 @@ def _run(command: Callable[[], Awaitable[None]]) -> Never:
         await command()
         return 0
 
-    raise typer.Exit(run_command(run, KvClusterError, OSError))
+    sys.exit(run_command(run, KvClusterError, OSError))
 
 
 @snapshots.command()
-@with_flags
-def save(file: File, connection: ConnectionFlags) -> None:
+@file_argument
+@with_flags("connection", ConnectionFlags)
+def save(file: Path, connection: ConnectionFlags) -> None:
     """Save a snapshot of any running etcd cluster. With authentication, the user needs the root role."""
     try:
         tls, (user, password) = connection.tls(), connection.read_credentials()
     except ConfigError as error:
-        raise typer.Exit(fail(str(error), 2)) from None
+        sys.exit(fail(str(error), 2))
 
     async def download() -> None:
         from kvcluster.server import extract_database
@@ -77,22 +84,34 @@ def save(file: File, connection: ConnectionFlags) -> None:
 
 
 @snapshots.command()
+@file_argument
+@option("--data-dir", type=PATH, required=True, help="Directory to create, for `kvcluster serve --data-dir`.")
+@option("--name", default="default", help="Name of the member.")
+@option("--initial-cluster", default="", help="All members: NAME=PEER_URL, separated by commas.")
+@option("--initial-cluster-token", default="etcd-cluster", help="Name of the cluster.")
+@option(
+    "--initial-advertise-peer-urls",
+    default="http://127.0.0.1:2380",
+    help="URLs that the other members use to reach this one.",
+)
+@option(
+    "--bump-revision",
+    type=click.IntRange(min=0),
+    default=0,
+    help="Increase the revision by this amount, so that watchers notice the restore.",
+)
+@option("--mark-compacted", is_flag=True, help="Accepted as in etcdutl; --bump-revision always does it.")
+@skip_hash_check_option
 def restore(
-    file: File,
-    data_dir: Annotated[Path, typer.Option(help="Directory to create, for `kvcluster serve --data-dir`.")],
-    name: Annotated[str, typer.Option(help="Name of the member.")] = "default",
-    initial_cluster: Annotated[str, typer.Option(help="All members: NAME=PEER_URL, separated by commas.")] = "",
-    initial_cluster_token: Annotated[str, typer.Option(help="Name of the cluster.")] = "etcd-cluster",
-    initial_advertise_peer_urls: Annotated[
-        str, typer.Option(help="URLs that the other members use to reach this one.")
-    ] = "http://127.0.0.1:2380",
-    bump_revision: Annotated[
-        int, typer.Option(min=0, help="Increase the revision by this amount, so that watchers notice the restore.")
-    ] = 0,
-    mark_compacted: Annotated[
-        bool, typer.Option("--mark-compacted", help="Accepted as in etcdutl; --bump-revision always does it.")
-    ] = False,
-    skip_hash_check: SkipHashCheck = False,
+    file: Path,
+    data_dir: Path,
+    name: str,
+    initial_cluster: str,
+    initial_cluster_token: str,
+    initial_advertise_peer_urls: str,
+    bump_revision: int,
+    mark_compacted: bool,
+    skip_hash_check: bool,
 ) -> None:
     """Restore a snapshot into the data directory of a new cluster's member. Run it once per member."""
     config = ServerConfig(
@@ -114,11 +133,10 @@ def restore(
 
 
 @snapshots.command()
-def status(
-    file: File,
-    json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
-    skip_hash_check: SkipHashCheck = False,
-) -> None:
+@file_argument
+@option("--json", is_flag=True, help="Print JSON.")
+@skip_hash_check_option
+def status(file: Path, json: bool, skip_hash_check: bool) -> None:
     """Check a snapshot, and print its revision, number of keys and size."""
 
     async def command() -> None:

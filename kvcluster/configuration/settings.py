@@ -53,7 +53,7 @@ class Flag(NamedTuple):
     alias: str = ""
     """An alias of the name, for a flag with a value."""
     envvar: str = ""
-    """The environment variable that is used if the flag is not given, in commands built with typer."""
+    """The environment variable that is used if the flag is not given, in commands built with click."""
 
 
 class Setting(NamedTuple):
@@ -75,7 +75,7 @@ class Setting(NamedTuple):
         minimum = self.flag.min
         if codec is None:
             return tuple(given) if get_origin(self.kind) is tuple else given
-        value = codec.parse(name, ",".join(given) if isinstance(given, list) else given)
+        value = codec.parse(name, ",".join(given) if isinstance(given, list | tuple) else given)
         if minimum is not None and value < minimum:
             raise ConfigError(f"--{name}: {given} is less than {codec.write(minimum)}")
         return int(value) if self.kind is int else value

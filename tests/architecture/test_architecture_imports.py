@@ -19,8 +19,8 @@ ROOT = Path(__file__).resolve().parents[2]
 
 RARELY_NEEDED = {
     "aiohttp", "apiserver.objects.kinds.custom.resources", "apiserver.objects.meta.cel",
-    "apiserver.objects.meta.structural", "bcrypt", "cryptography", "grpc", "jwt", "kvcluster.bench",
-    "prometheus_client", "re2", "rich", "typer", "uvloop", "yaml",
+    "apiserver.objects.meta.structural", "bcrypt", "click", "cryptography", "grpc", "jwt", "kvcluster.bench",
+    "prometheus_client", "re2", "rich", "uvloop", "yaml",
 }  # fmt: skip
 
 EXTRAS = (
@@ -54,7 +54,7 @@ def test_the_command_line_does_not_load_the_commands():
     found = list_modules("import apiserver.cli.app, sys; print(*sys.modules)")
     ours = {name for name in found if name.startswith("apiserver.")}
     assert ours <= {name for name in ours if name.split(".")[1] in ("cli", "config", "features")}
-    assert not ((RARELY_NEEDED | {"importlib.metadata"}) - {"rich", "typer"}) & found
+    assert not ((RARELY_NEEDED | {"importlib.metadata"}) - {"click"}) & found
 
 
 def test_a_cluster_loads_its_parts_when_it_starts():

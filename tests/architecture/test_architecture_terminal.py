@@ -7,7 +7,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 PRINTS = re.compile(
-    r"(?<![\w.])print\(|(?<!\w)Console\(|typer\.echo|std(out|err)\.write\(|basicConfig|Live\((?!console)"
+    r"(?<![\w.])print\(|(?<!\w)Console\(|click\.echo|std(out|err)\.write\(|basicConfig|Live\((?!console)"
 )
 
 

@@ -157,7 +157,7 @@ def read_help(command: str) -> str:
     """The output of a command with --help. Runs in this process, because forty processes would take half a minute."""
     executable, *subcommands = command.split()
     if command == "kvcluster serve":
-        main, arguments = main_serve, ["--help"]  # not a typer command
+        main, arguments = main_serve, ["--help"]  # not a click command
     else:
         main, arguments = {"kvcluster": kvcluster_app, "apiserver": apiserver_app}[executable], [*subcommands, "--help"]
     with redirect_stdout(io.StringIO()) as printed, suppress(SystemExit):

@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 import yaml
+from click.testing import CliRunner
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
-from typer.testing import CliRunner
 
 from apiserver.cli.app import app
 from apiserver.server.auth import find_certificate_user

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 import kvcluster
 from apiserver.cli.app import app

@@ -7,7 +7,7 @@ import json
 import tarfile
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from apiserver.cli.app import app
 from apiserver.nodes.runtimes import full_name, missing_packages

@@ -12,7 +12,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from apiserver.cli import clusters
 from apiserver.cli.app import app

@@ -115,8 +115,8 @@ def test_the_documentation_has_every_flag_with_its_treatment():
     assert documented == {name: (flag.treatment, flag.reason) for name, flag in UPSTREAM_FLAGS.items()}
 
 
-def test_help_loads_neither_typer_nor_the_server():
+def test_help_loads_neither_click_nor_the_server():
     command = [sys.executable, "-X", "importtime", "-m", "apiserver", "serve", "--help"]
     run = subprocess.run(command, capture_output=True, text=True, check=True)
     assert "--secure-port" in run.stdout
-    assert not re.search(r"\| +(typer|apiserver\.server)\b", run.stderr)
+    assert not re.search(r"\| +(click|apiserver\.server)\b", run.stderr)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any, Literal, get_args, get_origin
 
+import click
 import pytest
-import typer
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from apiserver.cli.app import app
 from apiserver.cli.serve_flags import parse_flags
 from apiserver.config import ApiServerConfig
-from kvcluster.cli.typer_flags import with_flags
+from kvcluster.cli.click_flags import with_flags
 from kvcluster.configuration.settings import Setting, arguments_of, build, settings_of
 
 SETTINGS = settings_of(ApiServerConfig)
@@ -20,14 +20,13 @@ SETTINGS = settings_of(ApiServerConfig)
 def read(*arguments: str) -> ApiServerConfig:
     """Returns the configuration that these flags produce."""
     found: list[ApiServerConfig] = []
-    cli = typer.Typer()
 
-    @cli.command()
-    @with_flags
+    @click.command()
+    @with_flags("config", ApiServerConfig)
     def show(config: ApiServerConfig) -> None:
         found.append(config)
 
-    run = CliRunner().invoke(cli, arguments)
+    run = CliRunner().invoke(show, arguments)
     assert run.exit_code == 0, run.stderr
     return found[0]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from apiserver.cli.app import app
 from apiserver.cluster import AsyncLocalCluster, LocalCluster

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from apiserver.cli.app import app
 from apiserver.cluster import ProcessFailed, SupervisedCluster

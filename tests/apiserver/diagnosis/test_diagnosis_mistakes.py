@@ -8,7 +8,7 @@ from contextlib import aclosing
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from apiserver.cli.app import app
 from apiserver.cli.manifest_check import SERVER

@@ -8,7 +8,7 @@ from functools import partial
 from xml.etree import ElementTree
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from apiserver.cli.app import app
 from apiserver.cli.findings import FORMATS, to_markdown

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 import yaml
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from apiserver.cli.app import app
 from apiserver.scheduler import Simulation, simulate

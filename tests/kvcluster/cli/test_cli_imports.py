@@ -9,9 +9,9 @@ from tests.processes import list_modules
 from tests.waiting import WAIT_S
 
 LARGE_MODULES = {
-    "aiohttp", "argparse", "google.protobuf.descriptor_pb2", "google.protobuf.descriptor_pool", "grpc", "hdrh",
+    "aiohttp", "argparse", "click", "google.protobuf.descriptor_pb2", "google.protobuf.descriptor_pool", "grpc", "hdrh",
     "kvcluster.cluster", "kvcluster.embedded", "kvcluster.bench", "matplotlib", "multiprocessing",
-    "prometheus_client", "random", "rich", "secrets", "shutil", "typer", "yaml",
+    "prometheus_client", "random", "rich", "secrets", "shutil", "yaml",
 }  # fmt: skip
 
 SERVE_UNTIL_READY = """

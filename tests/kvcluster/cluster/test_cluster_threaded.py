@@ -10,7 +10,6 @@ import threading
 import unittest
 
 import pytest
-from typer.main import get_command
 
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, connect
 from kvcluster.cli.app import app
@@ -214,7 +213,7 @@ def test_clusters_have_a_method_for_each_command():
     """`kvcluster kill m0` is `etcd.kill("m0")` for a Cluster, and `cluster.faults.kill("m0")` for the others."""
     others = {"serve", "up", "down", "bench", "snapshot"}  # these do not act on one running cluster
     files = {"env", "logs"}  # only processes have files
-    for name in get_command(app).commands.keys() - others - files:
+    for name in app.commands.keys() - others - files:
         method = name.replace("-", "_")
         method = f"{method}_member" if hasattr(ProcessCluster, f"{method}_member") else method
         assert callable(getattr(Cluster, method, None)), f"Cluster has no {method}"

@@ -1,0 +1,138 @@
+"""What both command lines add to click: options from configuration classes, --version, and the style of --help."""
+
+from __future__ import annotations
+
+import functools
+import platform
+import sys
+from collections.abc import Callable, Collection
+from pathlib import Path
+from types import NoneType, UnionType
+from typing import Any, Literal, Union, get_args, get_origin
+
+import click
+
+from kvcluster.configuration.settings import Setting, build, settings_of
+from kvcluster.errors import ConfigError
+from kvcluster.terminal import echo
+from kvcluster.version import build_version
+
+Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
+
+INTERRUPTED = 130
+"""The shell's exit code for Ctrl-C (SIGINT)."""
+PATH = click.Path(path_type=Path)
+PASS_ON_UNKNOWN = {"ignore_unknown_options": True, "allow_extra_args": True}
+"""The context settings of a command that finds all other arguments in `context.args`."""
+
+
+class Group(click.Group):
+    """Commands that --help lists in the order of their definition, which keeps related ones together."""
+
+    group_class = type  # subgroups have this class, too
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return list(self.commands)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except KeyboardInterrupt:  # click would exit with 1, which is a verdict of `try`, `why` and `status`
+            sys.exit(INTERRUPTED)
+
+
+def option(*names: str, **attributes: Any) -> Decorator:
+    """Like `click.option`, but --help shows the environment variable, and the default unless it is empty."""
+    return click.option(
+        *names, show_default=attributes.get("default") not in ("", [""]), show_envvar=True, **attributes
+    )
+
+
+def with_options(*options: Decorator) -> Decorator:
+    """Combines decorators, as if they were written one below the other."""
+    return lambda command: functools.reduce(lambda decorated, add: add(decorated), reversed(options), command)
+
+
+def non_blank(argument: str) -> str:
+    """Rejects an empty argument, such as an unset shell variable."""
+    if not argument.strip():
+        raise click.BadParameter("must not be empty")
+    return argument
+
+
+def non_blank_path(argument: str | Path) -> Path:
+    """Rejects an empty path, which would mean the current directory."""
+    return Path(non_blank(str(argument)))
+
+
+def click_type(kind: Any, minimum: int | None = None, maximum: int | None = None) -> Any:
+    """Returns the click type for an annotation, such as `int`, `Path | None` or a Literal."""
+    if get_origin(kind) in (Union, UnionType):
+        (kind,) = set(get_args(kind)) - {NoneType}
+    if get_origin(kind) is Literal:
+        return click.Choice(get_args(kind))
+    if minimum is not None or maximum is not None:
+        return (click.IntRange if kind is int else click.FloatRange)(minimum, maximum)
+    return PATH if kind is Path else kind
+
+
+def _parameter_name(flag: str) -> str:
+    return flag.replace("-", "_")
+
+
+def _option_of(setting: Setting) -> Decorator:
+    flag, default = setting.flag, setting.default_argument
+    spelling = f"--{flag.name}"
+    attributes: dict[str, Any] = {"help": flag.help, "metavar": flag.metavar, "envvar": flag.envvar or None}
+    if flag.codec and flag.codec.is_list:
+        attributes["multiple"], default = True, [default] if default else []
+    elif flag.codec:
+        attributes["type"] = str
+    elif get_origin(setting.kind) is tuple:
+        item = get_args(setting.kind)[0]
+        attributes |= {"multiple": True, "type": {Path: non_blank_path, str: non_blank}.get(item, item)}
+        attributes["metavar"] = flag.metavar or {Path: "PATH", str: "TEXT"}.get(item)
+    elif setting.kind in (bool, bool | None):
+        attributes["is_flag"] = True
+        if default is not False:
+            spelling += f"/--no-{flag.name}"
+    else:
+        attributes["type"] = click_type(setting.kind, flag.min, flag.max)
+    aliases = [f"--{flag.alias}"] if flag.alias else []
+    return option(spelling, *aliases, _parameter_name(flag.name), default=default, **attributes)
+
+
+def with_flags(parameter: str, config: type, *, without: Collection[str] = ()) -> Decorator:
+    """Gives a command an option for each field of a configuration class that is declared with a Flag.
+
+    Args:
+        parameter: The keyword argument in which the command receives the configuration.
+        without: The names of flags to leave out. Their fields keep the default.
+    """
+    settings = {flag: setting for flag, setting in settings_of(config).items() if flag not in without}
+
+    def decorate(command: Callable[..., Any]) -> Callable[..., Any]:
+        @functools.wraps(command)
+        def run(*arguments: Any, **values: Any) -> Any:
+            try:
+                values[parameter] = build(config, {flag: values.pop(_parameter_name(flag)) for flag in settings})
+            except ConfigError as error:
+                raise click.BadParameter(str(error)) from error
+            return command(*arguments, **values)
+
+        return with_options(*map(_option_of, settings.values()))(run)
+
+    return decorate
+
+
+def version_option(served: Callable[[], str]) -> Decorator:
+    """Adds --version to a command line. `served` returns the name and version of the API that it implements."""
+
+    def show(context: click.Context, _: click.Parameter, is_set: bool) -> None:
+        if is_set:
+            echo(f"{build_version()} ({served()}, Python {platform.python_version()})")
+            context.exit()
+
+    return option(
+        "--version", is_flag=True, callback=show, is_eager=True, expose_value=False, help="Show the version and exit."
+    )

@@ -89,18 +89,22 @@ def build_stub(descriptors: bytes) -> str:
     lines = [
         "# Written by proto/build.py; do not edit.",
         "from collections.abc import Iterable, Mapping, MutableMapping",
+        "from enum import IntEnum",
         "",
         "from google.protobuf.descriptor import FileDescriptor",
         "from google.protobuf.internal.containers import RepeatedCompositeFieldContainer, RepeatedScalarFieldContainer",
-        "from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper",
         "from google.protobuf.message import Message",
         "",
-        "DESCRIPTOR_SET: bytes",
         "FILES: list[FileDescriptor]",
-        "AlarmType: EnumTypeWrapper",
         "",
     ]
     for file in FileDescriptorSet.FromString(descriptors).file:
+        for enum in file.enum_type:
+            lines += [
+                f"class {enum.name}(IntEnum):",
+                *(f"    {value.name} = {value.number}" for value in enum.value),
+                "",
+            ]
         for message in file.message_type:
             lines += _message_lines(message)
     return "\n".join(lines)

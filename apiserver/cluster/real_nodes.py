@@ -97,7 +97,8 @@ class RealNodes:
         self._start = start
         datagrams = network.connect_datagrams if isinstance(network, NodeNamespace) else None
         cloud = LocalCloud(self._lost, network.connect, datagrams)
-        others = cloud_controllers(cloud) | {
+        others = cloud_controllers(cloud)
+        others |= {
             "local-volume-controller": partial(
                 LocalVolumeController, directory=directory / "volumes", remove_dir=network.remove_dir
             ),

@@ -204,7 +204,7 @@ class MaintenanceCalls(RpcSender):
     async def alarms(self) -> list[Alarm]:
         """Returns the active alarms of all members."""
         response = await self._read("Maintenance/Alarm", pb.AlarmResponse)
-        return [Alarm(alarm.memberID, cast(AlarmType, pb.AlarmType.Name(alarm.alarm))) for alarm in response.alarms]
+        return [Alarm(alarm.memberID, cast(AlarmType, pb.AlarmType(alarm.alarm).name)) for alarm in response.alarms]
 
     async def arm(self, alarm: Alarm) -> None:
         """Activates an alarm: with NOSPACE the cluster rejects writes, with CORRUPT also reads."""
@@ -215,7 +215,7 @@ class MaintenanceCalls(RpcSender):
         await self._set_alarm(pb.AlarmRequest.DEACTIVATE, alarm)
 
     async def _set_alarm(self, action: int, alarm: Alarm) -> None:
-        request = pb.AlarmRequest(action=action, memberID=alarm.member_id, alarm=pb.AlarmType.Value(alarm.name))
+        request = pb.AlarmRequest(action=action, memberID=alarm.member_id, alarm=pb.AlarmType[alarm.name])
         await self._send("Maintenance/Alarm", request)
 
     async def defragment(self) -> None:

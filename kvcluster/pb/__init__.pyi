@@ -1,14 +1,12 @@
 # Written by proto/build.py; do not edit.
 from collections.abc import Iterable, Mapping, MutableMapping
+from enum import IntEnum
 
 from google.protobuf.descriptor import FileDescriptor
 from google.protobuf.internal.containers import RepeatedCompositeFieldContainer, RepeatedScalarFieldContainer
-from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 from google.protobuf.message import Message
 
-DESCRIPTOR_SET: bytes
 FILES: list[FileDescriptor]
-AlarmType: EnumTypeWrapper
 
 class UserAddOptions(Message):
     no_password: bool
@@ -701,6 +699,11 @@ class ErrorResponse(Message):
     error_code: int
     error_message: str
     def __init__(self, *, error_code: int = ..., error_message: str = ...) -> None: ...
+
+class AlarmType(IntEnum):
+    NONE = 0
+    NOSPACE = 1
+    CORRUPT = 2
 
 class ResponseHeader(Message):
     cluster_id: int

@@ -51,12 +51,12 @@ class MaintenanceService:
         if member.disk_problem or not member.has_disk_space:
             response.errors.append(f"disk: {member.disk_problem or 'no space left'}")
         for kind, id in member.applier.state.alarms:
-            response.errors.append(f"memberID:{id} alarm:{pb.AlarmType.Name(kind)} ")
+            response.errors.append(f"memberID:{id} alarm:{pb.AlarmType(kind).name} ")
         self._respond(call, response.SerializeToString() + STATUS_MARKER)
 
     def alarm(self, call: ServiceCall, request: pb.AlarmRequest) -> None:
         """Lists alarms after a read barrier, or activates or disarms one through the log."""
-        if request.alarm not in pb.AlarmType.values():
+        if request.alarm not in tuple(pb.AlarmType):
             call.fail(codes.INVALID_ARGUMENT, f"etcdserver: unknown alarm type {request.alarm}")
             return
         member = self._member

@@ -117,7 +117,7 @@ class EventLog:
         for alarm in sorted(alarms ^ self._alarms):
             kind, id = alarm
             change = "raised" if alarm in alarms else "disarmed"
-            log.warning("%s: alarm %s of member %x was %s", self._member.name, pb.AlarmType.Name(kind), id, change)
+            log.warning("%s: alarm %s of member %x was %s", self._member.name, pb.AlarmType(kind).name, id, change)
         self._alarms = set(alarms)
 
     def _name_of(self, id: int) -> str:

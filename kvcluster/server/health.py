@@ -60,7 +60,7 @@ class HealthChecks:
     async def _serve_health(self, serializable: bool, excluded: Sequence[str]) -> web.Response:
         """Serves /health. `excluded` lists the alarms to ignore (`?exclude=NOSPACE`)."""
         for kind, _ in self._driver.member.applier.state.alarms:
-            name = pb.AlarmType.Name(kind)
+            name = pb.AlarmType(kind).name
             if name not in excluded:
                 return _health_response(f"ALARM {name}")
         if problem := self._driver.member.disk_problem:

@@ -144,7 +144,7 @@ def test_hash_of_a_revision_is_unchanged_by_compaction(bench: Bench) -> None:
 
 
 ACTIVATE, DEACTIVATE = pb.AlarmRequest.ACTIVATE, pb.AlarmRequest.DEACTIVATE
-NOSPACE, CORRUPT = pb.AlarmType.Value("NOSPACE"), pb.AlarmType.Value("CORRUPT")
+NOSPACE, CORRUPT = pb.AlarmType.NOSPACE, pb.AlarmType.CORRUPT
 
 
 def test_alarms_are_listed_after_a_read_barrier(bench: Bench) -> None:

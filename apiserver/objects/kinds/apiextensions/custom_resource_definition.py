@@ -99,7 +99,7 @@ def _decode_raw(schema: Object, never_empty: frozenset[str], *, is_root: bool = 
         if not isinstance(schema.get(name, True), dict | bool):
             raise DecodeError("boolean or JSON schema expected")
     items = schema.get("items")
-    nested = [*(items if isinstance(items, list) else [items]), schema.get("additionalProperties")]
+    nested: list[Any] = [*(items if isinstance(items, list) else [items]), schema.get("additionalProperties")]
     nested = [each for each in nested if each is not None and not isinstance(each, bool)]
     for inner in nested:
         decode_typed(inner, find_type(_PROPS))

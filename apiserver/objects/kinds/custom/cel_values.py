@@ -276,7 +276,7 @@ def _set_key(item: Any) -> Hashable:
         raise EvaluationError(item.message)
     if isinstance(item, list | dict):
         raise EvaluationError("listSet operations are only supported on lists of scalar values")
-    return encode(item.raw) if isinstance(item, _Untyped) else (type(item), item, getattr(item, "offset_s", 0))
+    return encode(item.raw) if isinstance(item, _Untyped) else (item.__class__, item, getattr(item, "offset_s", 0))
 
 
 class _MapList(_List):

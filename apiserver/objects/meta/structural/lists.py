@@ -65,6 +65,6 @@ def _duplicates(items: list[Any], compared: list[Any], path: str) -> Causes:
             yield duplicate(at(path, index), reencode(items[index]))
 
 
-def _identity(value: Any) -> Hashable:
+def _identity(value: Any) -> bytes | tuple[type, Any]:
     """Returns a comparison key. As in validateListSet, 1 differs from 1.0, except inside an object or a list."""
     return encode(reencode(value)) if isinstance(value, dict | list) else (type(value), value)

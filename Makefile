@@ -8,13 +8,14 @@ INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check -c c
 # Builds of some packages come months after a new version of Python. pip then tries to compile them, and fails.
 EXPLAIN = { echo 'If a package could not be built: it has no build for this version of Python yet. Remove $(VENV), and choose another one: make PYTHON=python3.13'; exit 1; }
 BINARIES := $(wildcard tools/binaries/*)
+TOOLS := build/packaging/bin
 RUN_STAMP := $(VENV)/.installed
 TEST_STAMP := $(VENV)/.installed-test
 
 # Python keeps its bytecode, whatever the shell says: tests start hundreds of Python processes.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up demo test fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-knee bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist clean
+.PHONY: help up demo test fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-knee bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -155,6 +156,16 @@ differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), an
 
 decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with Kubernetes (RECORD=KUBECONFIG records it anew, with two simulated nodes)
 	$(if $(RECORD),$(BIN)/python -m tests.decisions.record $(RECORD),PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest tests/decisions)
+
+$(TOOLS)/uv: constraints.txt
+	$(PYTHON) -m venv build/packaging
+	$(TOOLS)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt build twine uv
+	@touch $@
+
+# One file for all versions of Python. It also pins the tools that write it.
+constraints: $(TOOLS)/uv  ## Pin the newest versions that pyproject.toml allows in constraints.txt
+	$(TOOLS)/uv pip compile --quiet --upgrade --universal --python-version 3.11 --all-extras --group packaging --no-annotate \
+	  --custom-compile-command 'make constraints' --output-file constraints.txt pyproject.toml
 
 # The wheel is built from the sdist, so both are tested. -I and -c keep the checkout's packages and settings out of the test.
 dist:  ## Build the sdist and the wheel in dist/, check them, and run a first test with the installed wheel

@@ -26,7 +26,7 @@ export function Crowd({ nodes, byNode, stopped = {}, highlighted }) {
     const marks = { ready: 0, waiting: 0, problem: 0 }
     for (const { pod } of pods) marks[pod.mark] += 1
     const { ready, waiting, problem: failing } = marks
-    return { id, name, zone, outage: outageOf(node, stopped[name]), isCordoned: node.isCordoned, isDim: Boolean(highlighted) && !pods.some((each) => highlighted.has(each.id)), pods: pods.length, ready, waiting, failing }
+    return { id, name, zone, outage: outageOf(node, stopped[name]), isCordoned: node.isCordoned, isDim: Boolean(highlighted) && !pods.some((pod) => highlighted.has(pod.id)), pods: pods.length, ready, waiting, failing }
   })
   const full = Math.max(1, ...squares.map(({ pods }) => pods))
   const zones = [...Map.groupBy(squares, ({ zone }) => zone)].sort()
@@ -34,10 +34,10 @@ export function Crowd({ nodes, byNode, stopped = {}, highlighted }) {
     <p class="legend">Each square is a node, filled with its pods: ${Object.entries(LEGEND).map(([mark, text]) => html`<span class=${`pod ${mark}`}></span> ${text}`)}. A full one has ${count(full, 'pod')}.</p>
     ${zones.map(([zone, own]) => {
       const lost = own.filter(({ outage }) => outage).length
-      const pods = own.reduce((all, each) => all + each.pods, 0)
+      const pods = own.reduce((all, square) => all + square.pods, 0)
       return html`<section key=${zone} aria-label=${`zone ${zone || 'without a name'}`}>
         <h3>${zone || 'Nodes'} <span>${count(own.length, 'node')}, ${count(pods, 'pod')}</span>${lost > 0 && html` <em>${lost} not ready</em>`}</h3>
-        <div class="squares">${own.map(({ zone: _, ...each }) => html`<${Square} key=${each.id} full=${full} ...${each} />`)}</div></section>`
+        <div class="squares">${own.map(({ zone: _, ...square }) => html`<${Square} key=${square.id} full=${full} ...${square} />`)}</div></section>`
     })}
   </div>`
 }

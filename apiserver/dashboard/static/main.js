@@ -61,7 +61,7 @@ class Dashboard extends Component {
     const { speed, position, changes } = timeline
     const later = changes.length - position
     return html`<div class="timeline" role="group" aria-label="time">
-      ${Object.entries(SPEEDS).map(([each, name]) => html`<button aria-pressed=${String(each === speed && !timeline.outage)} onClick=${() => timeline.setSpeed(each)}>${name}</button>`)}
+      ${Object.entries(SPEEDS).map(([choice, name]) => html`<button aria-pressed=${String(choice === speed && !timeline.outage)} onClick=${() => timeline.setSpeed(choice)}>${name}</button>`)}
       <button onClick=${() => this.step(-1)} disabled=${position === 0} aria-label="One change back">◀</button>
       <input type="range" min="0" max=${changes.length} value=${position} aria-label="Change that is shown" onInput=${({ target }) => this.step(Number(target.value) - position)} />
       <button onClick=${() => this.step(1)} disabled=${!later} aria-label="One change forward">▶</button>

@@ -13,7 +13,7 @@ let moving = 0
 // "proxy/*" is on all nodes. If a node is drawn without its components, the node stands in for them.
 function find(key) {
   const named = key.endsWith('*') ? `[data-key^="${key.slice(0, -1)}"]` : `[data-key="${CSS.escape(key)}"]`
-  const places = [...document.querySelectorAll(`.picture ${named}, .chips ${named}`)].filter((each) => each.checkVisibility()).slice(0, MAX_TARGETS)
+  const places = [...document.querySelectorAll(`.picture ${named}, .chips ${named}`)].filter((element) => element.checkVisibility()).slice(0, MAX_TARGETS)
   const [part, node] = key.split('/')
   return places.length || !(part in NODE_COMPONENTS) || node === '*' ? places : find(`Node/${node}`)
 }
@@ -24,7 +24,7 @@ const glow = (place, delay) => place.animate(
 
 // Returns an endpoint of a dot's path: a component's center or, for the API server, where the other component's line meets it.
 function pointOf(place, other) {
-  const [{ left, top, bottom, width, height }, end] = [place, other].map((each) => each.getBoundingClientRect())
+  const [{ left, top, bottom, width, height }, end] = [place, other].map((element) => element.getBoundingClientRect())
   return place.matches('.server') ? [end.left + end.width / 2, end.top < top ? top : bottom] : [left + width / 2, top + height / 2]
 }
 

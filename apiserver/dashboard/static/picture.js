@@ -83,7 +83,7 @@ export class Picture extends Component {
     if (!step || !event.target.dataset.key) return
     const selector = event.key === 'ArrowUp' || event.key === 'ArrowDown' ? '.node h3 button' : '.plane button, .node h3 button, .pod, .square'
     const places = [...event.currentTarget.querySelectorAll(selector)]
-    const here = places.findLastIndex((each) => each === event.target || each.compareDocumentPosition(event.target) & Node.DOCUMENT_POSITION_FOLLOWING)
+    const here = places.findLastIndex((place) => place === event.target || place.compareDocumentPosition(event.target) & Node.DOCUMENT_POSITION_FOLLOWING)
     places[here + step]?.focus()
     event.preventDefault()
   }

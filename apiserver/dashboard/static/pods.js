@@ -11,7 +11,7 @@ const suffixOf = (name, workload) => (workload && name.startsWith(`${workload.na
 // `similar` is the number of broken pods in this list with the same workload and state, or 0 if this is not the first.
 function Pod({ id, pod, workload, isBroken, similar, emphasis }) {
   const old = isOld(pod, workload)
-  const extras = [pod.restarts && count(pod.restarts, 'restart'), old && 'old version'].filter(Boolean).map((each) => `, ${each}`).join('')
+  const extras = [pod.restarts && count(pod.restarts, 'restart'), old && 'old version'].filter(Boolean).map((extra) => `, ${extra}`).join('')
   const end = suffixOf(pod.name, workload)
   return html`<li class=${isBroken ? `broken ${similar ? 'first' : ''}` : ''}><button data-key=${id} tabindex="-1" style=${{ '--colour': colourOf(pod.workload) }}
     title=${`${pod.name}: ${pod.label}${extras}`} aria-label=${`pod ${pod.name}, ${pod.label}${extras}`} class=${`pod ${pod.mark} ${old ? 'old' : ''} ${emphasis}`}>
@@ -25,14 +25,14 @@ const isSame = (one, other) => other && Object.keys(one).every((field) => one[fi
 export class Pods extends Component {
   shouldComponentUpdate({ pods, highlighted }) {
     const { props } = this
-    return highlighted !== props.highlighted || pods.length !== props.pods.length || !pods.every((each, n) => isSame(each, props.pods[n]))
+    return highlighted !== props.highlighted || pods.length !== props.pods.length || !pods.every((entry, n) => isSame(entry, props.pods[n]))
   }
 
   render({ pods, highlighted }) {
     const groups = Map.groupBy(pods.filter(({ isBroken }) => isBroken), ({ pod }) => `${pod.workload} ${pod.label}`)
     const firsts = [...groups.values()].map((group) => ({ ...group[0], similar: group.length }))
     const repeated = [...groups.values()].flatMap((group) => group.slice(1))
-    return html`<ul class="pods">${[...firsts, ...repeated, ...pods.filter(({ isBroken }) => !isBroken)].map((each) =>
-      html`<${Pod} key=${each.id} ...${each} emphasis=${!highlighted ? '' : highlighted.has(each.id) ? 'highlighted' : 'dim'} />`)}</ul>`
+    return html`<ul class="pods">${[...firsts, ...repeated, ...pods.filter(({ isBroken }) => !isBroken)].map((entry) =>
+      html`<${Pod} key=${entry.id} ...${entry} emphasis=${!highlighted ? '' : highlighted.has(entry.id) ? 'highlighted' : 'dim'} />`)}</ul>`
   }
 }

@@ -25,7 +25,7 @@ function Links({ links }) {
 }
 
 function Row({ problem: { level, objects, reason, detail, pods }, isSelected, onClick }) {
-  const podLinks = pods.filter((key) => !objects.some((each) => each.key === key)).map((key) => ({ key, name: `pod/${key.split('/').at(-1)}` }))
+  const podLinks = pods.filter((key) => !objects.some((object) => object.key === key)).map((key) => ({ key, name: `pod/${key.split('/').at(-1)}` }))
   return html`<li class=${`is-${level} ${isSelected ? 'selected' : ''}`}>
     <button class="row" aria-expanded=${String(isSelected)} onClick=${onClick}>
       <span role="img" aria-label=${level}><${Icon} level=${level} /></span>
@@ -44,7 +44,7 @@ export function Problems({ problems: { rows, totals, omitted }, selected, isPast
   return html`<section class="problems" aria-label="problems">
     <h2>${Object.entries(LEVELS).filter(([level]) => totals[level]).map(([level, { total }]) => total(totals[level])).join(' · ')}
       ${isPast && html` <span>at present, not at the time shown</span>`}</h2>
-    <ul>${rows.map((each) => html`<${Row} key=${each.id} problem=${each} isSelected=${each.id === selected} onClick=${toggle(each.id)} />`)}
+    <ul>${rows.map((row) => html`<${Row} key=${row.id} problem=${row} isSelected=${row.id === selected} onClick=${toggle(row.id)} />`)}
       ${omitted > 0 && html`<li class="omitted">and ${omitted} more; <code>apiserver why</code> lists all</li>`}</ul>
   </section>`
 }

@@ -6,7 +6,7 @@ import { WORKLOADS } from './objects.js'
 const MAX_ROWS = 500
 
 // If the list is truncated, rows with problems come first.
-const choose = (list, isFine) => (list.length > MAX_ROWS ? [...list.filter((each) => !isFine(each)), ...list.filter(isFine)] : list)
+const choose = (list, isFine) => (list.length > MAX_ROWS ? [...list.filter((row) => !isFine(row)), ...list.filter(isFine)] : list)
 
 function Table({ title, columns, rows }) {
   return html`<table><caption>${title} <span>${rows.length}</span></caption>

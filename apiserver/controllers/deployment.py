@@ -87,11 +87,13 @@ class DeploymentController(ObjectController):
         if owner is not None:
             self.enqueue(owner)
         elif controller_of(replica_set) is None:
+            # An orphan: any Deployment whose selector matches may adopt it.
             for candidate in self._objects.list(replica_set["metadata"]["namespace"]):
                 if selector_matches(candidate)(replica_set):
                     self.enqueue(candidate)
 
     def _replica_set_updated(self, old: Object, replica_set: Object) -> None:
+        # If the ReplicaSet was released or has another owner now, its former owner has to replace it.
         former = owner_of(old, "Deployment", self._objects)
         if former is not None:
             self.enqueue(former)
@@ -107,6 +109,7 @@ class DeploymentController(ObjectController):
     # ------------------------------------------------------------------------------------------------ reconcile
 
     async def reconcile_object(self, key: str, cached: Object) -> None:
+        # The steps change its annotations and status, and the cached object is shared.
         deployment = deep_copy(cached)
         sets = await claim(self._client, REPLICA_SETS, deployment, self._sets, selector_matches(deployment))
         new = _find_new(deployment, sets)
@@ -116,12 +119,16 @@ class DeploymentController(ObjectController):
             await self._write_status(deployment, calculate_status(deployment, new, old, now_s))
             return
         if sync_paused_condition(deployment, now_s):
+            # The copy is stale after this write, whose event triggers the next reconcile.
             await self._client.update_status(DEPLOYMENTS, deployment)
             return
+        # Scaling goes before the rollout, whose steps assume that the ReplicaSets are sized for spec.replicas.
         if is_paused or is_scaling(deployment, sets):
+            # A missing ReplicaSet is not created here: that would start a rollout, even of a paused Deployment.
             if new is not None:
                 new = await self._ensure_new(deployment, new, old, now_s)
             new, old = await self._resize_all(deployment, new, old, scale(deployment, new, old))
+            # A paused Deployment never reaches the pruning below.
             if is_paused:
                 await self._prune_history(deployment, old)
             await self._write_status(deployment, calculate_status(deployment, new, old, now_s))
@@ -139,6 +146,8 @@ class DeploymentController(ObjectController):
     ) -> tuple[Object, Objects]:
         new = await self._ensure_new(deployment, new, old, now_s)
         size = next_new_size(deployment, [*old, new], new)
+        # Growing comes first, because new pods that are available allow more old ones to go. Shrinking waits for the next
+        # reconcile, which this write triggers.
         if size != desired(new):
             return await self._resize(deployment, Resize(new, size)), old
         _, old = await self._resize_all(deployment, new, old, scale_down_old(deployment, [*old, new], old, new))
@@ -150,6 +159,7 @@ class DeploymentController(ObjectController):
         busy = [replica_set for replica_set in old if desired(replica_set)]
         if busy:
             return await self._resize_all(deployment, new, old, [Resize(replica_set, 0) for replica_set in busy])
+        # A size of 0 is not enough: Recreate promises that old and new pods never run at the same time.
         if any(self._has_unfinished_pods(replica_set) for replica_set in old):
             return new, old
         new = await self._ensure_new(deployment, new, old, now_s)
@@ -186,6 +196,7 @@ class DeploymentController(ObjectController):
         annotations = dict(new["metadata"].get("annotations") or {})
         before = annotations.get(REVISION, "")
         annotations.update(_copied_annotations(deployment))
+        # Only after a rollback does another ReplicaSet have a higher revision.
         if annotation_int(new, REVISION) < int(revision):
             history = [entry for entry in annotations.get(REVISION_HISTORY, "").split(",") if entry]
             if before and before not in history:
@@ -240,6 +251,7 @@ class DeploymentController(ObjectController):
         }
         if spec.get("minReadySeconds"):
             built["spec"]["minReadySeconds"] = spec["minReadySeconds"]
+        # It is built with 0 replicas, because the room for a surge is computed from all ReplicaSets, including this one.
         built["spec"]["replicas"] = next_new_size(deployment, [*old, built], built)
         return built
 
@@ -276,6 +288,7 @@ class DeploymentController(ObjectController):
         before, name = desired(resize.replica_set), resize.replica_set["metadata"]["name"]
         sizes = _size_annotations(deployment)
         annotations = resize.replica_set["metadata"].get("annotations") or {}
+        # The annotations are written even if the size stays the same. Otherwise `is_scaling` would remain true.
         if before == resize.replicas and sizes.items() <= annotations.items():
             return resize.replica_set
         updated = deep_copy(resize.replica_set)
@@ -296,6 +309,7 @@ class DeploymentController(ObjectController):
 
     async def _write_status(self, deployment: Object, status: Object) -> None:
         """Writes the status and the annotations, if either has changed."""
+        # Compared with the cache, because this reconcile has already changed `deployment`.
         stored = self._objects.store.find(key_of(deployment)) or {"metadata": {}}
         annotations = [version["metadata"].get("annotations") or {} for version in (deployment, stored)]
         if status != stored.get("status") or annotations[0] != annotations[1]:

@@ -171,5 +171,6 @@ def normalize_to_max(scores: dict[Any, int], *, reverse: bool = False) -> None:
     """
     top = max(scores.values(), default=0)
     for name, value in scores.items():
+        # It rounds down before it reverses, like upstream's DefaultNormalizeScore, so that the same nodes tie.
         share = value * MAX_NODE_SCORE // top if top else 0
         scores[name] = MAX_NODE_SCORE - share if reverse else share

@@ -126,6 +126,7 @@ class Member:
         self.applier = Applier(State(self.store, self.lessor, self.hub))
         self.auth = self.applier.state.auth
         self.membership = self.applier.state.membership
+        # A member that joins gets the membership from the log or a snapshot, like the rest of the state.
         if not config.joins_cluster_id:
             self.membership.members = {record.id: RaftAttributes(record.peer_urls) for record in config.members}
         self.on_membership: list[Callable[[], object]] = []
@@ -184,6 +185,7 @@ class Member:
         self._compaction_waiters: list[Done] = []
         self._stopped: EtcdError | None = None
         self.membership.on_change = self._apply_conf_change
+        # No other member can be the leader, so waiting for an election timeout would only delay the start.
         if self.is_only_voter:
             self._node.campaign()
         self._mirror_raft()
@@ -267,6 +269,7 @@ class Member:
             done(Applied(self.store.revision, b"", rejection))
         else:
             if auth_info is not None:
+                # The entry carries the user, because permissions are checked when it is applied (decision 0006).
                 op += ops.AUTHORIZED
                 payload = encode_identity(auth_info) + payload
                 parsed = None if parsed is None else (auth_info, parsed)
@@ -324,6 +327,7 @@ class Member:
     def _apply_conf_change(self) -> None:
         """Applies a committed membership change to Raft."""
         membership = self.membership
+        # Raft accepts the next change now, so it need not wait for the retry interval.
         self._change_tick = 0
         conf_state = ConfState(tuple(membership.voters), tuple(membership.learners))
         self._node.apply_conf_change(conf_state)
@@ -374,6 +378,7 @@ class Member:
 
         Raises ValueError for a message that no correct member sends, and LostDataError if the member must be stopped.
         """
+        # Any message shows that the leader is back, and may come before the transport reports it.
         if message.sender == self._lost_leader:
             self._lost_leader = NO_MEMBER
         if isinstance(message, LeaseRequest):
@@ -381,8 +386,11 @@ class Member:
         elif isinstance(message, LeaseResponse):
             self.leader_requests.on_response(message)
         elif message.snapshot is not None and message.snapshot.index > self.commit_index:
+            # Raft gets the message only when `background` has decoded the snapshot. In one piece, that would stall the
+            # member. An outdated snapshot is never loaded, so it goes to Raft at once.
             self._snapshot_receiver.on_message(message)
         elif message.type is MessageType.PROP:
+            # Checked before Raft appends them: a committed entry that cannot be applied would stop every member.
             decoded = check_proposals(message.entries)
             if len(self._forwarded) > MAX_FORWARDED:
                 self._forwarded.clear()
@@ -421,6 +429,8 @@ class Member:
         self._node.report_reachable(id)
 
     def has_ready(self) -> bool:
+        # These are the conditions of `ready`. A request that it would leave queued must not count, or the driver would
+        # spin.
         proposals = self._proposals
         can_propose = bool(proposals.queued) and self._rejected_tick != self.now_tick
         can_propose = can_propose or (bool(proposals.queued_changes) and self.now_tick >= self._change_tick)
@@ -433,6 +443,8 @@ class Member:
         self._observe_leader()
         node = self._node
         if self.leader != NO_MEMBER:
+            # A lost proposal is never sent again, since it might be applied twice. So proposals wait while the leader is
+            # unreachable. Reads do not wait, because they are retried.
             can_propose = self.leader != self._lost_leader
             if self._proposals.queued and can_propose:
                 taken = self._proposals.pop_queued()
@@ -472,14 +484,18 @@ class Member:
         self._node.advance(ready)
         self._mirror_raft()
         if ready.snapshot is not None:
+            # The snapshot comes first, because the committed entries follow it in the log.
             self._snapshot_receiver.load(self.applier.state, ready.snapshot)
             self.applied_index, self.applied_term = ready.snapshot.index, ready.snapshot.term
             self.log.on_restored(ready.snapshot)
             self._notify_membership()
         dones, responses = self._apply(ready.committed) if ready.committed else ([], [])
+        # After applying, because a leader takes over the leases only with an entry of its own term.
         self._observe_leadership()
         for state in ready.read_states:
             self._reads.on_response(state.context, state.index)
+        # The callbacks run after the whole batch, because they may read and subscribe: the store, the hub and
+        # `applied_index` must agree by then.
         for done, applied in zip(dones, responses, strict=True):
             try:  # not `_respond`, which would cost a call for every request
                 done(applied)
@@ -492,6 +508,7 @@ class Member:
                 self._fail(read_done, None, error)
         if self.leadership.waiting:
             self.leadership.complete_transfers(self.now_tick)
+        # Completed revocations have made room for the next ones, which need not wait for a tick.
         if self.lessor.is_primary:
             self._revoke_expired()
 
@@ -501,10 +518,12 @@ class Member:
         The work is: unsynced watchers, physical compaction, moving cold records, sending and receiving snapshots, dropping
         log entries, and `deferred_calls`.
         """
+        # Every kind of work gets a step in each call, so that none can starve the others.
         more_watchers = self.hub.catch_up()
         more_compaction = self.store.compact_step()
         more_tiering = self._is_tiering_due = self._is_tiering_due and self.store.tier_step()
         more_log = self.log.step(self.now_tick, self.leadership.followers_lagging)
+        # Read before the step: the last step gives Raft a message, which needs another turn too.
         is_reading = self._snapshot_receiver.is_reading
         try:
             received = self._snapshot_receiver.step()
@@ -518,6 +537,7 @@ class Member:
             for done in waiters:
                 self._respond(done, Applied(self.store.revision))
         if self.deferred_calls:
+            # A call that adds itself again must wait for the next `background`, or the work would be unbounded.
             deferred_calls, self.deferred_calls = self.deferred_calls, []
             for call in deferred_calls:
                 self._run(call)
@@ -525,6 +545,7 @@ class Member:
 
     def stop(self, error: EtcdError | None = None) -> None:
         """Fails all pending and future requests with `error` (default: server stopped)."""
+        # Set first, so that a callback which retries its request is rejected instead of queued forever.
         self._stopped = error or StoppedError()
         waiters, self._compaction_waiters = self._compaction_waiters, []
         for done in self._proposals.pop_all() + waiters:
@@ -558,6 +579,7 @@ class Member:
         """Copies leader and term from raft, because every request reads them. Called after everything that may change them."""
         self.leader = self._node.leader
         self.term = self._header.term = self._node.term
+        # Only the loss of leadership cannot wait for `advance`: a former leader must not renew or revoke leases.
         if self.lessor.is_primary:
             self._observe_leadership()
 
@@ -584,6 +606,7 @@ class Member:
         if is_primary == self.lessor.is_primary:
             return
         if is_primary:
+            # Clients could not renew during the election, so their leases are extended by its timeout, as in etcd.
             self.lessor.promote(self.config.election_ticks)
             self._revoker = self._new_revoker()
         else:
@@ -616,6 +639,7 @@ class Member:
         self.propose(ops.MEMBER_ATTRIBUTES, payload, self._on_published)
 
     def _on_published(self, applied: Applied) -> None:
+        # The result is not needed: if the proposal failed, `is_published` stays false, and the next Ready proposes again.
         self._is_publishing = False
 
     def _apply(self, entries: list[Entry]) -> tuple[list[Done], list[Applied]]:
@@ -632,11 +656,13 @@ class Member:
         size = 0
         for entry in entries:
             data = entry[3]
+            # A new leader appends an empty entry, to commit the entries of earlier terms.
             if not data:
                 continue
             size += len(data)
             waiter = proposals.pop(data)
             if waiter is None:
+                # Another member proposed it, or its request has timed out. It is committed, so it is applied in any case.
                 applier.apply(data[0], data[ENTRY_HEADER_BYTES:], forwarded.pop(data, None) if forwarded else None)
             else:
                 done, parsed, _ = waiter
@@ -644,6 +670,7 @@ class Member:
                     applier.apply(data[0], b"" if parsed is not None else data[ENTRY_HEADER_BYTES:], parsed)
                 )
                 dones.append(done)
+        # Once for the batch, so that a watcher gets one delivery for all of its entries (decision 0003).
         self.hub.flush()
         self.applied_term, self.applied_index = entries[-1][:2]
         if self._replay_end:

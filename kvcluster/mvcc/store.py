@@ -105,6 +105,7 @@ class Store:
 
     def _end_txn(self, events: list[Event]) -> None:
         self._txn = None
+        # As in etcd, a transaction that changes nothing creates no revision. The history relies on it: it has no gaps.
         if events:
             self._history.append(tuple(events))
             self.revision += 1
@@ -124,6 +125,7 @@ class Store:
         key >= range_end. A `limit` <= 0 means no limit. Raises CompactedError below the compacted revision, and
         FutureRevisionError above the current one.
         """
+        # The current revision is the newest state, which can be read without visiting tombstones and old versions.
         if revision <= 0 or revision == self.revision:
             kvs, count, more = self._index.select_newest(key, range_end, limit, count_only)
         else:
@@ -185,6 +187,7 @@ class Store:
         return revisions
 
     def _event_of(self, kv: KeyValue) -> Event:
+        # Decided by revision, not by what is still stored, so that the progress of `compact_step` stays invisible.
         is_prev_visible = kv.mod_revision > self.compacted_revision
         prev = self._index.find_before(kv) if is_prev_visible else None
         return Event(PUT if kv.version else DELETE, kv, prev, True)
@@ -213,17 +216,20 @@ class Store:
             raise ValueError("budget must be at least 1 record")
         if self._holds:  # a walk may still be reading the content from before the last `adopt`
             return not self._compaction.is_done
+        # A snapshot reads only the current content, so the content from before `adopt` can be freed meanwhile.
         if self._compaction.is_done or self._is_held:
             return self._old_state.free(budget) or not self._compaction.is_done
         return self._compaction.step(self._index, self._history, self.compacted_revision, budget)
 
     def finish_compaction(self) -> None:
         """Runs the pending physical compaction to completion, unless a snapshot or a HistoryWalk delays it."""
+        # While it is delayed, `compact_step` reports more work without doing any, and the loop would never end.
         while not self._holds and not self._is_held and self.compact_step():
             pass
 
     def share_packed(self, key: bytes, revision: int, value: bytes, packed: Packed) -> None:
         """Replaces this value of `key` with the caller's compressed copy. Does nothing if the stored value differs."""
+        # The record of a cold key is only a decoded copy, so packing it would save nothing.
         self._index.promote(key)
         kv = self._index.find_at(key, revision)
         if kv is not None and not kv.is_packed and kv.value == value:
@@ -327,6 +333,7 @@ class Store:
         """
         if self._txn is not None:
             raise RuntimeError("a transaction is open")
+        # Dropping the last reference would free all records at once, which is a long pause in a large store.
         self._old_state.add(self._index, self._history)
         self._index, self._history = decoded.index, decoded.history
         self.revision, self.compacted_revision = decoded.revision, decoded.compacted_revision

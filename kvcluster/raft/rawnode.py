@@ -191,6 +191,7 @@ class RawNode:
         if raft.role is LEADER:
             leader_role.propose(raft, datas)
         elif raft.leader != NO_MEMBER:
+            # The leader assigns term and index. The message has no term either, because a proposal is valid in any term.
             entries = build_entries(0, 0, datas)
             raft.outbox.append(Message(PROP, raft.leader, raft.id, entries=entries))
         else:
@@ -306,6 +307,7 @@ class RawNode:
         if self._pending is not None:
             raise RuntimeError("the previous Ready has not been advanced")
         raft = self._raft
+        # Inputs only mark appends and heartbeats as due, so that all inputs of a turn share these messages.
         if raft.append_due or raft.heartbeat_due:
             replication.flush(raft)
         log = raft.log
@@ -315,11 +317,13 @@ class RawNode:
         must_sync = bool(unstable.entries) or unstable.snapshot is not None
         if before != (raft.term, raft.vote, log.committed):
             hard_state = raft.hard_state()
+            # Term and vote: a member that forgot them could vote twice in one term.
             must_sync = must_sync or hard_state[:2] != before[:2]
         messages, raft.outbox = raft.outbox, []
         read_states, raft.read_states = raft.read_states, []
         committed = log.next_committed(raft.config.max_committed_size_bytes)
         must_sync = must_sync or any(entry[2] for entry in committed)  # type CONF_CHANGE
+        # The entries are copied, because inputs before `advance` may append to the list.
         ready = Ready(hard_state, unstable.entries[:], unstable.snapshot, messages, committed, read_states, must_sync)
         self._pending = ready
         return ready
@@ -339,6 +343,7 @@ class RawNode:
             self._hard_state = ready.hard_state
         if ready.entries:
             last = ready.entries[-1]
+            # The term is needed, because a new leader may have replaced these entries while they were being written.
             log.unstable.stable_to(last.index, last.term)
         if ready.snapshot is not None:
             log.unstable.stable_snapshot_to(ready.snapshot.index)
@@ -347,6 +352,7 @@ class RawNode:
         if committed:
             log.applied = max(log.applied, committed[-1].index)
             if raft.uncommitted_bytes:
+                # Entries of earlier terms were never counted, so the difference can be negative.
                 raft.uncommitted_bytes = max(0, raft.uncommitted_bytes - payload_size(committed))
 
     # State.

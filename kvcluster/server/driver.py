@@ -124,6 +124,7 @@ class Driver:
         if self._timer is not None:
             self._timer.cancel()
         self.member.stop(error)
+        # The errors of the pending requests are written now, because the caller may close the connections next.
         self._flush()
         changed, self._changed = self._changed, []
         for future in changed:
@@ -133,6 +134,7 @@ class Driver:
 
     def fail(self, error: Exception) -> None:
         """Stops the member because of an error, which `failed` then raises."""
+        # Before `stop`, which would cancel the future.
         if not self.failed.done():
             self.failed.set_exception(error)
         self.stop()
@@ -224,6 +226,7 @@ class Driver:
         self.wake()
 
     def _turn(self) -> None:
+        # A turn may have been scheduled before the pause. `resume` schedules another.
         if self.is_paused:
             return
         if not self._is_running:
@@ -233,6 +236,7 @@ class Driver:
         self._is_scheduled = True  # `mark_dirty` needs no other turn, because the flush below writes the output
         try:
             self._drive()
+            # Cleared before the flush: a connection that drains resumes its watchers, and they need another turn.
             self._is_scheduled = False
             self._flush()
             self._do_background()
@@ -252,6 +256,7 @@ class Driver:
         member = self.member
         storage = self.storage
         disk = self.disk
+        # The Ready that waited for the disk comes first, because the member returns no other before its `advance`.
         if self._durable is not None:
             ready, self._durable = self._durable, None
             self._is_syncing = False
@@ -260,6 +265,7 @@ class Driver:
         while not self._is_syncing and rounds < MAX_READIES and member.has_ready():
             rounds += 1
             ready = member.ready()
+            # The entries follow the snapshot, and the commit index in the hard state may refer to both.
             if ready.snapshot is not None:
                 self.events.on_snapshot_received(ready.snapshot)
                 storage.apply_snapshot(ready.snapshot)
@@ -268,6 +274,7 @@ class Driver:
             if ready.hard_state is not None:
                 storage.set_hard_state(ready.hard_state)
             if disk is not None and ready.must_sync:
+                # Before the sync, so that the followers write to their disks at the same time.
                 self._send_early(ready)
                 is_small = ready.snapshot is None and payload_size(ready.entries) <= SMALL_BYTES
                 if not is_small or not disk.try_sync():
@@ -281,6 +288,7 @@ class Driver:
         member = self.member
         if self.disk is not None:
             self.disk.disarm_if_recovered()
+        # A Ready may be left after MAX_READIES. During a sync it has to wait, and `_on_synced` starts the next turn.
         if member.background() or (not self._is_syncing and member.has_ready()):
             self.wake()
         self._trimmer.observe(member.store.size_bytes)
@@ -292,6 +300,7 @@ class Driver:
             self.disk.save_snapshot()
 
     def _finish(self, ready: Ready) -> None:
+        # Sent before applying, so that the peers do not wait for this member's state machine.
         if ready.messages and self.peers is not None:
             self.peers.send(ready.messages)
         if not ready.committed:
@@ -325,9 +334,11 @@ class Driver:
 
     def _on_synced(self, ready: Ready) -> None:
         self._durable = ready
+        # Not `wake`, which would delay the responses by an iteration of the event loop.
         self._turn()
 
     def _flush(self) -> None:
+        # A flush may mark its connection again. That output belongs to the next turn.
         dirty, self._dirty = self._dirty, []
         for connection in dirty:
             try:

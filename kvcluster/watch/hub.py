@@ -97,6 +97,7 @@ class WatchHub:
         group.size += 1
         self._created += 1
         next_revision = start_revision or self.revision + 1
+        # If revision 1 is compacted, the watcher must keep it as its start, so that it gets the error.
         if next_revision == FIRST_REVISION and self._store.compacted_revision <= FIRST_REVISION:
             next_revision += 1  # the first revision has no events
         subscription = Subscription(receiver, tag, group, self._created, start_revision, next_revision)
@@ -166,6 +167,7 @@ class WatchHub:
         for event in events:
             is_delete = event.type == DELETE
             for group in find(event.kv.key):
+                # Unsynced watchers read this event from the history later, so it is not encoded for them now.
                 if not group.synced or (group.no_delete if is_delete else group.no_put):
                     continue
                 if not group.pending:
@@ -178,6 +180,7 @@ class WatchHub:
                 group.pending.append(wire)
                 self._pending_bytes += len(wire)
         if self._future:
+            # Flushed first, because a watcher that becomes synced would get the pending events from before its start.
             self.flush()
             self._start_future()
         elif self._pending_bytes >= self._limits.max_batch_bytes:
@@ -197,10 +200,12 @@ class WatchHub:
             group.pending = []
             for subscription in group.synced:
                 if not subscription.receiver.deliver(subscription, revision, events, count):
+                    # Marked after the loop, because that changes `group.synced`.
                     full.append(subscription)
         self._touched = []
         self._pending_bytes = 0
         if full:
+            # A receiver accepts all of a delivery or nothing, so these watchers continue after the previous flush.
             self._mark_unsynced(full, self._flushed + 1)
         self._flushed = self.revision
 
@@ -210,6 +215,8 @@ class WatchHub:
         Takes the watchers that have waited longest, and reads the history from the first watcher's next revision. All
         chosen watchers whose next revision is in the range read are served. The others keep their place at the front.
         """
+        # Otherwise a watcher that catches up here would get the pending events twice: from the history and from its
+        # group.
         self.flush()
         if not self._ready:
             return False
@@ -233,6 +240,7 @@ class WatchHub:
         chosen = [subscription for subscription in chosen if first <= subscription.next_revision < end]
         portions = collect_batches(chosen, self._table, first, batches, limits, self._store.wire_cache)
         for subscription in chosen:
+            # `_place` queues it again at the end, so that a watcher that is far behind cannot starve the others.
             del self._ready[subscription]
             portion = portions[(subscription.group, subscription.next_revision)]
             if portion.count and not subscription.receiver.deliver(
@@ -249,6 +257,7 @@ class WatchHub:
         Synced watchers may have missed revisions and become unsynced. No watcher loses an event or gets it twice.
         """
         self.flush()
+        # Before the switch, while `revision` is still the last one that these watchers have received.
         for subscription in self._all:
             if subscription.state is WatcherState.SYNCED:
                 subscription.group.remove_synced(subscription)
@@ -258,6 +267,7 @@ class WatchHub:
         self._store = store
         self.revision = self._flushed = store.revision
         self._start_future()
+        # The snapshot may have no new revision. Watchers that have missed nothing must leave the queue.
         for subscription in list(self._ready):
             if subscription.next_revision > self.revision:
                 del self._ready[subscription]

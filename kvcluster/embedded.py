@@ -71,10 +71,17 @@ from kvcluster.rpc import RpcServices
 from kvcluster.watch import Subscription, WatcherState
 
 YIELD_EVERY = 100
+"""A lower value spends more iterations of the event loop on reads; a higher one keeps other tasks waiting longer."""
 BACKOFF_S = 0.02
-"""The backoff before retrying a read that failed because the leader changed."""
+"""The backoff before retrying a read that failed because the leader changed.
+
+It only prevents a busy loop, so it is far below an election timeout.
+"""
 PROGRESS_RETRY_S = 0.1
-"""The retry interval of a progress notification, for a watcher that waits for a member or for its start revision."""
+"""The retry interval of a progress notification, for a watcher that waits for a member or for its start revision.
+
+It is that of the remote client (client/watch.py).
+"""
 PROGRESS_INTERVAL_S = 600.0
 """etcd's --watch-progress-notify-interval."""
 

@@ -28,7 +28,10 @@ from kvcluster.process.user_files import read_file, read_text_file
 from kvcluster.security.trust import build_client_context, load_certificate
 
 PLUGIN_TIMEOUT_S = 60.0
-"""The timeout of an exec plugin."""
+"""The timeout of an exec plugin.
+
+It allows for a login at an identity provider. After it, loading fails with KubeconfigError.
+"""
 
 
 class KubeconfigError(Exception):

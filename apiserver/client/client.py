@@ -37,7 +37,9 @@ PATCH_MEDIA_TYPES = {
     "apply": "application/apply-patch+yaml",
 }
 MAX_THROTTLED_RETRIES = 10
+"""As in client-go. After these retries, the 429 is raised."""
 PAGE_SIZE = 500
+"""defaultPageSize of client-go's pager. Larger pages need fewer requests, but more memory and time for each."""
 
 _JSON = (("Content-Type", "application/json"),)
 _PARTIAL = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"

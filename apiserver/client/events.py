@@ -22,11 +22,15 @@ from kvcluster.timing.timers import LoopClock, TimerClock
 log = logging.getLogger(__name__)
 
 MAX_QUEUED = 10_000
+"""Ten times client-go's maxQueuedEvents, so that the events of 10,000 pods that start together fit."""
 MAX_CONCURRENT_WRITES = 64
 """Matches the scheduler's concurrent binds. With a lower limit, the scheduler's events pile up and are dropped."""
 MAX_MESSAGE = 1024
+"""The API's limit on the note of an Event (NoteLengthLimit). Longer messages are truncated."""
 ATTEMPTS = 12
+"""client-go's maxTriesPerEvent. An Event is dropped after an outage of two minutes."""
 RETRY_S = 10.0
+"""client-go's defaultSleepDuration."""
 
 
 @dataclass(slots=True)
@@ -237,11 +241,18 @@ def reference_to(obj: Object) -> Object:
 
 PREFIX = "(combined from similar events): "
 AGGREGATE_MAX_EVENTS = 10
+"""client-go's defaultAggregateMaxEvents."""
 AGGREGATE_INTERVAL_S = 600.0
+"""client-go's defaultAggregateIntervalInSeconds."""
 BURST = 25
+"""client-go's defaultSpamBurst. Further events about the object are dropped."""
 REFILL_S = 300.0
+"""The inverse of client-go's defaultSpamQPS."""
 MAX_CACHED = 4096
-"""The capacity of each LRU cache."""
+"""The capacity of each LRU cache.
+
+It is client-go's maxLruCacheEntries. The duplicate of an evicted entry becomes a new Event.
+"""
 
 Key = tuple[str, ...]
 V = TypeVar("V")

@@ -22,7 +22,12 @@ USER_AGENT = "kvcluster-apiserver/0.1"
 REQUEST_TIMEOUT_S = 70.0
 """Slightly longer than the server's own 60 s timeout, so that its 504 arrives first."""
 CONNECT_TIMEOUT_S = 10.0
+"""It allows for three retransmitted SYNs (after 1, 3 and 7 s). Then the request fails."""
 WATCH_GRACE_S = 30.0
+"""How long a watch may outlast its timeoutSeconds.
+
+A server that is alive ends it in time, so then the connection counts as dead.
+"""
 
 
 class HttpResponse(NamedTuple):

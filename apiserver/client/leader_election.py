@@ -24,7 +24,9 @@ log = logging.getLogger(__name__)
 
 LEASES, NAMESPACE = "coordination.k8s.io/v1/leases", "kube-system"
 LEASE_DURATION_S = 15
+"""These three values are the defaults of kube-controller-manager's --leader-elect-* flags."""
 RENEW_DEADLINE_S = 10.0
+"""The 5 s below the lease's duration are the time that a leader has to stop."""
 RETRY_PERIOD_S = 2.0
 
 

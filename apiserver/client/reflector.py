@@ -37,12 +37,17 @@ from kvcluster.timing.timers import TimerClock
 log = logging.getLogger(__name__)
 
 INITIAL_BACKOFF_S = 0.8
+"""The three values of the backoff are those of client-go's reflector (defaultBackoffInit, …Max and …Reset)."""
 MAX_BACKOFF_S = 30.0
 RESET_AFTER_S = 120.0
 SHORT_WATCH_S = 1.0
+"""As in client-go, a watch that ends sooner without an event counts as failed, which prevents a busy loop."""
 TOO_MANY_REQUESTS = 429
 WATCH_TIMEOUT_S = 300
-"""Each watch requests a timeout between this and twice this, so that watches do not all expire together."""
+"""Each watch requests a timeout between this and twice this, so that watches do not all expire together.
+
+It is client-go's defaultMinWatchTimeout.
+"""
 
 
 class ObjectReceiver(Protocol):

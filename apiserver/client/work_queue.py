@@ -25,12 +25,14 @@ from kvcluster.timing.timers import TimerClock, TimerHandle
 Key = TypeVar("Key", bound=Hashable)
 
 BASE_DELAY_S = 0.005
+"""The first and the maximum backoff are those of client-go's DefaultControllerRateLimiter."""
 MAX_DELAY_S = 1000.0
 OUTAGE_DELAY_S = 60.0
 """The maximum backoff after a server error.
 
 Upstream needs no such limit: a controller manager loses its leader lease in a long outage and restarts, which resets
-every backoff.
+every backoff. With this value, the work resumes within a minute, and a server that is down gets one request a minute for
+each key.
 """
 
 

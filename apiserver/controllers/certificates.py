@@ -35,14 +35,20 @@ KUBELET_SERVING, LEGACY = "kubernetes.io/kubelet-serving", "kubernetes.io/legacy
 SIGNERS = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING, LEGACY)
 
 MAX_S = 365 * 86_400
+"""kube-controller-manager's --cluster-signing-duration. A longer request is shortened."""
 MIN_S = 600
+"""The lowest spec.expirationSeconds that the API accepts."""
 SHORT_LIVED_S = 8 * 3600
 """The longest lifetime of a short-lived certificate, in seconds.
 
-All certificates are backdated by 5 minutes. Longer-lived ones also expire 5 minutes earlier.
+All certificates are backdated by 5 minutes. Longer-lived ones also expire 5 minutes earlier. Both values are those of
+upstream's signer.
 """
 DECIDED_RETENTION_S, PENDING_RETENTION_S = 3600.0, 86_400.0
-"""The retention periods of decided (approved, denied or failed) CSRs and of pending CSRs, in seconds."""
+"""The retention periods of decided (approved, denied or failed) CSRs and of pending CSRs, in seconds.
+
+They are those of upstream's CSR cleaner.
+"""
 
 NODE_PREFIX, NODE_GROUP = "system:node:", "system:nodes"
 _KEY_USAGES = {"digital signature", "key encipherment"}

@@ -78,6 +78,9 @@ class Controller(ABC):
                 print(key, "exists" if key in self.pods.store else "is gone")
     """
 
+    # The default of most of kube-controller-manager's --concurrent-*-syncs flags. Workers are tasks of one event loop, so
+    # they only overlap requests: controllers with bursts of keys have more, and those with few keys fewer. Further keys
+    # wait in the queue.
     workers = 5
 
     def __init__(self, context: ControllerContext, **delays_s: float) -> None:

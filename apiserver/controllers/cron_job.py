@@ -32,9 +32,14 @@ CRON_JOBS = "batch/v1/cronjobs"
 JOBS = "batch/v1/jobs"
 SCHEDULED_AT = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 MANY_MISSED = 100
+"""As upstream, more missed times than this cause a warning Event."""
 MAX_COUNTED = 1000
+"""Missed times are counted one by one, and a clock may jump by years. Any value above MANY_MISSED gives the same warning."""
 NEXT_DELTA_S = 0.1
-"""The delay after the scheduled time at which the CronJob is reconciled, to allow for clock skew."""
+"""The delay after the scheduled time at which the CronJob is reconciled, to allow for clock skew.
+
+Upstream: nextScheduleDelta.
+"""
 
 
 class CronJobController(ObjectController):

@@ -30,7 +30,10 @@ from apiserver.objects.meta import label_selector_of
 from kvcluster.timing.clock import backoff_s
 
 INITIAL_BACKOFF_S, MAX_BACKOFF_S = 1.0, 900.0
-"""The backoff before a failed daemon pod is replaced. It doubles per failure, and resets after 30 minutes."""
+"""The backoff before a failed daemon pod is replaced. It doubles per failure, and resets after 30 minutes.
+
+The values are those of upstream's failedPodsBackoff.
+"""
 
 
 class DaemonSetController(PodOwnerController):

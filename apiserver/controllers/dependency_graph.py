@@ -30,7 +30,10 @@ log = logging.getLogger(__name__)
 
 FOREGROUND = "foregroundDeletion"
 SYNC_S = 30.0
-"""The timeout for the initial sync of new resources, so that an unlistable resource does not block the others."""
+"""The timeout for the initial sync of new resources, so that an unlistable resource does not block the others.
+
+It equals the sync period of upstream's garbage collector.
+"""
 CRDS = ("apiextensions.k8s.io", "customresourcedefinitions")
 IGNORED = {("", "events"), ("events.k8s.io", "events")}
 """The resources that are ignored, as upstream. Events are numerous, short-lived and have no owners."""

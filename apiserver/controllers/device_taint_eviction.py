@@ -33,7 +33,7 @@ from apiserver.objects.placement import (
 SLICES = "resource.k8s.io/v1/resourceslices"
 RULES = "resource.k8s.io/v1/devicetaintrules"
 STATUS_S = 10.0
-"""The minimum interval between status updates of a DeviceTaintRule, in seconds."""
+"""The minimum interval between status updates of a DeviceTaintRule, in seconds. Upstream: ruleStatusPeriod."""
 _IN_PROGRESS = "EvictionInProgress"
 _POOL = "device-pool"
 

@@ -42,6 +42,7 @@ from apiserver.objects.meta import (
 PDBS = "policy/v1/poddisruptionbudgets"
 PODS = "pods"
 DISRUPTED_S = 120.0
+"""Upstream's DeletionTimeout. After it, an evicted pod that still exists counts as healthy again."""
 
 _SCALED = {
     ("apps", "ReplicaSet"): "apps/v1/replicasets",

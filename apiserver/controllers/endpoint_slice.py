@@ -38,8 +38,12 @@ MANAGER = "endpointslice-controller.k8s.io"
 HEADLESS = "service.kubernetes.io/headless"
 
 MAX_ENDPOINTS = 100
+"""kube-controller-manager's --max-endpoints-per-slice. Further endpoints go into another slice."""
 ENDPOINTS_SHARE = 0.2
-"""The fraction of `batch_period_s` that applies here. It is small because routing depends on prompt updates."""
+"""The fraction of `batch_period_s` that applies here. It is small because routing depends on prompt updates.
+
+With 10,000 pods, the delay is 0.2 s.
+"""
 
 
 class EndpointSliceController(Controller):

@@ -22,7 +22,10 @@ LEADER = "control-plane.alpha.kubernetes.io/leader"
 """The annotation of Endpoints that serve as a legacy leader election lock. These are not mirrored."""
 NOT_COPIED = ("endpoints.kubernetes.io/last-change-trigger-time", "kubectl.kubernetes.io/last-applied-configuration")
 MAX_ADDRESSES = 1000
-"""The maximum number of mirrored addresses per subset. An Event reports any excess."""
+"""The maximum number of mirrored addresses per subset. An Event reports any excess.
+
+Upstream: --mirroring-max-endpoints-per-subset.
+"""
 
 
 class EndpointSliceMirroringController(ObjectController):

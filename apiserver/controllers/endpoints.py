@@ -31,6 +31,7 @@ MANAGED_BY = "endpoints.kubernetes.io/managed-by"
 MANAGER = "endpoint-controller"
 OVER_CAPACITY = "endpoints.kubernetes.io/over-capacity"
 MAX_ADDRESSES = 1000
+"""maxCapacity of upstream's controller."""
 
 
 class EndpointsController(Controller):

@@ -31,7 +31,12 @@ ORPHAN = "orphan"
 
 REDISCOVER = "*"
 REDISCOVER_S = 30.0
+"""The period of upstream's discovery. A new resource that is no CRD is noticed up to this much later."""
 REDISCOVER_SOON_S = 0.3
+"""The delay after a change of a CRD.
+
+The server needs a moment to serve it, and CRDs that are applied together share one discovery.
+"""
 
 
 class _InvalidOwnerNamespaceError(Exception):

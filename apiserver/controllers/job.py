@@ -41,7 +41,10 @@ from apiserver.objects.meta import format_time
 JOBS = "batch/v1/jobs"
 MANAGER = "kubernetes.io/job-controller"
 RECHECK_S = 1.0
-"""The delay before a Job rechecks pods that it could not delete because they had changed."""
+"""The delay before a Job rechecks pods that it could not delete because they had changed.
+
+The informer has normally seen the change by then. If not, the Job is checked again.
+"""
 _POINTERS = ("ready", "terminating", "uncountedTerminatedPods", "failedIndexes")
 """Status fields that are written even if empty, because they are pointers in Kubernetes' Go type."""
 

@@ -14,6 +14,7 @@ from apiserver.objects.meta import parse_time
 from kvcluster.timing.clock import backoff_s
 
 INITIAL_BACKOFF_S, MAX_BACKOFF_S = 10.0, 600.0
+"""Upstream's DefaultJobPodFailureBackOff and MaxJobPodFailureBackOff."""
 
 
 class JobBackoff(NamedTuple):

@@ -13,6 +13,7 @@ COMPLETION_INDEX = "batch.kubernetes.io/job-completion-index"
 FAILURE_COUNT = "batch.kubernetes.io/job-index-failure-count"
 IGNORED_FAILURE_COUNT = "batch.kubernetes.io/job-index-ignored-failure-count"
 MAX_INDEXES = 1_000_000
+"""Indexes are expanded into a set, so an interval of billions would exhaust the memory. Higher ones are ignored."""
 
 
 def index_of(pod: Object) -> int | None:

@@ -37,6 +37,7 @@ from kvcluster.process.private_dir import remove_dir
 CLASS_NAME = "standard"
 PROVISIONER = "nodes.kvcluster/local-directory"
 RETRY_S = 15.0
+"""The backoff after a directory could not be created. It equals the resync period of PVCs (volume_binder.py)."""
 _CLASS_KEY = ""
 _SIMULATED_DIR = Path("/simulated")
 _EXTERNAL_NODE_DIR = Path("/var/lib/kvcluster/volumes")

@@ -22,7 +22,9 @@ NAMESPACES = "namespaces"
 FINALIZER = "kubernetes"
 
 RETRY_S = 0.2
+"""The first wait for content that is still terminating. It is short, because tests wait for their namespaces to go."""
 MAX_RETRY_S = 5.0
+"""Each attempt lists the content again, so a stuck namespace is checked rarely. It goes up to this much after its content."""
 
 
 class _Blockers(NamedTuple):

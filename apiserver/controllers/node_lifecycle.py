@@ -38,11 +38,19 @@ PODS = "pods"
 LEASE_NAMESPACE = "kube-node-lease"
 
 GRACE_S = 50.0
+"""kube-controller-manager's --node-monitor-grace-period: five missed renewals of a node's Lease."""
 STARTUP_GRACE_S = 60.0
+"""kube-controller-manager's --node-startup-grace-period."""
 LATE_S = 7.0
-"""A check that runs this many seconds late indicates an outage of the controller, not just a busy host."""
+"""A check that runs this many seconds late indicates an outage of the controller, not just a busy host.
+
+It is below the renew deadline (10 s) at which upstream's controller would lose its leadership.
+"""
 BATCH_PERIOD_S = 1.0
-"""The period, in seconds, within which failed nodes are evaluated together before any eviction starts."""
+"""The period, in seconds, within which failed nodes are evaluated together before any eviction starts.
+
+Otherwise the first nodes of a failed zone would be evicted before the zone counts as unhealthy.
+"""
 NOT_READY = "node.kubernetes.io/not-ready"
 UNREACHABLE = "node.kubernetes.io/unreachable"
 UNSCHEDULABLE = "node.kubernetes.io/unschedulable"

@@ -15,8 +15,11 @@ from apiserver.client import Object
 from apiserver.objects.placement import topology_labels
 
 NORMAL_INTERVAL_S, SECONDARY_INTERVAL_S = 10.0, 100.0
+"""The inverses of kube-controller-manager's --node-eviction-rate and --secondary-node-eviction-rate."""
 LARGE_ZONE_NODES = 50
+"""Upstream's --large-cluster-size-threshold. In an unhealthy zone up to this size, evictions stop."""
 UNHEALTHY_ZONE_THRESHOLD = 0.55
+"""Upstream's --unhealthy-zone-threshold: the share of unready nodes from which evictions slow down or stop."""
 
 Zone = tuple[tuple[str, str], ...]
 

@@ -21,15 +21,19 @@ from apiserver.objects.meta import deep_copy
 from kvcluster.timing.clock import Clock
 
 EXPIRY_S = 300.0
+"""Upstream's ExpectationsTimeout. If an event was missed, the owner is stuck for this long."""
 
 PODS = "pods"
 BURST = 500
-"""The maximum number of creations or deletions in one reconcile."""
+"""The maximum number of creations or deletions in one reconcile.
+
+It is upstream's BurstReplicas. The rest follows in the next one.
+"""
 MAX_REQUESTS = 64
 """The maximum number of concurrent pod requests, as backpressure for the scheduler and the nodes.
 
-Thousands of pending pods take memory, and are decoded again at each step. The limit is divided among the
-owners, so that no owner waits for another's requests.
+Thousands of pending pods take memory, and are decoded again at each step. The limit is divided among the owners, so that
+no owner waits for another's requests. It equals the scheduler's default `max_bindings`.
 """
 
 Item = TypeVar("Item")

@@ -24,9 +24,11 @@ from apiserver.controllers.pods import index_by_node, node_name_of, oldest_first
 PODS = "pods"
 NODES = "nodes"
 QUARANTINE_S = 40.0
+"""Upstream's quarantineTime."""
 THRESHOLD = 12_500
 """The default of kube-controller-manager's --terminated-pod-gc-threshold."""
 CHECK_S = 20.0
+"""Upstream's gcCheckPeriod."""
 FINISHED = "*"
 """The queue key that triggers a count of the finished pods, every CHECK_S."""
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"

@@ -29,6 +29,10 @@ from apiserver.features import is_enabled
 from apiserver.objects.meta import format_time
 
 PROGRESS_S = 1.0
+"""A status may be this much out of date while pods are created.
+
+Each write also reconciles the Deployment, so more would slow down a large rollout.
+"""
 
 
 class ReplicaSetController(PodOwnerController):

@@ -28,18 +28,30 @@ QUOTAS = "resourcequotas"
 CLASSES = "resource.k8s.io/v1/deviceclasses"
 CRDS = "apiextensions.k8s.io/v1/customresourcedefinitions"
 BATCH_PERIOD_S = 0.1
-"""The period, in seconds, within which deletions are batched into one recount."""
+"""The period, in seconds, within which deletions are batched into one recount.
+
+Freed quota becomes available this much later; a shorter period lists the objects more often.
+"""
 CHECK_S = 0.5
-"""The delay, in seconds, of the recount after a status change. Every created object changes the quota's status."""
+"""The delay, in seconds, of the recount after a status change. Every created object changes the quota's status.
+
+So a burst of creations costs two recounts a second.
+"""
 REDISCOVER_S = 10.0
-"""The interval at which discovery is retried for a resource that is not served."""
+"""The interval at which discovery is retried for a resource that is not served.
+
+The objects of a new CRD are counted up to this much later.
+"""
 _FULL_OBJECT_RESOURCES = ("pods", "services", "persistentvolumeclaims", RESOURCE_CLAIMS)
 """The resources whose usage depends on the content of the objects, not only on their number."""
 
 _COUNTED_STATUS = ("phase", "allocatedResources", "currentVolumeAttributesClassName", "modifyVolumeStatus")
 """The status fields that the usage depends on."""
 RESYNC_S = 300.0
-"""The resync period. A pod on a lost node stops counting when its grace period expires, without any event."""
+"""The resync period. A pod on a lost node stops counting when its grace period expires, without any event.
+
+The value is upstream's --resource-quota-sync-period.
+"""
 
 
 class ResourceQuotaController(Controller):

@@ -24,6 +24,7 @@ REVISION_LABEL = "controller-revision-hash"
 """The label that names the revision that a pod was created from. The revisions of DaemonSets have it too."""
 HASH_LABEL = "controller.kubernetes.io/hash"
 MAX_COLLISIONS = 16
+"""Names that one reconcile tries. Even one collision is rare, so this only ends the loop; then it fails with a Conflict."""
 
 
 class RevisionHistory(NamedTuple):

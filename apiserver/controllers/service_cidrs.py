@@ -22,7 +22,10 @@ from apiserver.objects.placement import (
 )
 
 DELETION_GRACE_S = 5.0
-"""The time for which a deleted ServiceCIDR is kept, so that all API servers stop allocating from it."""
+"""The time for which a deleted ServiceCIDR is kept, so that all API servers stop allocating from it.
+
+It must outlast the lag of their caches. Upstream's deletionGracePeriod is 10 s.
+"""
 _READY = {"type": "Ready", "status": "True", "reason": "", "message": "Kubernetes Service CIDR is ready"}
 _TERMINATING = {
     "type": "Ready",

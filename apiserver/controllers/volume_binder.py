@@ -54,7 +54,7 @@ IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"
 STORAGE_PROVISIONERS = ("volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner")
 """The annotations that name a PVC's provisioner. A provisioner may read either."""
 RESYNC_S = 15.0
-"""The delay before an Event reports that a PVC's pod is still not scheduled."""
+"""The delay before an Event reports that a PVC's pod is still not scheduled. It is upstream's --pvclaimbinder-sync-period."""
 _IS_BETA_DEFAULT = "storageclass.beta.kubernetes.io/is-default-class"
 _PRE_RESIZE_CAPACITY = "volume.alpha.kubernetes.io/pre-resize-capacity"
 _LOST = "Data on the volume is lost!"

@@ -20,8 +20,12 @@ ANNOTATIONS = ("service.kubernetes.io/topology-aware-hints", "service.kubernetes
 ZONE = "topology.kubernetes.io/zone"
 CONTROL_PLANE = {"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"}
 MAX_OVERLOAD = 0.2
+"""Upstream's overloadThreshold. If it cannot be met, the Service gets no hints."""
 NODES_DELAY_S = 1.0
-"""The batch period for node changes, in seconds."""
+"""The batch period for node changes, in seconds.
+
+Nodes often change together, and each change affects every Service with hints. Hints lag by this much.
+"""
 
 
 class NoHintsError(ValueError):

@@ -34,8 +34,12 @@ from apiserver.diagnosis.crash_logs import BackgroundCrashLogs
 from apiserver.diagnosis.health import check_health
 
 HEARTBEAT_S = 1.0
+"""Each heartbeat polls the cluster's health. So this is both the delay until an outage shows, and the rate of that load."""
 IDLE_FACTOR = 10
-"""A rate limit: diagnosing unready objects may take at most 1/IDLE_FACTOR of the time."""
+"""A rate limit: diagnosing unready objects may take at most 1/IDLE_FACTOR of the time.
+
+In a large cluster, the list of problems is therefore updated less often.
+"""
 
 Message = dict[str, Any]
 

@@ -25,6 +25,7 @@ from apiserver.objects.meta import decode_json, encode
 from apiserver.protocols.capability_url import CapabilityUrl
 
 LOG_LINES = 500
+"""The past lines that a log starts with: about ten screens. Older ones need `kubectl logs`."""
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",

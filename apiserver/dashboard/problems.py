@@ -24,10 +24,14 @@ from apiserver.diagnosis.report import describe_unlisted
 from apiserver.diagnosis.verdicts import Problem, Severity
 
 MAX_ROWS = 50
+"""More rows than anyone reads. The rest, which are the least severe, are only counted."""
 MAX_KEYS = 1000
 """The maximum number of objects and pods in a row; the rest is omitted. The diagram never shows more pods individually."""
 MIN_MERGED = 3
-"""This many objects with the same reason and detail share a row, such as the workloads of a failed node."""
+"""This many objects with the same reason and detail share a row, such as the workloads of a failed node.
+
+Two are as easy to read in rows of their own.
+"""
 
 
 def summarize_problems(problems: Iterable[Problem], unlisted: Sequence[str] = ()) -> dict[str, Any]:

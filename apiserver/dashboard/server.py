@@ -13,6 +13,10 @@ from apiserver.protocols.capability_url import HOST, CapabilityUrl
 from kvcluster.process.listening import BACKLOG
 
 SHUTDOWN_S = 0.2
+"""How long a stop waits for requests.
+
+Event streams never finish by themselves, so a longer wait would only delay the exit.
+"""
 
 
 class DashboardServer:

@@ -21,6 +21,7 @@ from apiserver.diagnosis.verdicts import Diagnosis
 from apiserver.errors import ServerUnreachableError, StatusError
 
 MIN_INTERVAL_S, MAX_INTERVAL_S = 5.0, 60.0
+"""A poll lists many kinds, so it must be rare. Changes of these kinds show up to this much later."""
 IDLE_FACTOR = 20
 """A rate limit: between those bounds, polling takes at most 1/IDLE_FACTOR of the time."""
 

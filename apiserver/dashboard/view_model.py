@@ -33,6 +33,7 @@ WATCHED = {
 ZONE = "topology.kubernetes.io/zone"
 REVISION = "deployment.kubernetes.io/revision"
 MAX_LISTED = 100
+"""A Service with more ready pods does not list them, because the list would be sent again whenever one of them changes."""
 HASH = "controller-revision-hash"
 
 Item = Mapping[str, Any]

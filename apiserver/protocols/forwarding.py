@@ -13,11 +13,13 @@ from ipaddress import IPv4Address, IPv4Network
 from kvcluster.process.listening import BACKLOG
 
 _CHUNK_BYTES = 1 << 18
+"""The most that asyncio receives from a socket at once, so a larger value would gain nothing."""
 _MAX_DATAGRAM_BYTES = 65536
 MAX_CLIENTS = 256
 """The maximum number of clients of one UDP port.
 
-UDP is connectionless, so at the limit a new client evicts the least recently used client.
+UDP is connectionless, so at the limit a new client evicts the least recently used client. Each client needs a socket, and
+this is a quarter of the usual limit of 1,024 open files.
 """
 
 POD_CLIENTS = IPv4Network("127.244.0.0/16")

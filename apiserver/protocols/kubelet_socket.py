@@ -23,6 +23,7 @@ SOCKET_NAME = "kubelet.sock"
 """The only socket name that the API server connects to, so that a modified Node cannot redirect it elsewhere."""
 
 PROBE_S = 1.0
+"""The probe blocks its caller, so it is short. A kubelet that accepts no connection within it counts as unreachable."""
 
 
 def socket_annotations(path: str) -> dict[str, str]:

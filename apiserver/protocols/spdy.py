@@ -31,9 +31,17 @@ HEADERS = 8
 VERSION = 3
 FIN = 1
 MAX_FRAME_BYTES = 1024 * 1024
+"""A frame is buffered whole, and the format allows 16 MiB.
+
+kubectl copies data in pieces of 32 KiB; a frame above this limit is an error.
+"""
 MAX_HEADER_BYTES = 16 * 1024
+"""The limit after decompression, against zlib bombs. Real streams have a few short headers; more is an error."""
 MAX_HEADERS = 64
-"""The maximum number of headers parsed per stream. A few compressed bytes can contain thousands of empty ones."""
+"""The maximum number of headers parsed per stream. A few compressed bytes can contain thousands of empty ones.
+
+Real streams have fewer than ten; further ones are ignored.
+"""
 
 _NAMES = """options head post put delete trace accept accept-charset accept-encoding accept-language accept-ranges age allow
 authorization cache-control connection content-base content-encoding content-language content-length content-location content-md5

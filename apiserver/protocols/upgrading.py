@@ -12,7 +12,12 @@ from typing import NamedTuple
 from aiohttp import web
 
 BUFFER_BYTES = 64 * 1024
+"""The default buffer limit of asyncio's streams. A peer that sends faster than we read is paused."""
 LINGER_S = 5.0
+"""How long the other side may take to finish.
+
+Closing sooner could discard its last data; a peer that never closes holds the connection this long.
+"""
 
 
 class UpgradedConnection(NamedTuple):

@@ -26,7 +26,8 @@ from apiserver.scheduler.pod_info import PodInfo, PodKey
 MIN_CHANGES = 10
 """The minimum length of the change log. Otherwise the log keeps about as many entries as there are nodes.
 
-With more changes than that, a full scan is cheaper.
+With more changes than that, a full scan is cheaper. The minimum keeps a cluster of a few nodes from scanning after nearly
+every pod.
 """
 MAX_PRIORITY = 2**31 - 1
 

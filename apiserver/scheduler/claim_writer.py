@@ -16,7 +16,10 @@ from apiserver.scheduler.pod_info import PodInfo
 from kvcluster.timing.clock import Clock
 
 ATTEMPTS = 5
-"""The maximum number of attempts for a write that fails with a Conflict."""
+"""The maximum number of attempts for a write that fails with a Conflict.
+
+It is that of client-go's retry.DefaultRetry. The last Conflict is raised.
+"""
 
 
 class BindingError(Exception):

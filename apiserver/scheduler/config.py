@@ -83,13 +83,16 @@ class SchedulerConfig(NamedTuple):
     """
 
     profiles: tuple[ProfileConfig, ...] = (ProfileConfig(),)
+    # kube-scheduler's podInitialBackoffSeconds, podMaxBackoffSeconds and --pod-max-in-unschedulable-pods-duration.
     initial_backoff_s: float = 1.0
     max_backoff_s: float = 10.0
     max_unschedulable_s: float = 300.0
     seed: int = 0
     plugins: Sequence[Plugin | type[Plugin] | WeightedPlugin | str] = ()
     extenders: tuple[ExtenderConfig, ...] = ()
+    # Enough concurrent writes to share the store's commits. At the limit, scheduling waits.
     max_bindings: int = 64
+    # Far above the time of a working plugin, even on a busy host. No other pod is scheduled meanwhile.
     plugin_limit_s: float = 5.0
 
     def __repr__(self) -> str:

@@ -42,11 +42,20 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 MANY_COMPARISONS = 50_000
-"""The limit on rules × nodes. Above it, the evaluation yields to the event loop between nodes."""
+"""The limit on rules × nodes. Above it, the evaluation yields to the event loop between nodes.
+
+That is ten rules on 5,000 nodes, so ordinary pods avoid the cost of yielding.
+"""
 MAX_NAMED = 10
-"""The maximum number of nodes that a pod's affinity may list by name. With more, all nodes are evaluated."""
+"""The maximum number of nodes that a pod's affinity may list by name. With more, all nodes are evaluated.
+
+The usual case is a DaemonSet's pod, which names one. For long lists, the cached class is cheaper.
+"""
 MAX_CLASSES = 64
-"""The size of the LRU cache of equivalence classes."""
+"""The size of the LRU cache of equivalence classes.
+
+Each holds state for all nodes, so more take memory. A pod of an evicted class needs a new scan of the nodes.
+"""
 
 
 class ScheduleResult(NamedTuple):

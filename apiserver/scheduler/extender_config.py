@@ -62,6 +62,7 @@ class ExtenderConfig(NamedTuple):
     preempt_verb: str = ""
     bind_verb: str = ""
     weight: int = 1
+    # kube-scheduler's DefaultExtenderTimeout.
     timeout_s: float = 5.0
     sends_names: bool = False
     resources: tuple[str, ...] = ()

@@ -19,7 +19,7 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 MAX_NODE_SCORE = 100
-"""The highest score of a node. The lowest is 0."""
+"""The highest score of a node. The lowest is 0. It is upstream's MaxNodeScore, so that weights mean the same."""
 
 CycleState = dict[str, Any]
 """Values that plugins keep during one attempt to schedule a pod, each under its own name."""

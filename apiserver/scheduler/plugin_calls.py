@@ -18,7 +18,10 @@ from apiserver.scheduler.framework import MAX_NODE_SCORE, Code, Status, error
 log = logging.getLogger(__name__)
 
 BINDING_LIMIT_S = 600.0
-"""The timeout of each async method of a plugin, unless the plugin sets its own `binding_limit_s`."""
+"""The timeout of each async method of a plugin, unless the plugin sets its own `binding_limit_s`.
+
+It equals the longest wait of an upstream plugin by default: bindTimeoutSeconds of VolumeBinding.
+"""
 
 
 class PluginFailure(Exception):

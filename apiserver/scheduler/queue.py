@@ -35,7 +35,10 @@ from kvcluster.timing.clock import Clock, backoff_s
 
 ANY_EVENT = "*"
 REPORT_EVERY_S = 10.0
-"""The minimum interval, in seconds, between reports of a new reason for a group of equivalent unschedulable pods."""
+"""The minimum interval, in seconds, between reports of a new reason for a group of equivalent unschedulable pods.
+
+It equals the default maximum backoff. A reason may be out of date for this long.
+"""
 
 
 def _event_type(event: str) -> str:

@@ -21,6 +21,7 @@ from apiserver.scheduler.pod_info import PodInfo, PodKey
 log = logging.getLogger(__name__)
 
 WRITERS = 4
+"""It is a small share of the 64 concurrent bindings, which matter more. Further reports wait in the queue."""
 
 
 def scheduler_recorder(client: Client, clock: TimerClock) -> EventRecorder:

@@ -43,9 +43,15 @@ from kvcluster.process.tasks import Tasks, cancel_tasks
 log = logging.getLogger(__name__)
 
 SLOW_BINDING_S = 1.0
-"""The seconds after which a binding stops counting towards `max_bindings`, as when it waits for a volume."""
+"""The seconds after which a binding stops counting towards `max_bindings`, as when it waits for a volume.
+
+An ordinary binding is one write, and takes far less. Without this limit, waiting pods could stop all scheduling.
+"""
 PODS_PER_TURN = 32
-"""The number of scheduling cycles after which the scheduler yields to the event loop."""
+"""The number of scheduling cycles after which the scheduler yields to the event loop.
+
+It is half of the default `max_bindings`. More would delay bindings and events; fewer would batch fewer writes.
+"""
 
 
 class Scheduler:

@@ -22,8 +22,12 @@ if TYPE_CHECKING:
 Object = dict[str, Any]
 
 MAX_EXPLAINED = 100
-"""The maximum number of nodes whose devices are explained for an unschedulable pod."""
+"""The maximum number of nodes whose devices are explained for an unschedulable pod.
+
+Each costs a search, and a sample is enough to find the frequent reasons.
+"""
 MAX_LINES = 3
+"""The reasons shown for a pod. Rarer ones are omitted, so that the message stays readable."""
 
 
 def fill_informers(profile: SchedulingProfile, objects: Iterable[dict[str, Any]]) -> InformerFactory:

@@ -21,6 +21,7 @@ from kvcluster.encoding.varints import read_varint
 _new = tuple.__new__  # builds a named tuple in a third of the time, as in kvcluster.raft
 _NEGATIVE: Final = 1 << 63
 _MAX_SIZE: Final = 0x4000
+"""The first size that a varint of two bytes cannot hold. The fast parsers leave such requests to protobuf."""
 _LAST_RESULT: Final = 3
 _LAST_REVISION: Final = 2
 """The highest Compare.target value that refers to a version or a revision."""

@@ -24,10 +24,16 @@ Check = Callable[[int, bytes], str | None]
 """A response validator: (caller number, response) → error message, or None."""
 
 MAX_IN_FLIGHT = 100_000
-"""The open loop's limit on requests in flight. At the limit, a due request is not sent and counts as an error."""
+"""The open loop's limit on requests in flight. At the limit, a due request is not sent and counts as an error.
+
+It bounds the memory if the server stalls: ten seconds of 10,000 requests per second.
+"""
 NOT_SENT = f"not sent: {MAX_IN_FLIGHT} requests are in flight"
 MIN_TIMER_S = 0.001
-"""The shortest timer delay. Requests that become due within it are sent together; their latencies include that wait."""
+"""The shortest timer delay. Requests that become due within it are sent together; their latencies include that wait.
+
+It is the resolution of the event loop's timers.
+"""
 
 
 class UnaryConnection(Protocol):

@@ -11,7 +11,10 @@ from kvcluster.client import connect, prefix_end
 from kvcluster.errors import KvClusterError
 
 PAGE_KEYS = 5000
-"""The maximum number of keys that one request lists or deletes."""
+"""The maximum number of keys that one request lists or deletes.
+
+Larger pages need fewer requests, but each deletion stalls the server for longer.
+"""
 
 
 async def delete_keys(plan: Plan) -> int:

@@ -26,8 +26,11 @@ from kvcluster.errors import ConfigError
 from kvcluster.process.tasks import Tasks
 
 CONNECT_TIMEOUT_S = 10
+"""A third of Dask's default, so that a wrong address is reported soon."""
 LEAD_S = 1.0
+"""The delay of the common start. "go" passes through Dask's scheduler, and a worker that gets it later starts late."""
 POLL_S = 0.2
+"""It delays only the start, so it can be long enough to cost Dask's scheduler little."""
 
 
 class _DaskChannel:

@@ -18,6 +18,7 @@ from kvcluster.errors import KvClusterError
 
 STATUS = "/etcdserverpb.Maintenance/Status"
 VERSION_TIMEOUT_S = 5.0
+"""As the timeout for connecting. The version is only for the report, so it must not hold up the run."""
 
 
 def describe_host() -> dict[str, Any]:

@@ -13,7 +13,9 @@ from kvcluster.client import TlsConfig
 from kvcluster.errors import ConfigError
 
 DEFAULT_DURATION_S = 10.0
+"""Ten rows of the timeline: enough to show a trend, and short enough to wait for."""
 MAX_VALUE_BYTES = 64 * 1024 * 1024
+"""Far above what etcd accepts by default (1.5 MiB). A larger size is taken for a mistake, and rejected."""
 MAX_OUTAGE = 0.5
 """Outages end in the middle of a run."""
 

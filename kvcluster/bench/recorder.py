@@ -21,14 +21,23 @@ from typing import Any
 from hdrh.histogram import HdrHistogram
 
 HIGHEST_US = 60_000_000
+"""Twice the default timeout of a run. Longer latencies are recorded as this value."""
 DIGITS = 3
+"""Significant digits: an error of 0.1 %, far below the noise of a run. Each further one takes ten times the memory."""
 MAX_ERROR_MESSAGES = 100
+"""Messages may contain keys or IDs, so their number is unbounded. Further ones are counted together."""
 EARLY_S = 0.02
 """The tolerance for a tick that fires just before a whole second: timers have a resolution of a millisecond."""
 MIN_ROW_S = 0.5
-"""The minimum duration of a timeline's last row. The rate of a shorter row would be noise."""
+"""The minimum duration of a timeline's last row. The rate of a shorter row would be noise.
+
+Half of a usual row; a shorter remainder joins the row before it.
+"""
 MIN_OVERLAP_S = 0.1
-"""If a worker's row overlaps the next second by less than this, its maximum latency is not counted in that second."""
+"""If a worker's row overlaps the next second by less than this, its maximum latency is not counted in that second.
+
+It is well above the jitter of ticks (EARLY_S), so that one spike does not show in two seconds.
+"""
 OTHER_ERRORS = "(other errors)"
 PERCENTILES = (("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("p99.99", 99.99))
 

@@ -21,6 +21,7 @@ from kvcluster.bench.workloads import import_workload
 
 VERSION = 1
 SATURATED = 0.9
+"""Below 1, because a worker's own queueing distorts latencies before it is fully busy."""
 _IDLE = {"cpu_share": 0.0, "waited_share": 0.0}
 
 

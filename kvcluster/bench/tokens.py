@@ -19,7 +19,10 @@ from kvcluster.wire import ClientConnection, Outcome
 
 AUTHENTICATE = "/etcdserverpb.Auth/Authenticate"
 MAX_RETRIES = 5
-"""The maximum number of retries of one call. A new token can expire, or permissions can change, before the call arrives."""
+"""The maximum number of retries of one call. A new token can expire, or permissions can change, before the call arrives.
+
+That rarely happens twice in a row. After the last retry, the call counts as an error.
+"""
 
 Done = Callable[[Outcome], object]
 

@@ -21,7 +21,7 @@ from kvcluster.bench.workloads import BenchWorkload, WorkerContext, count_proces
 
 TICK_S = 1.0
 LAG_SAMPLE_S = 0.02
-"""How often a worker samples its event loop lag."""
+"""How often a worker samples its event loop lag. Fifty samples a second cost little. Shorter stalls may fall between them."""
 
 
 class WorkerChannel(Protocol):

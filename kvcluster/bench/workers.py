@@ -38,11 +38,20 @@ from kvcluster.process.gc_tuning import GcTuner
 from kvcluster.version import build_version
 
 PREPARE_S = 120.0
-"""The timeout for the slowest worker to connect and write its keys, per million keys."""
+"""The timeout for the slowest worker to connect and write its keys, per million keys.
+
+That requires about 8,000 puts per second. With a slower server, the run fails.
+"""
 LEAD_S = 0.05
-"""Delay between "go" and the start, so that all worker processes start together."""
+"""Delay between "go" and the start, so that all worker processes start together.
+
+It is far above the latency of a local pipe. A worker that gets "go" later starts late.
+"""
 STOP_S = 10.0
-"""The timeout for workers to return their results after "stop"."""
+"""The timeout for workers to return their results after "stop".
+
+It is well above their grace period for responses. After it, the run stops waiting for them.
+"""
 STOPPED_BY_USER = "stopped by the user"
 START_METHOD = "forkserver" if "forkserver" in multiprocessing.get_all_start_methods() else "spawn"
 """The multiprocessing start method. The imports cost 0.5 s of CPU: once with a fork server, otherwise per worker."""

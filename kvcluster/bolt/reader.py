@@ -28,6 +28,7 @@ from kvcluster.bolt.writer import (
 )
 
 MAX_DEPTH = 64
+"""A deeper tree counts as corrupt. Even with two children for each branch, no file is large enough for this depth."""
 PAGE_SIZES = (4096, 8192, 16384, 32768, 65536)
 _CORRUPTION_ERRORS = (StructError, IndexError, OverflowError)
 """The exceptions raised by reading beyond a page or at an invalid offset."""

@@ -30,11 +30,18 @@ from kvcluster.wire import CLIENT_LIMITS, ClientConnection, ClientStream, Outcom
 log = logging.getLogger(__name__)
 
 CONNECT_TIMEOUT_S = 2.0
+"""The timeout of a connection attempt, as etcdctl's --dial-timeout."""
 KEEPALIVE_S = 5.0
+"""etcd's --grpc-keepalive-min-time. A server closes the connection of a client that pings more often."""
 SILENT_INTERVALS_TO_PING = 2
+"""With two intervals between pings, timer jitter cannot bring them below the server's minimum."""
 PROBE_INTERVAL_S = 1.0
+"""A member that is alive responds to a ping well within this time, unless it stalls."""
 SILENT_PROBE_INTERVALS = 3
-"""The number of intervals without data after which `wait_unresponsive` returns."""
+"""The number of intervals without data after which `wait_unresponsive` returns.
+
+Fewer would take a short stall for a failure; more would delay the failover.
+"""
 HEALTH_CHECK = "/grpc.health.v1.Health/Check"
 REQUIRE_LEADER = {"hasleader": "true"}
 """The metadata that makes a member without a leader reject a call, or close a stream (clientv3.WithRequireLeader)."""

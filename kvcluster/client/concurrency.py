@@ -34,6 +34,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 DEFAULT_TTL_S = 60
+"""defaultSessionTTL of etcd's clientv3/concurrency. The locks of a crashed client are released after it."""
 
 
 class SessionExpired(KvClusterError):

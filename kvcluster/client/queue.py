@@ -18,10 +18,16 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 MAX_QUEUED_BYTES = 8 * 1024 * 1024
-"""The number of bytes queued for one watcher at which backpressure begins."""
+"""The number of bytes queued for one watcher at which backpressure begins.
+
+It holds five values of the largest default size (1.5 MiB). Further events wait in the server.
+"""
 
 MAX_QUEUED_BATCHES = 4096
-"""The limit on queued batches, because many small batches use more memory than their payload size suggests."""
+"""The limit on queued batches, because many small batches use more memory than their payload size suggests.
+
+It is reached before MAX_QUEUED_BYTES if batches average less than 2 KiB.
+"""
 
 
 class WatchQueue(Generic[T]):

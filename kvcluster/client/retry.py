@@ -30,9 +30,14 @@ from kvcluster.timing.clock import backoff_s
 T = TypeVar("T")
 
 MIN_BACKOFF_S = 0.025
+"""clientv3's defaultBackoffWaitBetween."""
 MAX_BACKOFF_S = 0.4
+"""Less than half of the default election timeout (1 s), so that a new leader is found soon after its election."""
 MIN_CALLER_TIMEOUT_S = 0.05
-"""An attempt that is cancelled after this time counts as timed out, because callers set timeouts of their own."""
+"""An attempt that is cancelled after this time counts as timed out, because callers set timeouts of their own.
+
+An earlier cancellation says nothing about the endpoint, and causes no failover.
+"""
 
 _READS_THROUGH_LEADER = ("/LeaseKeepAlive", "/LeaseTimeToLive", "/Authenticate")
 

@@ -58,6 +58,7 @@ log = logging.getLogger(__name__)
 PATH = "/etcdserverpb.Watch/Watch"
 
 PROGRESS_RETRY_S = 0.1
+"""progressRequestPeriod of kube-apiserver's watch cache. An ignored request delays the notification by this much."""
 
 _PROGRESS_REQUEST = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
 _INVALID_ID = -1

@@ -49,8 +49,14 @@ from kvcluster.server import Driver
 from kvcluster.timing.virtual_clock import Time, find_clock
 
 MAX_MEMBERS = 9
+"""etcd recommends at most seven; two more leave room for replacements. A larger cluster is rejected."""
 READY_TIMEOUT_S = 10.0
+"""Several default election timeouts, even on a busy host. After it, the call fails instead of hanging."""
 LEADERLESS_ELECTIONS = 3
+"""Election timeouts without a leader after which watchers move, as etcd's maxNoLeaderCnt.
+
+An ordinary election takes fewer.
+"""
 
 
 class AsyncCluster:

@@ -23,6 +23,7 @@ from kvcluster.member import Member
 log = logging.getLogger(__name__)
 
 INTERVAL_S = 300.0
+"""revInterval of etcd's revision compactor. The history may exceed the retention by the revisions of this time."""
 MODES = ("periodic", "revision")
 
 

@@ -12,7 +12,10 @@ from kvcluster.cluster.status import AUTH_ERRORS, client_tls, query_members
 from kvcluster.errors import AuthFailedError, ConfigError, KvClusterError
 
 CONNECT_S = 20.0
-"""The timeout for connecting and logging in, which needs a leader."""
+"""The timeout for connecting and logging in, which needs a leader.
+
+It outlasts two requests that time out during elections (7 s each).
+"""
 NEEDS_ROOT = "authentication is enabled, so this needs a user with the root role: set --user or ETCDCTL_USER"
 
 

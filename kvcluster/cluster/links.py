@@ -19,7 +19,9 @@ from kvcluster.links import Links
 from kvcluster.process.private_dir import write_private_file
 
 APPLY_TIMEOUT_S = 10.0
+"""A proxy that runs applies faults at once, so this only detects one that hangs, even on a busy host."""
 POLL_S = 0.01
+"""Each change of faults returns up to this much later. A poll is one stat."""
 
 
 async def wait_applied(directory: StateDir, proxy: MemberProcess) -> None:

@@ -44,7 +44,10 @@ A member's peer port is its client port + 1.
 CHOSEN_PORTS = range(10_000, 32_768)
 """The range for automatically chosen ports. It is below the ephemeral range, because a restart needs the same port."""
 PORT_RELEASE_TIMEOUT_S = 1.0
-"""The timeout for the ports of killed members to become free, while the kernel terminates their threads."""
+"""The timeout for the ports of killed members to become free, while the kernel terminates their threads.
+
+If another process has a port, its error is delayed by this much.
+"""
 
 
 class MemberPlanner:

@@ -16,7 +16,10 @@ from kvcluster.configuration.config import find_socket_path
 from kvcluster.security.tls import build_grpc_client_context
 
 TIMEOUT_S = 5.0
-"""The timeout of each request. A member loads its HTTP server on the first one."""
+"""The timeout of each request. A member loads its HTTP server on the first one.
+
+So it is longer than that of a status query (status.py).
+"""
 
 
 class PublishedStatus(NamedTuple):

@@ -39,7 +39,9 @@ from kvcluster.process.private_dir import write_private_file
 
 BASE_PORT = 2379
 READY_S = 20.0
+"""The default timeout of a start. It covers imports and several elections on a busy host; a large WAL may need more."""
 PORT_ATTEMPTS = 3
+"""Another process can take a free port before a member binds it. That is rare, so the third failure is raised."""
 
 
 class ProcessCluster:

@@ -16,7 +16,7 @@ from kvcluster.errors import KvClusterError, NoLeaderError
 from kvcluster.process.tasks import cancel_tasks
 
 PROBE_INTERVAL_S = 0.01
-"""The poll interval for a member that is starting."""
+"""The poll interval for a member that is starting. Every start takes up to this much longer."""
 
 
 class PortInUseError(ClusterError):

@@ -21,6 +21,7 @@ from kvcluster.errors import (
 )
 
 BACKOFF_S = 0.03
+"""Less than a default tick (100 ms), so that the next step follows as soon as the cluster allows it."""
 
 
 async def _back_off(error: KvClusterError | TimeoutError) -> None:

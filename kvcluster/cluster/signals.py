@@ -11,8 +11,11 @@ from collections.abc import Sequence
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, is_alive
 
 GRACE_S = 3.0
+"""A member exits within two seconds of SIGTERM (server/server.py). After this time it gets SIGKILL."""
 KILL_TIMEOUT_S = 3.0
+"""SIGKILL is only delayed by a system call that cannot be interrupted, such as an fsync. Then it is an error."""
 POLL_S = 0.03
+"""The processes need not be our children, so they are polled. Every stop takes up to this much longer."""
 
 
 def is_running(process: MemberProcess) -> bool:

@@ -13,6 +13,7 @@ from kvcluster.process.gc_tuning import GcTuner
 from kvcluster.raft import MemoryStorage, Snapshot, chunks_of
 
 MAX_FROZEN_BYTES = 64 << 20
+"""Garbage that `restore` may leave behind. It spreads one full collection over up to 128 restores."""
 MEMBER_BYTES = 512 << 10
 """The estimated size of a member without its data.
 

@@ -23,6 +23,7 @@ from kvcluster.process.file_locks import HAS_FLOCK, flock
 from kvcluster.process.private_dir import find_temp_files, hide_from_pods, write_private_file
 
 SECRET_BYTES = 32
+"""The minimum that members accept (peer/secret.py)."""
 MEMBER_LOGS = ("m[0-9].log", "m[0-9][0-9].log", "m[0-9][0-9][0-9].log")
 LOGS = (*MEMBER_LOGS, "proxy.log", "apiserver.log")
 """Patterns of the logs that clusters write. The directory may contain logs of other applications."""

@@ -17,6 +17,7 @@ from kvcluster.cluster.state import MemberProcess, StateDir, is_paused
 from kvcluster.errors import KvClusterError, NoLeaderError, PermissionDeniedError, UserEmptyError
 
 QUERY_TIMEOUT_S = 2.0
+"""As etcdctl's --dial-timeout. A member that is frozen delays the status by this much."""
 AUTH_ERRORS = (UserEmptyError, PermissionDeniedError)
 """The responses to a client without a user, or with the user in a certificate, if authentication is enabled."""
 _ALARM = re.compile(r"memberID:\d+ alarm:(\w+) ")

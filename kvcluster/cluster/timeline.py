@@ -15,7 +15,10 @@ from kvcluster.cluster.logs import LogLine
 from kvcluster.cluster.status import MemberStatus
 
 MAX_EVENTS = 1000
-"""The maximum number of events to keep. The oldest are dropped."""
+"""The maximum number of events to keep. The oldest are dropped.
+
+That is many screens, so it only bounds the memory for a cluster that keeps failing.
+"""
 MIN_OUTAGE_S = 0.2
 """A shorter time without a leader is not reported: the members measure it in ticks of 0.1 s, by default."""
 

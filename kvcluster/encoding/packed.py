@@ -18,14 +18,28 @@ from zlib import compress, crc32, decompress
 
 GROUP: Final = 16
 GROUP_BYTES: Final = 64 * 1024
-"""A group is compressed when it has GROUP values, or this total size."""
+"""A group is compressed when it has GROUP values, or this total size.
+
+Larger groups compress better, but a read of one value decompresses all of its group.
+"""
 MIN_BYTES: Final = 512
-"""The minimum size of a value that is worth compressing."""
+"""The minimum size of a value that is worth compressing.
+
+A `Packed` with its integers takes over 100 bytes itself, which would cancel much of the gain for smaller ones.
+"""
 MAX_BYTES: Final = 16 * 1024
 """The maximum size of a value to compress. Larger ones would take too long, and deflate's window is only 32 kB."""
 SKIPPED_VALUES: Final = 1600
-"""After an incompressible group, this many values are skipped."""
+"""After an incompressible group, this many values are skipped.
+
+That is 100 groups, so encrypted or random values cost only 1 % of the compression time.
+"""
 CACHED_GROUPS: Final = 32
+"""The number of decompressed groups that are cached: at most 2.5 MiB.
+
+An evicted group is decompressed again. All stores can share the cache: it is thread-safe, and its results depend only on
+the compressed bytes.
+"""
 
 _decompress_cached = lru_cache(CACHED_GROUPS)(decompress)
 

@@ -37,7 +37,8 @@ MAX_TTL_S: Final = 9_000_000_000
 # The interval after which an expired lease that still exists is listed again (etcd: leaseRevokeRetry).
 RETRY_S: Final = 3
 
-# The minimum number of stale entries before the heap is cleaned up.
+# The minimum number of stale entries before the heap is cleaned up. Fewer take little memory, and a small heap would be
+# rebuilt after almost every revocation.
 _DEAD_ENTRIES_MIN: Final = 64
 
 

@@ -54,6 +54,7 @@ class MemberConfig:
     joins_cluster_id: int = 0
     incarnation: int = 0
     seed: int = 0
+    # etcd's --heartbeat-interval (100 ms) and --election-timeout (1 s).
     tick_ms: int = 100
     election_ticks: int = 10
     heartbeat_ticks: int = 1
@@ -64,19 +65,23 @@ class MemberConfig:
     read_retry_ticks: int = 5
     # etcd's --max-request-bytes; larger requests are rejected.
     max_request_bytes: int = 1536 * 1024
-    # Limit on pending requests; further ones are rejected with "too many requests".
+    # Limit on pending requests; further ones are rejected with "too many requests". It only bounds the memory, so it is
+    # far above the number of callers in ordinary use.
     max_pending_requests: int = 100_000
-    # With a WAL, a snapshot is taken after this many entries if they are twice as large as the last snapshot, so that
-    # the cost stays in proportion.
+    # With a WAL, a snapshot is taken after this many entries if they are twice as large as the last snapshot, so that the
+    # cost stays in proportion. The number is etcd's --snapshot-count.
     snapshot_entries: int = 10_000
     # Number and size of entries that are kept for members that lag a little (etcd: --snapshot-catchup-entries).
     catch_up_entries: int = 5_000
+    # The size is reached first if entries average more than 6.7 kB. A member that lags more needs a snapshot.
     max_catch_up_bytes: int = 32 << 20
-    # Limit on the log's size in memory. An unfinished snapshot, which delays the removal of entries, is aborted at this size.
+    # Limit on the log's size in memory. An unfinished snapshot, which delays the removal of entries, is aborted at this
+    # size. So it bounds what clients can write while a snapshot is sent; it must be well above `max_catch_up_bytes`.
     max_log_bytes: int = 256 << 20
     # Number of records written to a snapshot in one step: about a millisecond of work.
     snapshot_step_records: int = 1000
-    # How long a snapshot is kept in memory if no member seems to need it.
+    # How long a snapshot is kept in memory if no member seems to need it. Two election timeouts, in which a lagging
+    # member can show up. After them the snapshot must be encoded again.
     snapshot_hold_ticks: int = 20
     # Which records the store keeps in slabs instead of as objects.
     tier_limits: TierLimits = DEFAULT_LIMITS

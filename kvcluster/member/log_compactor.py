@@ -22,19 +22,34 @@ from kvcluster.member.snapshot import StateEncoder, encode_state
 from kvcluster.raft import ConfState, LogStorage, Snapshot
 
 ENTRY_OVERHEAD_BYTES: Final = 128
-"""Size of an entry besides its data: the tuple, the index, the object headers."""
+"""Size of an entry besides its data: the tuple, the index, the object headers.
+
+It is an estimate. Without it, a log of tiny entries could take many times its limit.
+"""
 
 SINGLE_MEMBER_CATCH_UP_BYTES: Final = 4 << 20
-"""Catch-up limit of a single-member cluster. Members that join later need a snapshot in any case."""
+"""Catch-up limit of a single-member cluster. Members that join later need a snapshot in any case.
+
+So this is an eighth of the usual limit, to save memory.
+"""
 
 SPAN_BYTES: Final = 64 * 1024
-"""Entries are counted in groups of about this size."""
+"""Entries are counted in groups of about this size.
+
+The limits of the log are exact to one group. The default `max_log_bytes` needs about 4,096 of them.
+"""
 
 PRUNE_ENTRIES: Final = 500
-"""Minimum number of entries that are dropped at once; fewer if `catch_up_entries` is smaller."""
+"""Minimum number of entries that are dropped at once; fewer if `catch_up_entries` is smaller.
+
+It is a tenth of the default `catch_up_entries`: the log is that much longer, and is not cut for every entry.
+"""
 
 MAX_PRUNE_ENTRIES: Final = 5_000
-"""Maximum number of entries dropped in one step, because freeing them takes time."""
+"""Maximum number of entries dropped in one step, because freeing them takes time.
+
+Ten times the minimum; the rest follows in the next steps.
+"""
 
 _NEVER_TICK: Final = 1 << 62
 

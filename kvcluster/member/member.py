@@ -93,7 +93,10 @@ late.
 """
 
 MAX_FORWARDED: Final = 1_000
-"""Limit on cached decoded forwarded requests. Beyond it the cache is cleared; requests are then decoded when applied."""
+"""Limit on cached decoded forwarded requests. Beyond it the cache is cleared; requests are then decoded when applied.
+
+With MAX_KEPT_BYTES (proposals.py), it bounds the cached entries to about 4 MB, even if they are never committed.
+"""
 
 
 def _raise(error: Exception) -> None:

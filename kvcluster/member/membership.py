@@ -22,7 +22,10 @@ from kvcluster.errors import (
 )
 
 READY_FRACTION: Final = 0.9
-"""Share of the leader's log that a learner must have before it can be promoted."""
+"""Share of the leader's log that a learner must have before it can be promoted.
+
+It is etcd's readyPercentThreshold. An earlier promotion is rejected.
+"""
 
 IsUp = Callable[[int], bool]
 """A predicate: whether a member is connected to this one.

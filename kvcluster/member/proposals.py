@@ -26,7 +26,10 @@ _NUMBER: Final = struct.Struct(">Q")
 ENTRY_HEADER_BYTES: Final = 17
 """Offset of the client's request in an entry's data."""
 MAX_KEPT_BYTES: Final = 4096
-"""Size of the largest forwarded entry whose decoded request is kept until it is applied. Larger ones are decoded again."""
+"""Size of the largest forwarded entry whose decoded request is kept until it is applied. Larger ones are decoded again.
+
+Keeping them would hold large values twice, and save little: decoding bytes is only a copy.
+"""
 
 
 def check_proposals(entries: Sequence[Entry]) -> dict[bytes, Any]:

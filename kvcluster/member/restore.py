@@ -27,6 +27,7 @@ from kvcluster.raft import Snapshot, chunks_of
 from kvcluster.watch import WatchHub
 
 EXPORT_ITEMS: Final = 10_000
+"""Items for each step of an export. The steps run back to back, so any large value will do."""
 
 
 class BackupInfo(NamedTuple):

@@ -23,7 +23,10 @@ from kvcluster.mvcc import DEFAULT_LIMITS, ChunkReader, SnapshotDecoder, TierLim
 
 MAGIC: Final = b"kvcluster member 1\n"
 LEASED_KEY_COST_BYTES: Final = 256
-"""The cost of a key with a lease in a snapshot. It is high, because all leases are encoded in one step."""
+"""The cost of a key with a lease in a snapshot. It is high, because all leases are encoded in one step.
+
+It is an estimate. With a lower one, a store of many leases would take that pause more often.
+"""
 _LENGTH: Final = struct.Struct("<Q")
 _CHECKSUM: Final = struct.Struct("<I")
 

@@ -21,7 +21,10 @@ from kvcluster.mvcc import TierLimits
 from kvcluster.raft import Message, Snapshot, chunks_of
 
 STEP_RECORDS: Final = 300
-"""Number of records decoded in one step: about a millisecond of work."""
+"""Number of records decoded in one step: about a millisecond of work.
+
+With 500, the longest step took 9 ms (decision 0002).
+"""
 
 
 class SnapshotReceiver:

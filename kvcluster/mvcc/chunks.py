@@ -16,16 +16,23 @@ from typing import Final
 from zlib import crc32
 
 MAX_CHECKED_BYTES: Final = 1 << 20
-"""The checksum is updated after about this many bytes, so that no later step has much to catch up on."""
+"""The checksum is updated after about this many bytes, so that no later step has much to catch up on.
+
+It is the size of a step (snapshot.py).
+"""
 
 MIN_SHARING_FACTOR: Final = 16
 """`read_shared` shares a chunk that is this many times larger than the bytes read.
 
-Bytes that span two chunks are copied, and then exist twice. With smaller chunks, that would waste too much memory.
+Bytes that span two chunks are copied, and then exist twice. With smaller chunks, that would waste too much memory. This
+factor limits the waste to about a sixteenth.
 """
 
 MAX_SHARED_CHUNK_BYTES: Final = 16 << 20
-"""`read_shared` shares no larger chunk. A snapshot from the leader is one chunk, which would stay in memory as a whole."""
+"""`read_shared` shares no larger chunk. A snapshot from the leader is one chunk, which would stay in memory as a whole.
+
+The limit must be at least SNAPSHOT_CHUNK_BYTES (wal/recovery.py), or a restart copies all slabs.
+"""
 
 
 def encode_array(typecode: str, numbers: Sequence[int]) -> bytes:

@@ -29,9 +29,13 @@ from kvcluster.mvcc.records import KeyValue
 from kvcluster.mvcc.slabs import Slab
 
 CACHE_BYTES: Final = 16 << 20
-"""Limit on the memory of the decoded records. When it is reached, the cache is cleared."""
+"""Limit on the memory of the decoded records. When it is reached, the cache is cleared.
+
+It holds about 25,000 records of 256 bytes. A read that misses it costs about 5 µs more (decision 0039).
+"""
 
 _DECODED_OVERHEAD_BYTES: Final = 384
+"""An estimate of a decoded record's objects and its entry in the cache, besides its key and value."""
 _POSITION_BITS: Final = 32
 _POSITION_MASK: Final = 0xFFFF_FFFF
 

@@ -26,7 +26,10 @@ from kvcluster.mvcc.index import KeyIndex
 from kvcluster.mvcc.slabs import Slab
 
 MAX_STEP_BYTES: Final = 16 << 20
-"""Maximum step size, in bytes of values. One record is always processed, however large."""
+"""Maximum step size, in bytes of values. One record is always processed, however large.
+
+Freeing large values takes time too. With 500 records in a step, this limit applies to values above 33 kB.
+"""
 
 
 class Compaction:

@@ -27,13 +27,20 @@ from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue
 from kvcluster.mvcc.slabs import Slab
 
 BLOCK: Final = 1024
-"""Revisions per block, and number of revisions whose events are not condensed."""
+"""Revisions per block, and number of revisions whose events are not condensed.
+
+It covers one read of an unsynced watcher (1,000 revisions). Watchers that are further behind get events that are encoded
+again; a larger block would keep more encoded bytes.
+"""
 
 STEP: Final = 16
-"""Revisions that are condensed together."""
+"""Revisions that are condensed together.
+
+It is the size of a compressed group (encoding/packed.py). The write that completes a step pays for all of it.
+"""
 
 LARGE_BATCH: Final = 64
-"""A revision with more events is condensed at once."""
+"""A revision with more events is condensed at once. So condensing a STEP of revisions later visits at most 1,024 events."""
 
 Batch = tuple[Event, ...]
 Item = Batch | KeyValue | list[KeyValue] | None

@@ -53,10 +53,16 @@ def version_size_bytes(kv: KeyValue) -> int:
 
 
 TABLES: Final = 64
-"""Number of hash tables. It must be a power of two."""
+"""Number of hash tables. It must be a power of two.
+
+With a million keys, each has about 16,000, so that it doubles within a millisecond. The pause grows with the store.
+"""
 
 STRIDE: Final = 256
-"""Number of keys that `walk` looks up at once."""
+"""Number of keys that `walk` looks up at once.
+
+Each stride searches the sorted lists again. A longer one searches less often, but makes a longer pause.
+"""
 
 _MASK: Final = TABLES - 1  # selects the last bits of a hash
 

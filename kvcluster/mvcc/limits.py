@@ -17,10 +17,14 @@ class TierLimits(NamedTuple):
         leaf_keys: The maximum number of keys in a leaf of the cold index. A larger leaf is split.
     """
 
+    # Below it, the tiers would save less than 14 MB (270 bytes for each key), and slow down changes. The allocator keeps
+    # the memory of these keys, so a higher value costs large stores more (decision 0039).
     min_keys: int = 50_000
+    # The two blocks of the history that may still have events (history.py).
     hot_revisions: int = 2048
     slab_records: int = 512
     min_slab_records: int = 16
+    # Half of the 256 values of a key's fingerprint. Larger leaves have more false matches, and take longer to sort.
     leaf_keys: int = 128
 
 

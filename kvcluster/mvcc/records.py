@@ -47,7 +47,7 @@ SMALL_BYTES: Final = 4096
 """Size up to which an event's encoded bytes do not count towards WIRE_CACHE_BYTES.
 
 At most two blocks of events (history.py) have such bytes. Responses to range reads share larger values with the store
-instead of copying them.
+instead of copying them. So the value bounds the uncounted bytes to 8 MiB for each copy, if every revision has one event.
 """
 
 

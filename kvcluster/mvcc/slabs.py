@@ -24,7 +24,10 @@ from kvcluster.mvcc.chunks import ChunkReader, encode_array
 from kvcluster.mvcc.records import KeyValue
 
 MAX_RECORD_BYTES: Final = 4096
-"""Maximum size of the key and value of a record in a slab. Larger records would gain little, and be copied for each read."""
+"""Maximum size of the key and value of a record in a slab. Larger records would gain little, and be copied for each read.
+
+A slab saves about 250 bytes for each record (decision 0039), which is 6 % at this size.
+"""
 
 _HEADER: Final = Struct("<IIIq")
 """The number of records, of stored revisions and of details, and the first revision."""

@@ -43,18 +43,30 @@ from kvcluster.mvcc.slabs import Slab, fits_in_slab
 from kvcluster.mvcc.tiering import Tiering
 
 MAX_STEP_BYTES: Final = 1 << 20
-"""Maximum step size, in bytes of records. One record is always processed, however large."""
+"""Maximum step size, in bytes of records. One record is always processed, however large.
+
+It keeps steps short if values are large: with 1,000 records in a step, it applies above 1 KiB for each.
+"""
 
 ENCODED_SPEEDUP: Final = 4
-"""A step takes this many times more bytes that are already encoded, because they are only shared or checksummed."""
+"""A step takes this many times more bytes that are already encoded, because they are only shared or checksummed.
+
+It is an estimate; a higher one makes these steps longer than the others.
+"""
 
 SHARED_BYTES: Final = 32 << 10
-"""Bytes of a slab become a chunk of their own from this size on. Fewer are copied, so that there are not too many chunks."""
+"""Bytes of a slab become a chunk of their own from this size on. Fewer are copied, so that there are not too many chunks.
+
+A step of MAX_STEP_BYTES × ENCODED_SPEEDUP adds at most 128 shared ones.
+"""
 
 ALL: Final = 1 << 62
 
 STRIDE: Final = 256
-"""Number of revisions that are looked up at once."""
+"""Number of revisions that are looked up at once.
+
+A longer stride saves calls, but a step may look up that many without using them.
+"""
 
 FIRST_CHANGE: Final = 2
 """The revision of a store's first change."""

@@ -48,7 +48,11 @@ COMPACT_RECORDS: Final = 500
 """Number of records that one step frees (compaction) or reads (loading): one or two milliseconds of work."""
 NEVER_COMPACTED: Final = -1
 SLAB_SPEEDUP: Final = 32
-"""A byte of a slab costs the event loop this many times less in a snapshot than a byte of a hot record: only its checksum."""
+"""A byte of a slab costs the event loop this many times less in a snapshot than a byte of a hot record: only its checksum.
+
+A higher value shortens restarts, but writes snapshots more often. With this one, snapshots write up to 16 times as many
+bytes as the WAL (decision 0039).
+"""
 
 
 class Store:

@@ -27,7 +27,12 @@ from kvcluster.mvcc.records import KeyValue
 from kvcluster.mvcc.slabs import Slab
 
 DEMOTIONS_PER_NEW_KEY: Final = 1.25
-"""The number of records in slabs for each key above `min_keys`. It is above 1, so nearly all of a large store is cold."""
+"""The number of records in slabs that each key above `min_keys` allows.
+
+Demotion pauses when it is reached. With 1, `min_keys` keys would stay hot forever. With 1.25, the hot keys shrink by one
+for every four new keys, so a store can be nearly all cold at five times `min_keys`. A higher value gets there sooner, but the
+puts until then pay for more demotions, at about 4 µs each (decision 0039).
+"""
 
 
 class Tiering:

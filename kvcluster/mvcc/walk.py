@@ -11,7 +11,7 @@ from kvcluster.mvcc.keyindex import version_at
 from kvcluster.mvcc.records import KeyValue
 
 STRIDE: Final = 256
-"""Number of revisions that are looked up at once."""
+"""Number of revisions that are looked up at once. A longer stride saves calls, but decodes more cold records in one piece."""
 
 FIRST_CHANGE: Final = 2
 

@@ -13,6 +13,7 @@ from kvcluster.peer.protocol import RESPONSE_BYTES, HelloResponse, decode_respon
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
 
 HANDSHAKE_S = 5.0
+"""The timeout for connecting and the handshake, as the read timeout of etcd's peers (DefaultConnReadTimeout)."""
 SECRET_IS_MISSING = (
     "this cluster requires a secret: start this member with --peer-secret-file and the same file as the others"
 )

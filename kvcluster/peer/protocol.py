@@ -44,6 +44,10 @@ MAGIC = b"kvpeer1\n"
 MEET_MAGIC = b"kvmeet1\n"
 JOIN_MAGIC = b"kvjoin1\n"
 MAX_MESSAGE_BYTES = 1 << 30
+"""A snapshot is one message, so this is also the largest state that a lagging member can receive.
+
+The limit keeps a corrupt length from making the receiver buffer up to 4 GiB.
+"""
 LENGTH = struct.Struct(">I")
 PING = LENGTH.pack(0)
 PONG = b"\0"

@@ -29,6 +29,7 @@ from kvcluster.process.listening import BACKLOG
 from kvcluster.process.tasks import cancel_tasks
 
 CHUNK_BYTES = 64 * 1024
+"""The size of one read: the default buffer limit of asyncio's streams."""
 
 
 class Proxy:

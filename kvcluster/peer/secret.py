@@ -13,7 +13,9 @@ from kvcluster.errors import ConfigError
 from kvcluster.process.user_files import read_file
 
 MIN_SECRET_BYTES = 32
+"""The size of a SHA-256 digest. RFC 2104 discourages shorter HMAC keys, so they are rejected."""
 MAX_SECRET_BYTES = 64 * 1024
+"""Far above any real secret. A larger file is probably the wrong one, and is rejected."""
 NONCE_BYTES = 32
 PROOF_BYTES = 32
 

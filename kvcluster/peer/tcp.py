@@ -67,11 +67,20 @@ from kvcluster.timing.histogram import NETWORK_BUCKETS_S, Histogram
 log = logging.getLogger(__name__)
 
 PING_S = 5.0
-"""Time between measurements of the round trip to another member."""
+"""Time between measurements of the round trip to another member.
+
+It is close to etcd's (proberInterval, 4 s), and below the usual interval for scraping metrics.
+"""
 MAX_LINKS = 64
-"""Limit on links. Beyond it, a MEET creates no link; only members in the log or in a snapshot get a link."""
+"""Limit on links. Beyond it, a MEET creates no link; only members in the log or in a snapshot get a link.
+
+It is far above the size of a real cluster, for which etcd recommends at most seven members.
+"""
 MAX_UNAUTHENTICATED = 64
-"""Limit on unauthenticated incoming connections. The oldest are closed, so that they cannot lock members out."""
+"""Limit on unauthenticated incoming connections. The oldest are closed, so that they cannot lock members out.
+
+All of MAX_LINKS members can connect at once.
+"""
 
 Deliver = Callable[[PeerMessage], object]
 
@@ -79,13 +88,16 @@ Deliver = Callable[[PeerMessage], object]
 class PeerLimits(NamedTuple):
     """Limits of the connections to other members."""
 
-    # Messages to a slow member are dropped while more than this many bytes are unsent.
+    # Messages to a slow member are dropped while more than this many bytes are unsent. That is 64 full append messages;
+    # Raft sends dropped ones again.
     max_buffer_bytes: int = 64 * 1024 * 1024
-    # Size of the messages that are buffered while a link is dialing.
+    # Size of the messages that are buffered while a link is dialing. It holds an election and the first appends. Further
+    # messages are dropped.
     max_held_bytes: int = 1024 * 1024
     # A larger message is dropped, and closes the connection if another member sends it.
     max_message_bytes: int = MAX_MESSAGE_BYTES
-    # The backoff after a failed connection attempt; it doubles up to `max_retry_s`.
+    # The backoff after a failed connection attempt; it doubles up to `max_retry_s`. It starts low for members that start
+    # together, and ends at the default election timeout.
     retry_s: float = 0.02
     max_retry_s: float = 1.0
     handshake_s: float = HANDSHAKE_S

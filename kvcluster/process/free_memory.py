@@ -16,7 +16,10 @@ from functools import cache
 from typing import Final
 
 STEP_BYTES: Final = 16 << 20
-"""A store returns memory each time it has shrunk by this much."""
+"""A store returns memory each time it has shrunk by this much.
+
+A trim walks the heap, so it must be rare. Up to this much stays with the process.
+"""
 
 
 @cache

@@ -40,13 +40,19 @@ A whole cluster creates dozens of objects for each record, and would spend a twe
 find nothing. The price: while 10,000 pods start, a few pauses of 0.1 to 0.2 s.
 """
 GARBAGE_THRESHOLD = 1000
-"""A collection that frees more objects than this resets the threshold to YOUNG."""
+"""A collection that frees more objects than this resets the threshold to YOUNG.
+
+That is a tenth of YOUNG. With that much garbage, rare collections would let the memory grow.
+"""
 
 MIDDLE = 0
 """Every other collection includes the middle generation, so it visits at most 2 * YOUNG objects."""
 
 OLD = 30
+"""Collections of the middle generation for each full one: three times Python's default, because a full one is the longest pause.
+"""
 SLOW_COLLECTION_S = 0.002
+"""A lower value freezes more objects that would have become garbage; a higher one allows longer pauses."""
 
 
 _running: list[GcTuner] = []

@@ -20,12 +20,14 @@ HAS_UNIX_SOCKETS = hasattr(socket, "AF_UNIX")
 BACKLOG = 1024
 """The listen backlog. Connections beyond it are delayed or reset.
 
-Pass it to every asyncio function that creates a server: each calls `listen` again, by default with 100.
+Pass it to every asyncio function that creates a server: each calls `listen` again, by default with 100. The value lets a
+thousand clients reconnect at once.
 """
 UNSENT_BYTES = 128 * 1024
 """The limit on unsent bytes in the kernel per connection (TCP_NOTSENT_LOWAT).
 
-Without it, clients that do not read can use up the host's TCP memory.
+Without it, clients that do not read can use up the host's TCP memory. The value is twice asyncio's write buffer, so that
+the kernel has data while the event loop is busy.
 """
 _UNSENT_LIMIT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", 25 if sys.platform == "linux" else None)
 """TCP_NOTSENT_LOWAT, which conda-forge's Python does not define."""

@@ -14,9 +14,15 @@ from collections.abc import Callable, Iterable
 from typing import Any, cast
 
 CHUNK_BYTES = 64 * 1024
-"""Number of bytes encrypted at a time. A connection holds a few such pieces that `get_write_buffer_size` omits."""
+"""Number of bytes encrypted at a time. A connection holds a few such pieces that `get_write_buffer_size` omits.
+
+It is four TLS records of the largest size, and asyncio's default write buffer.
+"""
 CLOSE_S = 30.0
-"""How long a client may take to read the queue after `close`. Then the connection is aborted."""
+"""How long a client may take to read the queue after `close`. Then the connection is aborted.
+
+It equals asyncio's default ssl_shutdown_timeout.
+"""
 
 Data = bytes | bytearray | memoryview
 

@@ -41,9 +41,15 @@ TEMP_SUFFIX = ".kvcluster-draft"
 No user would choose this suffix, which matters because abandoned files that have it are removed.
 """
 MIN_AGE_S = 5.0
-"""Younger files and directories are not removed, because their creator may not have locked them yet."""
+"""Younger files and directories are not removed, because their creator may not have locked them yet.
+
+The lock follows at once, so this only has to outlast a stall on a busy host.
+"""
 MISSING_PATH_TTL_S = 60.0
-"""How long a path stays on the list while it does not exist: a cluster that is starting may write it later."""
+"""How long a path stays on the list while it does not exist: a cluster that is starting may write it later.
+
+It is longer than the timeout of a start. After it, pods that start are no longer kept from the path.
+"""
 
 _LIST = "private"
 """The directory with a symlink for each hidden path. A reboot clears it, so processes also add the paths they read."""

@@ -11,7 +11,7 @@ from kvcluster.process.listening import HAS_UNIX_SOCKETS
 log = logging.getLogger(__name__)
 
 SEND_TIMEOUT_S = 1.0
-"""How long the call may block if the queue of the socket is full."""
+"""How long the call may block if the queue of the socket is full. It blocks the caller's thread, so it is short."""
 
 
 def notify_ready() -> None:

@@ -76,17 +76,24 @@ class Config:
 
     id: int
     storage: LogStorage
+    # The ratio of 10 to 1 is the one that etcd's raft suggests. With less, a few late heartbeats start an election.
     election_ticks: int = 10
     heartbeat_ticks: int = 1
     seed: int = 0
     applied: int | None = None
     pre_vote: bool = True
     check_quorum: bool = True
+    # etcd's maxSizePerMsg. Further entries go into the next message.
     max_message_size_bytes: int = 1 << 20
+    # As in the example of etcd's raft; etcd uses 512. A full window pauses replication to that member.
     max_inflight_messages: int = 256
+    # It bounds the memory and the duration of one Ready, for example during the replay after a restart.
     max_committed_size_bytes: int = 64 << 20
+    # One full window to a follower: 256 messages of 1 MiB. More could only wait in the leader's memory.
     max_uncommitted_size_bytes: int = 256 << 20
+    # It bounds the memory of a leader without a quorum. Callers batch their reads, so few are pending otherwise.
     max_pending_reads: int = 4096
+    # Ten election timeouts. If a snapshot takes longer to arrive, the leader may send it again.
     snapshot_timeout_ticks: int = 100
 
     def __post_init__(self) -> None:

@@ -21,7 +21,10 @@ from kvcluster.rpc.status import status_of
 from kvcluster.wire import ServiceCall
 
 MAX_ATTEMPTS: Final = 10
-"""Maximum number of attempts for a change that keeps conflicting with other changes."""
+"""Maximum number of attempts for a change that keeps conflicting with other changes.
+
+A conflict means that another change succeeded, so ten concurrent changes all get through. Then the call fails.
+"""
 
 
 class ClusterService:

@@ -30,12 +30,22 @@ from kvcluster.wire import ServiceCall
 log = logging.getLogger(__name__)
 
 TURN_COST: Final = 512 * 1024
-"""Budget of a turn, equal to ten to twenty milliseconds."""
+"""Budget of a turn, equal to ten to twenty milliseconds.
+
+That is well below a heartbeat interval (100 ms). Further work waits for the next turn.
+"""
 AGING_TURNS: Final = 16
+"""A lower value lets large requests delay small ones more often; a higher one makes them wait longer under load."""
 KEY_COST: Final = 64
-"""Cost of each key that is read, whether or not it is in the response."""
+"""Cost of each key that is read, whether or not it is in the response.
+
+So a turn reads at most 8,192 keys, even for requests that return none of them.
+"""
 MAX_IDLE_CLIENTS: Final = 1000
-"""The maximum number of idle clients whose cost is tracked. Beyond it, irrelevant entries are evicted."""
+"""The maximum number of idle clients whose cost is tracked. Beyond it, irrelevant entries are evicted.
+
+Each eviction visits all entries, so it should be rare.
+"""
 
 Work = Callable[[], object]
 """A callback that replies to the call, and reports its cost to `charge`."""

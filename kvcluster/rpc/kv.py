@@ -42,7 +42,10 @@ from kvcluster.timing.histogram import READ_BUCKETS_S, Histogram
 from kvcluster.wire import ServiceCall
 
 SMALL_BYTES: Final = 4096
-"""Responses up to this size are not charged to the fair queue."""
+"""Responses up to this size are not charged to the fair queue.
+
+They cost less than 1 % of a turn's budget, and the usual small request avoids the bookkeeping.
+"""
 
 
 class KvService:

@@ -39,7 +39,9 @@ from kvcluster.rpc.watch import WatchService
 from kvcluster.wire import BIDI, SERVER_STREAM, UNARY, RpcMethod
 
 MAX_TXN_OPS: Final = 128
+"""etcd's --max-txn-ops. A transaction with more operations is rejected."""
 PROGRESS_INTERVAL_S: Final = 600.0
+"""etcd's --watch-progress-notify-interval."""
 GRPC_OVERHEAD_BYTES: Final = 512 * 1024
 """As in etcd, a gRPC message may exceed the largest request by this much."""
 

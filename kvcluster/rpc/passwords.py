@@ -27,9 +27,15 @@ MAX_PASSWORD_BYTES: Final = 72
 """Maximum password length. bcrypt ignores the bytes beyond it."""
 
 MAX_CONCURRENT: Final = 2
-"""Number of threads that hash or compare."""
+"""Number of threads that hash or compare.
+
+Each client gets one at a time, so with two, no single client blocks the others. More would let logins take more cores.
+"""
 MAX_WAITING: Final = 1000
-"""Maximum number of waiting calls per client."""
+"""Maximum number of waiting calls per client.
+
+That is about 50 s of work at DEFAULT_COST. Further calls fail with "too many requests".
+"""
 
 Offload = Callable[[Callable[[], Any], Callable[[Callable[[], Any]], object]], object]
 """A function that runs `work()` on a thread, and then calls `then(result)` on the member's event loop.

@@ -19,10 +19,15 @@ from kvcluster.rpc.status import status_of
 from kvcluster.wire import ServiceCall
 
 LEASE_COST_BYTES: Final = 64
+"""etcd's leaseOverhead: what a lease counts towards the quota."""
 PUT_COST_BYTES: Final = 256
+"""etcd's kvOverhead: what a put counts besides its key and value."""
 UNLIMITED_BYTES: Final = 2**62
 ALLOWANCE_DIVISOR: Final = 8
-"""The allowance is the free space divided by this number."""
+"""The allowance is the free space divided by this number.
+
+So the allowances of up to eight members together fit into the free space.
+"""
 
 
 class Quota:

@@ -20,7 +20,9 @@ from kvcluster.rpc.status import status_of
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
 
 FIRST_KEYS: Final = 10
+"""etcd's initialStreamChunkLimit. It is small, because the size of the values is not known yet."""
 MAX_KEYS: Final = 10_000
+"""Chunks of tiny values stop growing here, because a chunk is read without a break."""
 
 
 class RangeStream:

@@ -30,7 +30,10 @@ SESSION_TTL_S: Final = 60
 """TTL of the lease that is granted if the client gives none (default of etcd's clientv3/concurrency)."""
 
 MAX_BUFFERED: Final = 100
-"""Maximum number of event batches that a recipe has not read yet. The watch hub holds back further events."""
+"""Maximum number of event batches that a recipe has not read yet. The watch hub holds back further events.
+
+So no event is lost, and the value only bounds the memory for a slow observer.
+"""
 
 Outcome = Callable[[Any, Exception | None], None]
 

@@ -20,6 +20,7 @@ from kvcluster.rpc.version import CLUSTER_VERSION
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall
 
 CHUNK_BYTES: Final = 32 * 1024
+"""etcd's snapshotSendBufferSize."""
 STEP_ITEMS: Final = 1000
 """Number of items written in one background step: some milliseconds."""
 

@@ -23,13 +23,20 @@ from kvcluster.member import Member
 from kvcluster.process.user_files import read_file
 
 DEFAULT_TTL_S: Final = 300
+"""etcd's --auth-token-ttl. A client with an expired token must authenticate again."""
 LETTERS: Final = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 PREFIX_LENGTH: Final = 16
+"""etcd's defaultSimpleTokenLength."""
 MAX_INDEX_DIGITS: Final = 20
+"""The digits of the highest 64-bit index. A longer number is no index of ours, and is not parsed."""
 
 ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "HS256", "HS384",
               "HS512", "EdDSA")  # fmt: skip
 MAX_CACHED: Final = 10_000
+"""Limit on verified JWTs: one for each of 10,000 clients.
+
+Beyond it the cache is cleared, and signatures are checked again.
+"""
 
 
 class Tokens(Protocol):

@@ -43,7 +43,10 @@ DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 FAILED_ID: Final = -1
 
 MAX_UNREAD_RESPONSES: Final = 100_000
-"""Limit on responses to create and cancel requests while the buffer is above HIGH_WATER_BYTES. Beyond it the stream is closed."""
+"""Limit on responses to create and cancel requests while the buffer is above HIGH_WATER_BYTES. Beyond it the stream is closed.
+
+It is high, because a correct client may create all of its watchers before it reads a response.
+"""
 
 _FRAGMENT: Final = b"\x38\x01"
 

@@ -31,7 +31,9 @@ from kvcluster.process.private_dir import open_private_file, write_private_file
 from kvcluster.process.user_files import read_file
 
 CA_DAYS = 3650
+"""Ten years, as with kubeadm. After them, every certificate of the cluster must be replaced."""
 LEAF_DAYS = 365
+"""One year, as with kubeadm and etcd's --self-signed-cert-validity. Peers reject an expired certificate."""
 BACKDATE = datetime.timedelta(minutes=5)
 """How long certificates are backdated, to tolerate clock skew between clients and servers."""
 

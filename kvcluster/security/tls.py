@@ -28,7 +28,10 @@ ALPN = ["http/1.1", "h2"]
 gRPC clients offer only h2. curl and browsers offer both and get HTTP/1.1, which serves /health and JSON.
 """
 RELOAD_TICKS = 10
-"""The number of ticks between checks for changed files."""
+"""The number of ticks between checks for changed files.
+
+That is one second by default. Until the next check, new connections get the old certificate.
+"""
 
 
 class ReloadingTls:

@@ -31,21 +31,32 @@ from kvcluster.wire import PREFACE, CallCounts, Methods, ServerConnection, WireL
 log = logging.getLogger(__name__)
 
 WRITE_BUFFER_BYTES = 64 * 1024
-"""The high-water mark of a socket's write buffer. Above it, the connection stops writing."""
+"""The high-water mark of a socket's write buffer. Above it, the connection stops writing. It is asyncio's default."""
 SHARED_BYTES = 4096
-"""Output whose pieces are larger than this on average is written without joining them, which would copy them."""
+"""Output whose pieces are larger than this on average is written without joining them, which would copy them.
+
+It is the size from which the store and the outbox share values (mvcc/records.py, wire/outbox.py).
+"""
 MAX_UNREAD_BYTES = 512 * 1024 * 1024
 """Limit on the total size of all buffered responses.
 
-Above it, the connections of clients that have read nothing for STALLED_S are closed, largest backlog first.
+Above it, the connections of clients that have read nothing for STALLED_S are closed, largest backlog first. It is eight
+times the limit of one connection (WireLimits.max_queued_bytes).
 """
 STALLED_S = 2.0
+"""Two checks (CHECK_S). Less would close clients that only pause; more lets the backlog grow for longer."""
 CHECK_S = 1.0
 """Interval between checks of MAX_UNREAD_BYTES. With 10,000 connections a check takes 6 ms."""
 SNIFF_S = 30.0
-"""Timeout for the first bytes, which identify the protocol."""
+"""Timeout for the first bytes, which identify the protocol.
+
+It allows for several TCP retransmissions. Then the connection is closed, so that silent ones cannot pile up.
+"""
 LINGER_S = 1.0
-"""Timeout for the client to read the rest after a connection was closed."""
+"""Timeout for the client to read the rest after a connection was closed.
+
+A client that reads needs only a round trip. Then the connection is aborted, and the rest is lost.
+"""
 
 
 class ClientPort:

@@ -27,10 +27,14 @@ from kvcluster.wal import DiskStorage
 log = logging.getLogger(__name__)
 
 RETRY_S = 1.0
+"""The interval between attempts on a full disk. Space is freed by people or slow jobs, so faster retries gain nothing."""
 FAST_S = 0.0005
 """Maximum fsync latency of a disk that counts as fast. Switching to another thread and back takes as long."""
 RECENT = 16
-"""The fastest of this many fsyncs is compared with FAST_S. On a busy host the others include waiting for a CPU."""
+"""The fastest of this many fsyncs is compared with FAST_S. On a busy host the others include waiting for a CPU.
+
+With more, a disk that has become slow would block the event loop for more syncs.
+"""
 
 
 class DiskWriter:

@@ -45,9 +45,15 @@ from kvcluster.wal import DiskStorage
 log = logging.getLogger(__name__)
 
 MAX_READIES = 64
-"""Limit on Readies per turn; the rest waits for the next turn, so that sockets are served in between."""
+"""Limit on Readies per turn; the rest waits for the next turn, so that sockets are served in between.
+
+A request needs only a few, so the limit matters only for long chains, such as revocations or a replay.
+"""
 SMALL_BYTES = 64 << 10
-"""Maximum size of new log entries that are synced in the event loop if the disk is fast."""
+"""Maximum size of new log entries that are synced in the event loop if the disk is fast.
+
+Larger writes take longer than the syncs by which the disk was judged, so they go to a thread.
+"""
 
 
 def log_bug(error: Exception) -> None:

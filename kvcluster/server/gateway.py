@@ -36,12 +36,18 @@ from kvcluster.wire import codes as grpc_codes
 
 PREFIXES = ("/v3/", "/v3beta/")
 LARGE_BYTES = 64 * 1024
-"""Larger responses are converted to JSON on a thread, because that takes milliseconds."""
+"""Larger responses are converted to JSON on a thread, because that takes milliseconds.
+
+For small ones, the switch to a thread would cost more than it saves.
+"""
 _encoder = TransientThreadPool(1, "json")
 """The JSON encoder's pool: one thread, because threads compete for the GIL. A disconnect drops a queued request."""
 DEADLINE_EXCEEDED = (grpc_codes.DEADLINE_EXCEEDED, "context deadline exceeded")
 MAX_UNREAD_BYTES = 16 * 1024 * 1024
-"""Limit on a stream's responses that the client has not read. A further request then closes the stream."""
+"""Limit on a stream's responses that the client has not read. A further request then closes the stream.
+
+It is far above what backpressure leaves in the buffer (HIGH_WATER_BYTES and one delivery).
+"""
 
 _PATHS: dict[str, tuple[str, ...]] = {
     "KV": ("Range kv/range", "Put kv/put", "DeleteRange kv/deleterange", "Txn kv/txn", "Compact kv/compaction"),

@@ -21,7 +21,10 @@ from kvcluster.wire import codes as grpc_codes
 
 TOO_DEEP = "the body is nested too deeply"
 MAX_STREAM_DOCUMENT_BYTES = 4 * 1024 * 1024
-"""Maximum size of one request of a stream, as JSON."""
+"""Maximum size of one request of a stream, as JSON.
+
+It fits the largest default gRPC message (2 MiB) in base64. A larger one fails the stream.
+"""
 
 
 class BadRequest(Exception):

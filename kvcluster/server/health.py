@@ -22,6 +22,7 @@ from kvcluster.errors import EtcdError, NoLeaderError, RequestTimeoutError
 from kvcluster.server.driver import Driver
 
 HEALTH_TIMEOUT_S = 5.0
+"""After it, the check fails. It allows for an election, and ends before the request timeout (7 s by default)."""
 CORRUPT = 2
 PLAIN = {"Content-Type": "text/plain; charset=utf-8"}
 

@@ -31,11 +31,17 @@ from kvcluster.server.origin_check import OriginPolicy
 from kvcluster.wire import Methods
 
 FIRST_REQUEST_S = 30.0
-"""Timeout for the headers of a connection's first request."""
+"""Timeout for the headers of a connection's first request.
+
+It equals SNIFF_S (connections.py), and also keeps silent connections from piling up.
+"""
 BODY_S = 30.0
-"""Timeout for receiving the body of a unary request."""
+"""Timeout for receiving the body of a unary request. A body of 2 MiB must arrive at 70 kB/s. A slower request fails."""
 IDLE_S = 75.0
-"""Idle timeout between two requests of a connection."""
+"""Idle timeout between two requests of a connection.
+
+It is nginx's default, and above a scrape interval of a minute. Then the connection is closed.
+"""
 
 
 class Http1:

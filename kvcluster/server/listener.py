@@ -37,8 +37,12 @@ TURN_REQUESTS = 1000
 TLS_HANDSHAKE = b"\x16"
 """The first byte of every TLS connection (RFC 8446, 5.1)."""
 ACCEPT_BACKOFF_S = 1.0
+"""The backoff after a failed accept, as in asyncio. Without it, a lack of file descriptors would be a busy loop."""
 SHUTDOWN_GRACE_S = 0.5
-"""How long a stopping port waits for clients to read the pending output."""
+"""How long a stopping port waits for clients to read the pending output.
+
+Then it aborts them. With LEADER_TRANSFER_S (server.py), it must fit into the two seconds of an exit.
+"""
 
 
 def bind(flag: str, host: str, port: int, *, reuse_port: bool = False) -> socket.socket:

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 TICKS = 10
+"""The number of parts of a timeout. More parts tolerate more stalls, and cost a timer each."""
 
 
 @asynccontextmanager

@@ -34,9 +34,20 @@ from typing import Any, Literal, Protocol
 TimeMode = Literal["real", "manual", "auto"]
 TIME_MODES = ("real", "manual", "auto")
 SHORT_S = 1.0
+"""The longest wait that is skipped at once.
+
+It covers the start of a pod and batching, but no long backoff or grace period, which a test may want to observe.
+"""
 QUIET_S = 0.01
+"""Real time for a client in another process to react.
+
+A slower client sees the clock jump; a higher value slows down every long skip.
+"""
 MIN_PURGE = 64
-"""The minimum heap size for a purge. Cancelled timers are purged whenever the heap has doubled."""
+"""The minimum heap size for a purge. Cancelled timers are purged whenever the heap has doubled.
+
+A smaller heap would be purged often, to free next to nothing.
+"""
 MAX_TIMESTAMP_S = 253_402_300_799.0
 """The end of the year 9999, in seconds since the epoch: Kubernetes' timestamps have four digits for the year."""
 

@@ -25,7 +25,8 @@ _WRITE = os.O_WRONLY | getattr(os, "O_BINARY", 0)
 PREALLOCATE_BYTES = 256 << 10
 """Number of zeros that are preallocated ahead of the log, so that most syncs write only data.
 
-A file that grows also needs a commit of the file system's metadata, which doubles the sync time.
+A file that grows also needs a commit of the file system's metadata, which doubles the sync time. With this size, about
+one in 256 syncs of 1 KiB grows the file. A larger one makes that sync slower.
 """
 
 

@@ -24,7 +24,10 @@ CHECKSUM_BYTES = 4
 """Size of the checksum before the data of a snapshot file."""
 
 SNAPSHOT_CHUNK_BYTES = 8 << 20
-"""A snapshot file is read in chunks of this size. The store keeps the chunks that contain slabs, without copying them."""
+"""A snapshot file is read in chunks of this size. The store keeps the chunks that contain slabs, without copying them.
+
+It shares them only within the bounds in mvcc/chunks.py: from 16 times a slab's size, up to 16 MiB.
+"""
 
 _SEGMENT_NAME = re.compile(r"(\d{8,})\.log")  # the directory may contain other logs and snapshots
 _SNAPSHOT_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snapshot")

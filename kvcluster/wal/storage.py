@@ -33,10 +33,21 @@ from kvcluster.wal.records import LogPosition, encode_changes, encode_segment_he
 from kvcluster.wal.recovery import CHECKSUM_BYTES, SYNCED, Recovery, encode_synced, segment_name, snapshot_name
 
 SEGMENT_BYTES = 16 << 20
+"""The size at which a new segment begins; etcd's is 64 MB.
+
+A start writes the newest segment again, and disk space is freed by whole segments, so smaller ones help both. Each costs
+a new file and a sync of the directory.
+"""
 MAX_LOG_BYTES = 256 << 20
-"""Size of the segments since the last snapshot at which a new snapshot is due, however large the last one was."""
+"""Size of the segments since the last snapshot at which a new snapshot is due, however large the last one was.
+
+It bounds the replay after a restart. A lower value makes a large store write all of its data more often.
+"""
 RESERVE_BYTES = 1 << 20
-"""Size of a reserve file, which is deleted when the disk is full, so that the member can still delete and compact."""
+"""Size of a reserve file, which is deleted when the disk is full, so that the member can still delete and compact.
+
+These requests are small, and it is four times the preallocation (files.py).
+"""
 _NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 _RESERVE = "reserve"
 _DISK_ALARM = "disk-alarm"

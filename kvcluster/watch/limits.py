@@ -24,7 +24,9 @@ class CatchUpLimits:
 
     max_batch_revisions: int = 1000
     max_watchers_per_round: int = 512
+    # Half of the largest default gRPC message, and a quarter of what gRPC clients accept by default (4 MiB).
     max_batch_bytes: int = 1024 * 1024
+    # Sixteen full deliveries. Without it, one call could build 512 of them.
     max_round_bytes: int = 16 * 1024 * 1024
 
     def __post_init__(self) -> None:

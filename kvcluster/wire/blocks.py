@@ -16,7 +16,9 @@ from typing import Any, Final
 from hpack import Decoder, Encoder, HPACKError
 
 MAX_CACHED_BLOCKS: Final = 64
+"""A client repeats about one block for each method that it calls. Beyond the limit, the cache is cleared."""
 MAX_CACHED_BLOCK_BYTES: Final = 4096
+"""Larger blocks are decoded each time, so that the cached blocks of a connection take at most 256 KiB."""
 
 
 class BlockError(ValueError):

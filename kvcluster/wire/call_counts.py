@@ -10,7 +10,10 @@ from typing import Final
 from kvcluster.wire.codes import OK
 
 MAX_VERSIONS: Final = 100
-"""Number of versions that are counted separately. Limited, because clients may send any string as their version."""
+"""Number of versions that are counted separately. Limited, because clients may send any string as their version.
+
+Real clients have a handful.
+"""
 
 
 class CallCount:

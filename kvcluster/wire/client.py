@@ -32,6 +32,7 @@ CLIENT_LIMITS: Final = WireLimits(
     max_overhead_frames=10_000,
 )
 MAX_CACHED_BLOCKS: Final = 256
+"""Limit on encoded header blocks; it is several times the number of etcd's methods. Beyond it the cache is cleared."""
 
 
 class Outcome(NamedTuple):

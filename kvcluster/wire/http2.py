@@ -45,7 +45,11 @@ _LAST_DATA: Final = bytes((DATA, END_STREAM))
 """Type and flags of a DATA frame that ends its stream."""
 
 OVERHEAD_DECAY: Final = 5
-"""The amount by which each `decay_overhead` lowers the count of overhead frames."""
+"""The amount by which each `decay_overhead` lowers the count of overhead frames.
+
+A server calls it with every `expire`. A client that sends more of these frames between two calls eventually reaches the
+limit.
+"""
 
 
 class Http2ConnectionError(Exception):

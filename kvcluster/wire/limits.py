@@ -34,11 +34,18 @@ class WireLimits:
     """
 
     max_message_bytes: int = 2 * 1024 * 1024
+    # A peer sends at most one window for each round trip: 100 MiB/s on a stream at 10 ms. Larger windows let it send more
+    # that we must buffer.
     connection_window_bytes: int = 16 * 1024 * 1024
     stream_window_bytes: int = 1024 * 1024
+    # Like etcd's default (2**32 - 1), no limit in practice: a client may have a stream for each watch.
     max_concurrent_streams: int = 1_000_000
+    # 32 responses of the largest request size.
     max_queued_bytes: int = 64 * 1024 * 1024
+    # Far above real headers, whose largest part is a token.
     max_header_list_bytes: int = 64 * 1024
+    # It allows a client to cancel a thousand calls at once.
     max_overhead_frames: int = 1000
     max_frames_per_receive: int = 2**62
+    # A response is about three frames, so a correct client can have some 60,000 calls in flight.
     max_unsent_frames: int = 200_000

@@ -26,8 +26,12 @@ SERVER_STREAM: Final = 1
 BIDI: Final = 2
 
 HIGH_WATER_BYTES: Final = 256 * 1024
-"""The high-water mark of a stream's buffer. Above it, the handler should stop sending until `on_drain`."""
+"""The high-water mark of a stream's buffer. Above it, the handler should stop sending until `on_drain`.
+
+It is four times the socket's write buffer, which keeps a fast reader busy. Each slow stream holds this much.
+"""
 LOW_WATER_BYTES: Final = 64 * 1024
+"""A quarter of the high-water mark, as in asyncio. The gap keeps a stream from pausing after every message."""
 
 
 class ServerStreamHandler(Protocol):

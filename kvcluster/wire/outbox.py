@@ -40,9 +40,13 @@ from kvcluster.wire.method import HIGH_WATER_BYTES, LOW_WATER_BYTES
 from kvcluster.wire.stream import Http2Stream
 
 MAX_OUTPUT_BYTES: Final = 4 * 1024 * 1024
+"""Two messages of the largest default size. Further DATA waits in the queues of the streams."""
 
 MAX_SHARED_BYTES: Final = 4096
-"""The size of the largest message that shares a frame. Larger chunks of a message are not copied."""
+"""The size of the largest message that shares a frame. Larger chunks of a message are not copied.
+
+Four of them fill a frame of the default size, so sharing would save few frames above it.
+"""
 
 _MESSAGE_PREFIX: Final = struct.Struct(">BI").pack
 """gRPC's five bytes before a message: compressed flag and length."""

@@ -37,7 +37,10 @@ _QUEUE_FULL: Final = encode_block(
     [*_RESPONSE_HEADER_FIELDS, (b"grpc-status", b"%d" % codes.RESOURCE_EXHAUSTED), (b"grpc-message", _UNREAD.encode())]
 )
 MAX_STATUS_MESSAGE_BYTES: Final = 8 * 1024
-"""The size limit of a status message. Longer ones are truncated, because clients reject much larger trailers."""
+"""The size limit of a status message. Longer ones are truncated, because clients reject much larger trailers.
+
+It is the default soft limit on metadata in gRPC's C core.
+"""
 
 
 @dataclass(frozen=True)

@@ -23,6 +23,7 @@ from apiserver.objects.meta import LabelSelector, format_time, milli_value, pars
 
 AUTOSCALERS = "autoscaling/v2/horizontalpodautoscalers"
 PERIOD_S = 15.0
+"""kube-controller-manager's --horizontal-pod-autoscaler-sync-period."""
 ZERO = "ScaledToZero"
 """The condition that records whether the HPA, and not a user, scaled the target to zero."""
 

@@ -14,10 +14,17 @@ from typing import NamedTuple
 from apiserver.client import Object
 
 DOWN_WINDOW_S = 300
-"""The default stabilization window for scaling down, in seconds."""
+"""The default stabilization window for scaling down, in seconds.
+
+Upstream: --horizontal-pod-autoscaler-downscale-stabilization.
+"""
 _LONGEST_S = 3600
+"""The longest stabilization window that the API accepts. Older recommendations are dropped."""
 _MIN_SCALE_UP_LIMIT = 4
-"""The minimum scale-up limit. Without spec.behavior, a workload may double or grow to this many pods."""
+"""The minimum scale-up limit. Without spec.behavior, a workload may double or grow to this many pods.
+
+Upstream: scaleUpLimitMinimum.
+"""
 
 
 class ScalingHistory(NamedTuple):

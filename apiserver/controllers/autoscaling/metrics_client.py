@@ -21,7 +21,7 @@ RESOURCES = "/apis/metrics.k8s.io/v1beta1"
 CUSTOM = "/apis/custom.metrics.k8s.io"
 EXTERNAL = "/apis/external.metrics.k8s.io/v1beta1"
 _WINDOW_S = 60.0
-"""The default window, for metrics that specify none."""
+"""The default window, for metrics that specify none. Upstream: metricServerDefaultMetricWindow."""
 
 
 class MetricsClient:

@@ -21,9 +21,15 @@ from apiserver.controllers.pods import long_running_containers
 from apiserver.objects.meta import milli_value, parse_time
 
 CPU_INITIALIZATION_S = 300.0
-"""The CPU initialization period: an unready pod's CPU usage is ignored for up to this many seconds."""
+"""The CPU initialization period: an unready pod's CPU usage is ignored for up to this many seconds.
+
+Upstream: --horizontal-pod-autoscaler-cpu-initialization-period.
+"""
 INITIAL_READINESS_S = 30.0
-"""The initial readiness delay, in seconds. A pod that became unready within it counts as never having been ready."""
+"""The initial readiness delay, in seconds. A pod that became unready within it counts as never having been ready.
+
+Upstream: --horizontal-pod-autoscaler-initial-readiness-delay.
+"""
 
 
 class MetricError(Exception):
@@ -41,6 +47,7 @@ class Sample(NamedTuple):
 class Tolerance(NamedTuple):
     """The allowed deviation of the usage ratio from 1, upwards and downwards, before the replica count changes."""
 
+    # kube-controller-manager's --horizontal-pod-autoscaler-tolerance.
     up: float = 0.1
     down: float = 0.1
 

@@ -27,7 +27,10 @@ PODS = "pods"
 ADDRESSES = "127.0.1.0/24"
 SCHEME = "local://"
 RETRY_AFTER_S = (0.05, 0.1, 0.2, 0.4, 0.8, 1.6)
-"""The backoff between connection attempts. A process often starts to listen just after its pod is ready."""
+"""The backoff between connection attempts. A process often starts to listen just after its pod is ready.
+
+The attempts span about 3 s, which a client of a dead backend has to wait.
+"""
 
 Ports = tuple[tuple[int, int, str], ...]
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]

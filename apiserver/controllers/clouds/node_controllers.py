@@ -16,6 +16,7 @@ NODES = "nodes"
 UNINITIALIZED = "node.cloudprovider.kubernetes.io/uninitialized"
 SHUT_DOWN = "node.cloudprovider.kubernetes.io/shutdown"
 CHECK_S = 5.0
+"""cloud-controller-manager's --node-monitor-period. A deleted instance is noticed up to this much later."""
 
 
 class CloudNodeController(ObjectController):

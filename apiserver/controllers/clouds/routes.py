@@ -14,6 +14,7 @@ from apiserver.objects.meta import format_time
 NODES = "nodes"
 ALL = "*"
 CHECK_S = 10.0
+"""cloud-controller-manager's --route-reconciliation-period. A lost route is restored within it."""
 
 
 class RouteController(Controller):

@@ -18,7 +18,10 @@ MISSING_KEY_ADVICE = (
     "or guarding the check with has() for optional fields"
 )
 MAX_CACHED_MATCHES = 64
-"""The number of criteria for which a device or pool caches its result. The cache is cleared when it is full."""
+"""The number of criteria for which a device or pool caches its result. The cache is cleared when it is full.
+
+It equals the number of cached classes of pods (cycle.py).
+"""
 
 
 class DeviceMatch(NamedTuple):

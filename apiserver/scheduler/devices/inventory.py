@@ -12,7 +12,10 @@ from apiserver.scheduler.devices.criteria import Criteria
 from apiserver.scheduler.devices.pools import NodeLike, Pool, PoolId, Slice, build_pool
 
 MAX_NODES = 20_000
-"""The number of nodes whose pools are cached. The cache is cleared when it is full, as some nodes may be gone."""
+"""The number of nodes whose pools are cached. The cache is cleared when it is full, as some nodes may be gone.
+
+It is four times the 5,000 nodes that Kubernetes supports, so that existing nodes do not fill it.
+"""
 
 
 class NodePools(NamedTuple):

@@ -25,7 +25,10 @@ NO_DEVICES = DeviceRejection("cannot allocate all claims")
 INVALID_POOLS = DeviceRejection("invalid resource pools were encountered")
 
 MAX_STEPS = 20_000
-"""The maximum number of device picks per node. kube-scheduler times out after 10 seconds instead."""
+"""The maximum number of device picks per node. kube-scheduler times out after 10 seconds instead.
+
+A count gives the same result on every host. A pod that needs more is not placed on that node, even if it would fit.
+"""
 
 
 class TooManyStepsError(Exception):

@@ -23,6 +23,7 @@ from apiserver.scheduler.node_to_status import Candidate, NodeToStatus, Nominati
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 MIN_CANDIDATES, MIN_CANDIDATES_PERCENT = 100, 10
+"""Upstream's minCandidateNodesAbsolute and minCandidateNodesPercentage. The search may miss better victims on other nodes."""
 NO_VICTIMS = unschedulable("No preemption victims found for incoming pod")
 NOT_HELPFUL = unschedulable("Preemption is not helpful for scheduling")
 

@@ -45,9 +45,15 @@ log = logging.getLogger(__name__)
 NOT_AVAILABLE = unresolvable("resourceclaim not available on the node")
 STALE_CLAIM = unresolvable("cannot schedule extended resource claim")
 RULES_OF_CONSTRAINTS = 100
-"""The estimated cost of each device constraint in a claim, in the unit of `RuleCountPlugin.rules`."""
+"""The estimated cost of each device constraint in a claim, in the unit of `RuleCountPlugin.rules`.
+
+It is high, because constraints cause backtracking. With two of them, the cycle yields from 250 nodes on.
+"""
 TIMEOUT_MARGIN_S = 60.0
-"""The seconds that `pre_bind` may take in addition to the binding timeout."""
+"""The seconds that `pre_bind` may take in addition to the binding timeout.
+
+It covers the writes of the claims, so that the plugin's own, more precise error comes first.
+"""
 
 
 class DynamicResources:

@@ -18,6 +18,7 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
 
 MIN_BYTES, MAX_BYTES_PER_CONTAINER = 23 * 1024 * 1024, 1000 * 1024 * 1024
+"""Upstream's minThreshold and maxContainerThreshold. Less than the first scores 0, and more than the second 100."""
 
 
 def _images(pod: PodInfo) -> tuple[str, ...]:

@@ -18,7 +18,10 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
 
 MANY_TERMS = 20
-"""The number of required terms above which results are cached, because preemption filters a node once per pod on it."""
+"""The number of required terms above which results are cached, because preemption filters a node once per pod on it.
+
+Ordinary pods have a few terms, which are cheap to match again.
+"""
 
 
 def _node_affinity(pod: PodInfo) -> dict[str, Any]:

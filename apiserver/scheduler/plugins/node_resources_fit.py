@@ -25,6 +25,7 @@ SCORED_RESOURCES = ("cpu", "memory")
 ALWAYS_SCORED = (*SCORED_RESOURCES, "ephemeral-storage")
 """The resources that count for a score even if the pod does not request them."""
 MAX_SHAPE_SCORE = 10
+"""Upstream's MaxCustomPriorityScore: the scale of the scores in a shape."""
 
 
 def _least_allocated(requested: int, capacity: int) -> int:

@@ -29,6 +29,10 @@ from apiserver.scheduler.pod_info import PodInfo
 
 HOSTNAME, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 MAX_SELECTORS = 1000
+"""Limit on cached selectors, one for each set of pod labels.
+
+Pods with unique labels would grow the cache forever, so it is cleared beyond this.
+"""
 SPREAD_OWNERS = ("ReplicaSet", "StatefulSet", "ReplicationController")
 NO_LABEL = unresolvable("node(s) didn't match pod topology spread constraints (missing required label)")
 MAX_SKEW_EXCEEDED = unschedulable("node(s) didn't match pod topology spread constraints")

@@ -15,7 +15,9 @@ from kvcluster.process.user_files import read_file, read_text_file
 from kvcluster.security.trust import build_client_context, load_ca_bundle
 
 CONNECT_TIMEOUT_S = 5.0
+"""The same as for the store (bench/connections.py)."""
 READ_BUFFER_BYTES = 1024 * 1024
+"""Above aiohttp's default, so that a burst of events does not pause the connection, which would count as latency."""
 TRANSPORT_ERRORS = (aiohttp.ClientError, TimeoutError, OSError)
 """The exceptions raised when a request receives no response."""
 

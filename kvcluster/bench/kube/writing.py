@@ -26,6 +26,7 @@ from kvcluster.process.tasks import Tasks, cancel_tasks
 
 MERGE_PATCH = "application/merge-patch+json"
 DELETE_POLL_S = 0.05
+"""A shorter interval adds load on the server; a longer one adds idle time to the run."""
 
 
 class ObjectWriter(BenchWorkload):

@@ -16,6 +16,7 @@ from kvcluster.bench.report.metrics import METRICS, format_number, metrics_of
 SAME = 0.02
 """The tolerance within which a ratio counts as 1: runs of the same server differ by more than that."""
 MIN_RUNS = 2
+"""One run has no spread, so the comparison is reported as invalid."""
 IGNORED_FIELDS = frozenset({
     "endpoints", "ca_file", "cert_file", "key_file", "insecure_skip_verify", "kubeconfig", "token_file", "server_pids",
     "prefix", "namespace", "seed", "workers", "clock", "timeout_s",

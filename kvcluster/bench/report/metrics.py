@@ -35,7 +35,10 @@ _PATTERN = re.compile(r"\s*([A-Za-z][\w.]*)\s*(>=|<=|==|!=|>|<)\s*([-+]?\d+(?:\.
 
 LATENCIES = ("mean", "p50", "p90", "p99", "p99.9", "p99.99", "max")
 BUSY_HOST_WAIT_SHARE = 0.1
-"""The host counts as busy if the generator waited for a CPU for more than this fraction of the time."""
+"""The host counts as busy if the generator waited for a CPU for more than this fraction of the time.
+
+Such waits count as latency, and at this share they can decide the high percentiles.
+"""
 REQUIRED_FIELDS = ("workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
 
 

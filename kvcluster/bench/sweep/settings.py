@@ -13,8 +13,12 @@ from kvcluster.bench.sweep.search import Search
 Varied = Literal["rate", "watchers", "val-size"]
 
 DEFAULT_RATE = 100
-"""Operations per second if the plan has no rate. Every step is an open loop."""
+"""Operations per second if the plan has no rate. Every step is an open loop.
+
+It is low, so that the first step passes on a slow server too.
+"""
 DEFAULT_STEP_S = 3.0
+"""At the default rate, a step has 300 requests, and so a p99. The most steps of a default sweep measure for a minute."""
 DEFAULT_MAXIMUM = {"rate": 1_000_000, "watchers": 100_000, "val-size": 256 * 1024}
 """Larger values would fill etcd's default quota of 2 GiB within one sweep."""
 

@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 MAX_CACHE_ENTRIES = 2048
+"""The cache must span the lag between a worker's first and last watcher. An evicted payload is parsed again."""
 MAX_CACHE_BYTES = 8 * 1024 * 1024
+"""It is reached first if payloads average more than 4 KiB."""
 
 
 class Batch:

@@ -22,6 +22,7 @@ from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.watching.batch import Batch
 
 MAX_SAMPLED_REVISIONS = 2000
+"""Beyond it, every other sample is dropped. About 1,000 remain, which is enough for a p99."""
 
 
 class Watchers:

@@ -21,6 +21,7 @@ from kvcluster.errors import ConnectionLostError
 from kvcluster.process.tasks import cancel_tasks
 
 RETRY_S = 0.05
+"""It adds up to this much to the measured recovery: 5 % of a default election timeout."""
 
 
 def can_fail_over(plan: Plan) -> bool:

@@ -19,10 +19,14 @@ from kvcluster.bench.watching.deliveries import Deliveries
 from kvcluster.bench.workloads import WorkerContext
 
 QUIET_S = 5.0
-"""The quiet period: if no event arrives for this long after the last put, the missing events count as lost."""
+"""The quiet period: if no event arrives for this long after the last put, the missing events count as lost.
+
+It outlasts an election and a reconnection. A run that has lost events takes this much longer.
+"""
 STOPPED_QUIET_S = 1.0
-"""The quiet period if the run was stopped or a server is down."""
+"""The quiet period if the run was stopped or a server is down. It is shorter, because the user is waiting for the result."""
 POLL_S = 0.01
+"""It delays only the end of a phase. Latencies are taken when events arrive."""
 
 
 class WriteReport(NamedTuple):

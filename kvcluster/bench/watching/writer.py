@@ -22,11 +22,18 @@ Done = Callable[[str | None], None]
 Write = Callable[[int, int, Done], object]
 
 MAX_IN_FLIGHT = 10_000
-"""The open loop's limit on puts in flight. At the limit, due puts are not sent and count as failed."""
+"""The open loop's limit on puts in flight. At the limit, due puts are not sent and count as failed.
+
+It bounds the memory if the server stalls: ten seconds of 1,000 puts per second.
+"""
 NOT_SENT = f"not sent: {MAX_IN_FLIGHT} puts are in flight"
 MIN_TIMER_S = 0.001
+"""The resolution of the event loop's timers."""
 STOP_GRACE_S = 1.0
-"""The grace period for responses after the run was stopped."""
+"""The grace period for responses after the run was stopped.
+
+It must be well below STOP_S (workers.py), within which the results are due.
+"""
 
 
 class ProgressListener(Protocol):

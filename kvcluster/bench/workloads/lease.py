@@ -29,6 +29,7 @@ GRANT, REVOKE, KEEP_ALIVE = (
     "/etcdserverpb.Lease/LeaseKeepAlive",
 )
 TTL_S = 600
+"""Long, so that no lease expires between its keep-alives. The leases of a killed run stay for this time."""
 OK = Outcome(0, "")
 
 

@@ -24,8 +24,12 @@ PUT = "/etcdserverpb.KV/Put"
 RANGE = "/etcdserverpb.KV/Range"
 TXN = "/etcdserverpb.KV/Txn"
 CACHED_KEYS = 16_384
-"""Number of keys, or requests without a value, that a worker keeps. It builds the others each time."""
+"""Number of keys, or requests without a value, that a worker keeps. It builds the others each time.
+
+It covers the default key space (1,000) many times, and bounds the memory for millions of keys.
+"""
 FILL_AHEAD = 256
+"""Enough concurrent puts to share the server's fsyncs, and few enough that none of them times out in its queue."""
 
 
 class Unary(BenchWorkload):

@@ -129,7 +129,7 @@ class EmbeddedClient(UnaryCalls, Watch):
         self,
         find: Callable[[], MemberHost],
         *,
-        timeout_s: float = 7.0,
+        timeout_s: float = 7.0,  # etcd's request timeout, as in the remote client
         progress_interval_s: float = PROGRESS_INTERVAL_S,
     ) -> None:
         self._find = find

@@ -568,7 +568,7 @@ class Client:
         Args:
             pod: The pod, as stored.
             audience: The token's audience. Defaults to the API server.
-            duration_s: The token's lifetime in seconds.
+            duration_s: The token's lifetime in seconds. The default is that of the TokenRequest API.
 
         Returns:
             The status of the TokenRequest, with `token` and `expirationTimestamp`.

@@ -59,7 +59,7 @@ def resource_name(resource: ResourceLike | str) -> ResourceName:
     return ResourceName(resource.group, resource.version, resource.plural)
 
 
-@lru_cache(maxsize=1024)
+@lru_cache(maxsize=1024)  # many times the number of built-in resources
 def _parse(resource: str) -> ResourceName:
     segments = resource.split("/")
     if not all(segments) or len(segments) > 3:

@@ -21,6 +21,7 @@ from kvcluster.errors import KeyNotFoundError
 from kvcluster.mvcc import DELETE, Event
 
 
+# A workload repeats few sizes. The limit only bounds the memory if they vary; a miss encodes the prefix again.
 @lru_cache(maxsize=1024)
 def _key_prefix(size: int) -> bytes:
     return b"\x0a" + encode_varint(size)

@@ -98,10 +98,11 @@ class AsyncCluster:
                 AsyncCluster opens no ports until `listen`, and Cluster opens free ones.
             tick_ms: The Raft tick interval in milliseconds. The defaults elect a leader within half a second, even on a
                 slow host, because all members slow down together.
-            election_ticks: The election timeout in ticks.
-            request_timeout_s: Seconds after which a write without a quorum times out.
-            watch_progress_notify_interval_s: Seconds between the progress notifications of a watch.
-            snapshot_entries: The number of entries after which the Raft log is compacted.
+            election_ticks: The election timeout in ticks. The default is etcd's.
+            request_timeout_s: Seconds after which a write without a quorum times out. The default is etcd's, without
+                its allowance for elections.
+            watch_progress_notify_interval_s: Seconds between the progress notifications of a watch. The default is etcd's.
+            snapshot_entries: The number of entries after which the Raft log is compacted. The default is etcd's.
             tune_gc: Tune the garbage collector of the whole process until the cluster stops, for large stores.
                 Long-lived objects, including the caller's, are frozen (gc.freeze), so their reference cycles are not
                 freed meanwhile.

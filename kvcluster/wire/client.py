@@ -25,6 +25,8 @@ from kvcluster.wire.limits import WireLimits
 from kvcluster.wire.metadata import Metadata, decode_metadata, encode_metadata, encode_timeout
 from kvcluster.wire.stream import CompressedMessage, Http2Stream, MessageTooLarge
 
+# The message size is that of etcd's client, because a range can be far larger than any request. The windows are four times
+# the server's, since most data flows to the client.
 CLIENT_LIMITS: Final = WireLimits(
     max_message_bytes=2**31 - 1,
     connection_window_bytes=64 * 1024 * 1024,

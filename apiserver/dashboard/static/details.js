@@ -3,7 +3,7 @@
 import { request, readLines } from './server.js'
 import { Component, html } from './lib/html.js'
 
-const MAX_LOG_CHARS = 200_000
+const MAX_LOG_CHARS = 200_000 // older output is dropped, because each new line draws the whole log again
 
 const Cell = ({ cell }) => html`<td>${cell.key ? html`<button data-key=${cell.key}>${cell.text}</button>` : cell}</td>`
 const Rows = ({ rows }) => (rows.length ? html`<table><tbody>${rows.map((row) => html`<tr>${row.map((cell) => html`<${Cell} cell=${cell} />`)}</tr>`)}</tbody></table>` : html`<p>There are none.</p>`)

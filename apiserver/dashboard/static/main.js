@@ -10,9 +10,9 @@ import { Icon, Problems } from './problems.js'
 import { Timeline } from './timeline.js'
 import { Tables } from './tables.js'
 
-const DRAW_MS = 100
+const DRAW_MS = 100 // ten renders a second look live; changes in between share one
 const FREE_SHARE = 9 // after a render, the browser stays idle for at least this multiple of the render time
-const MAX_LINES = 200
+const MAX_LINES = 200 // several screens; older changes are not drawn
 const MAX_LARGE_CHIPS = 6
 const SPEEDS = { live: 'Live', slow: 'Slow', paused: 'Pause' }
 

@@ -2,8 +2,8 @@
 
 import { NODE_COMPONENTS } from './objects.js'
 
-const MAX_MOVING = 12
-const MAX_TARGETS = 50
+const MAX_MOVING = 12 // the eye cannot follow more dots; further ones are skipped
+const MAX_TARGETS = 50 // each target costs an animation; further ones do not glow
 const LEG_MS = 180
 const GLOW_MS = 900
 const still = matchMedia('(prefers-reduced-motion: reduce)')

@@ -9,7 +9,7 @@ import { Pods } from './pods.js'
 const HEALTHY = ['leader', 'follower', 'learner']
 const MANY_NODES = 9 // if there are more, nodes are drawn without labels on their bars and components
 const CROWD = { nodes: 100, pods: 1000 } // if there are more of either, crowd.js draws them
-const MAX_WAITING = 100
+const MAX_WAITING = 100 // further pods without a node are only counted, so that the nodes stay in view
 
 function Bar({ label, value, all }) {
   const percent = all ? Math.round((100 * value) / all) : 0

@@ -9,7 +9,7 @@ const LEVELS = {
   warning: { sign: '!', total: (number) => count(number, 'warning') },
   unknown: { sign: '?', total: (number) => `${number} unknown` },
 }
-const MAX_LINKS = 4
+const MAX_LINKS = 4 // about one line; further objects are only counted
 
 export const Icon = ({ level }) => html`<span class=${`icon is-${level}`} aria-hidden="true">${LEVELS[level].sign}</span>`
 

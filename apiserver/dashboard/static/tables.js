@@ -3,7 +3,7 @@
 import { html } from './lib/html.js'
 import { WORKLOADS } from './objects.js'
 
-const MAX_ROWS = 500
+const MAX_ROWS = 500 // bounds the time of a render; beyond it, rows that are not fine come first, and the rest is counted
 
 // If the list is truncated, rows with problems come first.
 const choose = (list, isFine) => (list.length > MAX_ROWS ? [...list.filter((row) => !isFine(row)), ...list.filter(isFine)] : list)

@@ -5,8 +5,8 @@
 
 import { readLines } from './server.js'
 
-const MAX_CHANGES = 5000
-const RETRY_MS = 1000
+const MAX_CHANGES = 5000 // bounds the memory of a tab that stays open; older changes cannot be replayed
+const RETRY_MS = 1000 // one heartbeat interval, so that a server that is back shows as soon as any other change of health
 const SILENCE_MS = 5000 // the server sends a heartbeat every second
 const SETTLE_MS = 2500 // the list of problems opens only if they last this long, because every new pod is unready at first
 const SLOW_MS = 1100

@@ -13,11 +13,11 @@ from collections.abc import Generator
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
-from hypothesis.internal.conjecture import providers
 
 from kvcluster.process.listening import raise_open_files_limit
 from kvcluster.version import build_version
 from tests import waiting  # noqa: F401 - a bad KVCLUSTER_TEST_WAIT_S stops the run here, with one message
+from tests.hypothesis_constants import ignore_local_constants
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -25,8 +25,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # Deadlines are meaningless while other tests run in parallel. Each run tries new examples, so 50 are enough.
 settings.register_profile("suite", max_examples=50, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("suite")
-# Hypothesis would collect the constants in all our modules, which takes every worker 7 s in a fresh clone.
-providers.is_local_module_file = lambda path: False
+ignore_local_constants()
 # With the default string strategy, Hypothesis first checks which characters UTF-8 can encode: another 4 s.
 st.register_type_strategy(str, st.text(st.characters(exclude_categories=["Cs"])))
 

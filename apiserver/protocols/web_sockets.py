@@ -8,6 +8,8 @@ Upstream: apimachinery, pkg/util/httpstream/wsstream.
 from __future__ import annotations
 
 import asyncio
+import hashlib
+from base64 import b64encode
 from collections import deque
 from contextlib import suppress
 from typing import Any
@@ -17,12 +19,13 @@ from wsproto.connection import Connection as Frames
 from wsproto.connection import ConnectionState, ConnectionType
 from wsproto.events import BytesMessage, CloseConnection, Message, Ping, TextMessage
 from wsproto.frame_protocol import CloseReason
-from wsproto.utilities import generate_accept_token
 
 from apiserver.protocols.upgrading import LINGER_S, WEBSOCKET_HEADER, UpgradedConnection, upgrade
 
 MAX_MESSAGE_BYTES = 32 * 1024 * 1024
 """The maximum message size, as in Kubernetes. A client that sends a longer message is disconnected."""
+ACCEPT_GUID = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
+"""What a server appends to the key of a handshake (RFC 6455, 1.3)."""
 
 
 class WebSocket:
@@ -121,7 +124,7 @@ async def upgrade_to_websocket(request: web.BaseRequest, protocol: str) -> WebSo
     key = request.headers.get("Sec-WebSocket-Key", "")
     if not key or request.headers.get("Sec-WebSocket-Version") != "13":
         raise web.HTTPBadRequest(text="a WebSocket needs a key and version 13", headers={"Sec-WebSocket-Version": "13"})
-    accept = generate_accept_token(key.encode()).decode()
+    accept = b64encode(hashlib.sha1(key.encode() + ACCEPT_GUID, usedforsecurity=False).digest()).decode()
     headers = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Accept": accept}
     if protocol:
         headers[WEBSOCKET_HEADER] = protocol

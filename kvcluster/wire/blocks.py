@@ -15,6 +15,8 @@ from typing import Any, Final
 
 from hpack import Decoder, Encoder, HPACKError
 
+from kvcluster.encoding.varints import read_varint
+
 MAX_CACHED_BLOCKS: Final = 64
 """A client repeats about one block for each method that it calls. Beyond the limit, the cache is cleared."""
 MAX_CACHED_BLOCK_BYTES: Final = 4096
@@ -36,14 +38,11 @@ class BlockDecoder:
 
     def decode(self, block: bytes) -> tuple[list[Any], bool]:
         """Returns (headers, whether they may be cached). Raises BlockError."""
-        table = self._decoder.header_table.dynamic_entries
-        size, front = len(table), table[0] if table else None
         try:
             headers = list(self._decoder.decode(block, raw=True))
-        except (HPACKError, ValueError, IndexError) as error:
+            is_stable = not _changes_table(block)
+        except (HPACKError, ValueError, IndexError, OverflowError) as error:
             raise BlockError(f"header block: {error}") from error
-        # A block may begin with a size change of the table (001xxxxx, RFC 7541 §6.3): it must be decoded every time.
-        is_stable = len(table) == size and (table[0] if table else None) is front and not _resizes(block)
         if not is_stable:
             self.cache.clear()
         return headers, is_stable
@@ -56,8 +55,29 @@ class BlockDecoder:
         self.cache[block] = parsed
 
 
-def _resizes(block: bytes) -> bool:
-    return bool(block) and block[0] & 0xE0 == 0x20
+def _changes_table(block: bytes) -> bool:
+    """Whether a valid block adds a field to the dynamic table (01xxxxxx) or resizes it (001xxxxx); RFC 7541 §6."""
+    at = 0
+    while at < len(block):
+        if block[at] & 0x80:  # an indexed field
+            _, at = _read_integer(block, at, 0x7F)
+        elif block[at] & 0x60:
+            return True
+        else:  # a literal that is not indexed: the index of its name, or 0 and the name; then the value
+            name_index, at = _read_integer(block, at, 0x0F)
+            for _ in range(1 if name_index else 2):
+                length, at = _read_integer(block, at, 0x7F)
+                at += length
+    return False
+
+
+def _read_integer(block: bytes, at: int, prefix_mask: int) -> tuple[int, int]:
+    """Returns the integer that begins in the masked bits at `at`, and the position after it (RFC 7541 §5.1)."""
+    value = block[at] & prefix_mask
+    if value < prefix_mask:
+        return value, at + 1
+    rest, at = read_varint(block, at + 1)
+    return value + rest, at
 
 
 def encode_block(headers: Iterable[tuple[bytes, bytes]]) -> bytes:

@@ -16,17 +16,17 @@ import asyncio
 import logging
 from email.utils import formatdate
 from operator import itemgetter
-from typing import cast
+from typing import Any, cast
 
+import aiohttp
 from aiohttp import web
-from aiohttp.http import RawRequestMessage, StreamWriter
 from aiohttp.http_exceptions import HttpProcessingError
 
 from apiserver.errors import StatusError
 from apiserver.protocols.forwarding import is_pod_address
 from apiserver.protocols.upgrading import upgrade_and_proxy
 from apiserver.server.auth import without_websocket_token
-from apiserver.server.http.exchanges import Exchange, ServerState
+from apiserver.server.http.exchanges import Exchange, RequestHead, ServerState
 from apiserver.server.http.pipeline import Pipeline
 from apiserver.server.http.responses import status_response
 from apiserver.server.http.timeouts import SWEEP_S
@@ -37,6 +37,8 @@ FIRST_REQUEST_S = 32.0
 IDLE_TIMEOUT_S = 90.0
 MAX_UNREAD_BYTES = 256 * 1024 * 1024
 NEVER_S = 10 * 365 * 86400.0
+SHORTCUT_VERSIONS = ("3.10.", "3.11.", "3.12.", "3.13.", "3.14.")
+"""The versions of aiohttp whose private attributes ShortcutConnection knows. Others serve the same responses more slowly."""
 
 
 class _NoProtocolErrors(logging.Filter):
@@ -54,15 +56,11 @@ _aiohttp_log.addFilter(_NoProtocolErrors())
 class HttpConnection(web.RequestHandler):
     """A client's connection.
 
-    aiohttp runs a task for each connection. That task waits on `_waiter` for the next request in `_messages`, and
-    starts another task for each request. This overhead exceeds the cost of most responses, so aiohttp's task is woken
-    only for upgrades and pipelined requests. `_serve` serves all other requests.
-
     `expires_s` is the deadline for the current response, or else for the start of the next request. RequestConnection
     describes the other attributes.
     """
 
-    __slots__ = ("expires_s", "certificate", "is_from_pod", "exchange", "_task", "_shared")
+    __slots__ = ("expires_s", "certificate", "is_from_pod", "exchange", "_task", "_shared", "_drained", "_now")
 
     def __init__(self, shared: ServerState, manager: web.Server) -> None:
         loop = asyncio.get_running_loop()
@@ -78,16 +76,33 @@ class HttpConnection(web.RequestHandler):
             auto_decompress=False,  # a small body could expand to a huge one, and no client compresses its bodies
         )
         self._shared = shared
+        self._now = loop.time
         self.expires_s = loop.time() + FIRST_REQUEST_S
         self.certificate = b""
         self.is_from_pod = False
         self.exchange: Exchange | None = None
         self._task: asyncio.Task[None] | None = None
+        self._drained: asyncio.Event | None = None  # exists while the write buffer is full
+
+    def pause_writing(self) -> None:
+        super().pause_writing()
+        self._drained = asyncio.Event()
+
+    def resume_writing(self) -> None:
+        super().resume_writing()
+        self._end_drain()
+
+    def _end_drain(self) -> None:
+        if self._drained is not None:
+            self._drained.set()
+            self._drained = None
 
     async def drain(self) -> None:
         """Applies backpressure: waits while the write buffer is full. Raises ConnectionError if the client disconnects."""
-        if self._paused:  # the writer is not stored, to avoid a reference cycle (kvcluster/process/gc_tuning.py)
-            await StreamWriter(self, self._loop).drain()
+        if self._drained is not None:
+            await self._drained.wait()
+            if self.transport is None:
+                raise ConnectionResetError("the client has disconnected")
 
     @property
     def address(self) -> str:
@@ -101,14 +116,54 @@ class HttpConnection(web.RequestHandler):
             self.certificate = tls.getpeercert(binary_form=True) or b""
         self.is_from_pod = is_pod_address(self.address)
 
+    def finish_exchange(self) -> None:
+        """Finishes the current exchange, and starts the idle timeout."""
+        self.exchange = self._task = None
+        self.expires_s = self._now() + IDLE_TIMEOUT_S
+
+    def expire(self) -> None:
+        """Times out the current request, or the wait for the next one."""
+        self.expires_s = float("inf")
+        if self.exchange is None:
+            self.force_close()
+        else:
+            self.exchange.expire()
+
+    def connection_lost(self, error: BaseException | None) -> None:
+        super().connection_lost(error)
+        self._end_drain()
+        self._cancel()
+
+    async def shutdown(self, timeout: float | None = None) -> None:
+        if self.exchange is None:
+            self.force_close()  # aiohttp would wait for the next request until the timeout
+        await super().shutdown(timeout)
+        self._cancel()
+
+    def _cancel(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+
+
+class ShortcutConnection(HttpConnection):
+    """A connection that bypasses aiohttp's task, with private attributes of aiohttp (docs/decisions/0018).
+
+    aiohttp runs a task for each connection. That task waits on `_waiter` for the next request in `_messages`, and
+    starts another task for each request. This overhead exceeds the cost of most responses, so aiohttp's task is woken
+    only for upgrades and pipelined requests. `_serve` serves all other requests.
+    """
+
+    __slots__ = ()
+
     def data_received(self, data: bytes) -> None:
         idle, self._waiter = self._waiter, None  # so that aiohttp queues the requests without waking its task up
         super().data_received(data)
         self._waiter = idle
         if idle is None or idle.done() or not self._messages:
             return
+        message: Any  # has the fields of RequestHead, unless the request is malformed
         message, content = self._messages[0]
-        if len(self._messages) > 1 or not isinstance(message, RawRequestMessage) or "Upgrade" in message.headers:
+        if len(self._messages) > 1 or not hasattr(message, "raw_headers") or "Upgrade" in message.headers:
             idle.set_result(None)
             return
         exchange = Exchange(self._shared, self, message, content)
@@ -144,33 +199,6 @@ class HttpConnection(web.RequestHandler):
         if parser is not None:  # aiohttp 3.14 counts queued requests, to limit the queue's length
             parser.message_consumed()
 
-    def finish_exchange(self) -> None:
-        """Finishes the current exchange, and starts the idle timeout."""
-        self.exchange = self._task = None
-        self.expires_s = self._loop.time() + IDLE_TIMEOUT_S
-
-    def expire(self) -> None:
-        """Times out the current request, or the wait for the next one."""
-        self.expires_s = float("inf")
-        if self.exchange is None:
-            self.force_close()
-        else:
-            self.exchange.expire()
-
-    def connection_lost(self, error: BaseException | None) -> None:
-        super().connection_lost(error)
-        self._cancel()
-
-    async def shutdown(self, timeout: float | None = None) -> None:
-        if self.exchange is None:
-            self.force_close()  # aiohttp would wait for the next request until the timeout
-        await super().shutdown(timeout)
-        self._cancel()
-
-    def _cancel(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
-
 
 class _SentResponse(web.StreamResponse):
     """A placeholder for aiohttp, for a response that is already sent. `keeps_connection` enables keep-alive."""
@@ -196,10 +224,13 @@ class HttpServer:
     def __init__(self, pipeline: Pipeline) -> None:
         self._shared = ServerState(pipeline)
         self._web = web.Server(self._handle, handler_cancellation=True)
+        self._connection_class = (
+            ShortcutConnection if aiohttp.__version__.startswith(SHORTCUT_VERSIONS) else HttpConnection
+        )
         self._sweeper: asyncio.TimerHandle | None = None
 
     def __call__(self) -> HttpConnection:
-        connection = HttpConnection(self._shared, self._web)
+        connection = self._connection_class(self._shared, self._web)
         if self._sweeper is None:
             self._sweep()
         return connection
@@ -245,7 +276,10 @@ class HttpServer:
 
     async def _handle(self, incoming: web.BaseRequest) -> web.StreamResponse:
         connection = cast(HttpConnection, incoming.protocol)
-        connection.exchange = exchange = Exchange(self._shared, connection, incoming._message, incoming.content)
+        head = RequestHead(
+            incoming.method, incoming.raw_path, incoming.version, incoming.raw_headers, not incoming.keep_alive
+        )
+        connection.exchange = exchange = Exchange(self._shared, connection, head, incoming.content)
         try:
             response = await exchange.get_response()
             headers = exchange.headers.values

@@ -16,10 +16,10 @@ import zlib
 from copy import copy
 from functools import lru_cache, partial
 from http import HTTPStatus
+from typing import NamedTuple
 from uuid import uuid4
 
 from aiohttp import StreamReader, web
-from aiohttp.http import RawRequestMessage
 from multidict import CIMultiDict
 
 from apiserver.errors import StatusError, bad_request, timeout
@@ -52,6 +52,16 @@ def chunk(data: bytes) -> bytes:
 
 def _chunk(data: bytes) -> tuple[bytes, bytes, bytes]:
     return b"%x\r\n" % len(data), data, b"\r\n"
+
+
+class RequestHead(NamedTuple):
+    """The request line and the headers, as they were received. `path` includes the query."""
+
+    method: str
+    path: str
+    version: tuple[int, int]
+    raw_headers: tuple[tuple[bytes, bytes], ...]
+    should_close: bool
 
 
 class ServerState:
@@ -92,7 +102,7 @@ class Exchange:
     )
 
     def __init__(
-        self, shared: ServerState, connection: RequestConnection, message: RawRequestMessage, content: StreamReader
+        self, shared: ServerState, connection: RequestConnection, message: RequestHead, content: StreamReader
     ) -> None:
         self.headers = read_headers(message.raw_headers)
         self._shared = shared

@@ -16,8 +16,6 @@ import sys
 import time
 from collections.abc import Iterator
 
-from hypothesis.internal.conjecture import providers
-
 from apiserver.client import HttpTransport, load_kubeconfig
 from benchmarks.control_planes import kubernetes
 from benchmarks.servers import api_server, kvcluster_server
@@ -25,6 +23,7 @@ from tests.apiserver.differential.choices import draw_palettes
 from tests.apiserver.differential.comparison import Comparison, Finding
 from tests.apiserver.differential.minimize import minimize, size_of
 from tests.apiserver.differential.scenarios import Scenario
+from tests.hypothesis_constants import ignore_local_constants
 
 CONCURRENT_SCENARIOS = 4
 PALETTES_PER_DRAW = 50
@@ -86,9 +85,7 @@ async def main() -> int:
     arguments = parser.parse_args()
     start = time.monotonic()
     os.environ.setdefault("GOGC", "400")  # kube-apiserver collects its garbage less often
-    providers.is_local_module_file = lambda path: (
-        False
-    )  # Hypothesis would let the constants in our code change the examples
+    ignore_local_constants()
     with (
         kubernetes("--watch-cache=false", only_api=True) as plane,
         kvcluster_server() as store,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import json
 from collections.abc import Iterator
-from typing import Any, get_args, get_type_hints
+from typing import Any, Protocol, get_args, get_type_hints
 
 import pytest
 
@@ -112,7 +112,7 @@ def classes_in(hint: object) -> Iterator[type]:
 
 def test_every_type_in_a_method_of_a_plugin_is_public():
     public = [getattr(scheduler, name) for name in scheduler.__all__]
-    protocols = [each for each in public if getattr(each, "_is_protocol", False)]
+    protocols = [each for each in public if Protocol in getattr(each, "__bases__", ())]
     methods = [method for each in protocols for _, method in inspect.getmembers(each, inspect.isfunction)]
     used = {found for method in methods for hint in get_type_hints(method).values() for found in classes_in(hint)}
     ours = [each for each in used if each.__module__.startswith("apiserver.")]

@@ -130,7 +130,8 @@ async def test_the_api_server_decides_who_may_use_the_port(cluster, tmp_path):
         )
         other = issue_client(make_ca(), "admin", ["system:masters"])
         (tmp_path / "other.pem").write_bytes(b"".join(other))
-        tls = ssl._create_unverified_context()
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
         tls.load_cert_chain(tmp_path / "other.pem")
         with pytest.raises(aiohttp.ClientError):
             await request_status(f"{url}/pods", tls=tls)

@@ -87,7 +87,7 @@ def test_dependencies_have_upper_bounds_and_tested_versions():
         if line and not line.startswith("#")
     }
     optional = project["optional-dependencies"]
-    for requirement in project["dependencies"] + optional["test"]:
+    for requirement in {*project["dependencies"], *optional["quick"], *optional["test"]} - {"kvcluster[quick]"}:
         spec = requirement.split(";")[0]
         name = re.split(r"[=<>]", spec)[0].strip().lower()
         assert "<" in spec or "==" in spec, f"{spec} has no upper bound"

@@ -52,7 +52,11 @@ def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) ->
     name_a, name_b = (a.name, b.name) if a.name != b.name else (str(a), str(b))
     comparison = compare(Side(name_a, read_runs(a)), Side(name_b, read_runs(b)))
     echo(compare_text(comparison), end="")
-    gate = {} if comparison.validity_errors else {str(each): each.failure(comparison) for each in conditions}
+    gate = (
+        {}
+        if comparison.validity_errors
+        else {str(condition): condition.failure(comparison) for condition in conditions}
+    )
     if html is not None:
         html.write_text(compare_html(comparison, gate), encoding="utf-8")
     if conditions and comparison.validity_errors:

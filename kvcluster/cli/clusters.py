@@ -38,6 +38,7 @@ from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.terminal import echo
 
 FOLLOW_POLL_S = 0.1
+"""New log lines appear up to this much later, which still looks immediate."""
 TERMINATE_S = 10.0
 """The timeout for an interrupted `up` to stop the members. A member that ignores SIGTERM is killed after 3 s."""
 

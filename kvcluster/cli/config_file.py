@@ -74,7 +74,7 @@ def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
         document = {}
     if not isinstance(document, dict):
         raise ConfigError(f"--config-file: {path} must contain keys and values")
-    found: dict[str, Any] = {name: default for name, (default, _) in FLAGS.items()}
+    values: dict[str, Any] = {name: default for name, (default, _) in FLAGS.items()}
     ignored: list[str] = []
     for location, name, value in _settings(path, document):
         if name == "config-file" or name not in (*FLAGS, *IGNORED, *REJECTED, *_GO_ONLY):
@@ -83,7 +83,7 @@ def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
             continue
         if name in FLAGS:
             is_nanoseconds = name in _DURATIONS and isinstance(value, int)
-            found[name] = parse_value(
+            values[name] = parse_value(
                 location, name, f"{value}ns" if is_nanoseconds else _to_flag_value(location, value)
             )
         else:
@@ -91,7 +91,7 @@ def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
                 check_unsupported(location, name, _to_flag_value(location, value))
             if name not in REJECTED:
                 ignored.append(name)
-    return found, list(dict.fromkeys(ignored))
+    return values, list(dict.fromkeys(ignored))
 
 
 def _settings(path: str, document: dict[Any, Any]) -> Iterator[tuple[str, str, Any]]:

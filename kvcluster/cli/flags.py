@@ -22,7 +22,7 @@ from kvcluster.configuration.settings import settings_of, split_list
 from kvcluster.errors import ConfigError
 
 FLAGS: dict[str, tuple[Value, str]] = {
-    **{name: (each.default_argument, each.flag.help) for name, each in settings_of(ServerConfig).items()},
+    **{name: (setting.default_argument, setting.flag.help) for name, setting in settings_of(ServerConfig).items()},
     "config-file": ("", "Configuration file in etcd's YAML format. Other flags and variables are then ignored."),
     "auto-compaction-mode": ("periodic", "How to interpret --auto-compaction-retention: periodic (time) or revision."),
     "auto-compaction-retention": (

@@ -13,6 +13,10 @@ from kvcluster.process.listening import raise_open_files_limit
 from kvcluster.terminal import echo
 
 STOP_S = 1.9
+"""The default time for a command to clean up after a signal.
+
+It is just below the two seconds within which the process must be gone. After it, the process exits with 1.
+"""
 STDOUT = 1
 SIGPIPE_EXIT_CODE = 128 + 13
 """The exit code of a process killed by SIGPIPE."""

@@ -33,8 +33,12 @@ from kvcluster.links import Links
 from kvcluster.terminal import echo, new_console
 
 REFRESH_S = 0.5
+"""Half of a default election timeout, so that an election is visible. Each refresh queries every member."""
 MAX_LIVE_EVENTS = 100
-"""The maximum number of events below a live table. The newest are shown, as many as fit into the terminal."""
+"""The maximum number of events below a live table. The newest are shown, as many as fit into the terminal.
+
+The value is more than the height of a usual terminal.
+"""
 SHOWN_IN_STATE = ("the process has exited", "the process is paused", NoLeaderError.message)
 """Errors that the STATE column already shows, so they need no line below the table."""
 _STYLES = {"leader": "bold green", "follower": "green", "learner": "yellow"}

@@ -43,15 +43,15 @@ def list_arguments(function: Callable[..., Any]) -> dict[str, Any]:
     Raises TypeError for a function that accepts any name, and for one without a signature.
     """
     hints = get_type_hints(function)
-    found: dict[str, Any] = {}
+    types: dict[str, Any] = {}
     for name, parameter in inspect.signature(function).parameters.items():
         if parameter.kind is parameter.VAR_KEYWORD:
-            found |= get_type_hints(*get_args(hints[name]))
+            types |= get_type_hints(*get_args(hints[name]))
         elif parameter.kind is parameter.VAR_POSITIONAL:
-            found[name] = Sequence[hints[name]]  # type: ignore[valid-type]
+            types[name] = Sequence[hints[name]]  # type: ignore[valid-type]
         elif name != "self":
-            found[name] = hints.get(name, Any)
-    return found
+            types[name] = hints.get(name, Any)
+    return types
 
 
 def check_call(

@@ -14,6 +14,7 @@ from kvcluster.configuration.settings import parse_duration as parse_duration
 from kvcluster.errors import ConfigError
 
 DEFAULT_QUOTA_BYTES = 2 * 1024**3
+"""etcd's DefaultQuotaBytes. Beyond it, the member raises NOSPACE, and the cluster rejects puts."""
 TRANSPORTS = ("native", "grpcio")
 STATES = ("new", "existing")
 MEMBER_FILE = "member.json"
@@ -121,7 +122,7 @@ class TlsFiles(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class ServerConfig:
-    """Configuration of one server, with etcd's flags as fields."""
+    """Configuration of one server, with etcd's flags as fields. The numeric defaults are etcd's."""
 
     name: Annotated[str, Flag("Name of this member, as in --initial-cluster.")] = "default"
     data_dir: Annotated[

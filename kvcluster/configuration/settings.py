@@ -88,53 +88,53 @@ class Setting(NamedTuple):
         values = (
             value if codec is None and isinstance(value, tuple) else [value if codec is None else codec.write(value)]
         )
-        return [f"--{name}={each}" for each in values]
+        return [f"--{name}={argument}" for argument in values]
 
 
 @cache
 def _fields_of(config: Callable[[], Any]) -> dict[str, Setting | type]:
     """Returns the fields of a configuration that have flags, or are configurations themselves."""
-    found: dict[str, Setting | type] = {}
+    fields: dict[str, Setting | type] = {}
     defaults = config()
     for field, kind in get_type_hints(config, include_extras=True).items():
         for flag in getattr(kind, "__metadata__", ()):
             named = flag._replace(name=flag.name or field.replace("_", "-"))
-            found[field] = Setting(named, kind.__origin__, getattr(defaults, field))
+            fields[field] = Setting(named, kind.__origin__, getattr(defaults, field))
         if hasattr(kind, "_fields") and settings_of(kind):
-            found[field] = kind
-    return found
+            fields[field] = kind
+    return fields
 
 
 def settings_of(config: type) -> dict[str, Setting]:
     """Returns all settings of a configuration, by flag name."""
-    found: dict[str, Setting] = {}
-    for each in _fields_of(config).values():
-        found |= {each.flag.name: each} if isinstance(each, Setting) else settings_of(each)
-    return found
+    settings: dict[str, Setting] = {}
+    for setting in _fields_of(config).values():
+        settings |= {setting.flag.name: setting} if isinstance(setting, Setting) else settings_of(setting)
+    return settings
 
 
 def build(config: Callable[..., T], values: Mapping[str, Any]) -> T:
     """Builds a configuration from values by flag name. Raises ConfigError."""
     fields: dict[str, Any] = {}
-    for field, each in _fields_of(config).items():
-        if not isinstance(each, Setting):
-            fields[field] = build(each, values)
-        elif each.flag.name in values:
-            fields[field] = each.parse(values[each.flag.name])
+    for field, setting in _fields_of(config).items():
+        if not isinstance(setting, Setting):
+            fields[field] = build(setting, values)
+        elif setting.flag.name in values:
+            fields[field] = setting.parse(values[setting.flag.name])
     return config(**fields)
 
 
 def arguments_of(config: Any) -> list[str]:
     """Returns the flags that give another process this configuration. Defaults are omitted."""
-    found: list[str] = []
+    arguments: list[str] = []
     kind: Callable[..., Any] = type(config)
-    for field, each in _fields_of(kind).items():
+    for field, setting in _fields_of(kind).items():
         value = getattr(config, field)
-        if not isinstance(each, Setting):
-            found += arguments_of(value)
-        elif value != each.default:
-            found += each.arguments(value)
-    return found
+        if not isinstance(setting, Setting):
+            arguments += arguments_of(value)
+        elif value != setting.default:
+            arguments += setting.arguments(value)
+    return arguments
 
 
 def repr_non_defaults(config: Any) -> str:

@@ -17,20 +17,23 @@ from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and editors.
     from apiserver.client import Client
-    from apiserver.cluster import AsyncLocalCluster, ClusterSnapshot, LocalCluster, ObjectCommands
-    from apiserver.cluster.explore.results import Alarm, Exploration, ExplorationError, PlannedFault, Point, Run, Step
-    from apiserver.cluster.handles import Device, Fault, Node, Pods, Requests, Rule
-    from apiserver.cluster.sync import AwaitableLocalCluster
-    from apiserver.cluster.webhooks import WebhookEndpoint
+    from apiserver.cluster import ClusterSnapshot
     from apiserver.config import AccessConfig, ApiServerConfig, AuditConfig, KubeletConfig
     from apiserver.diagnosis.history import History
     from apiserver.errors import StatusError
+    from apiserver.explore.results import Alarm, Exploration, ExplorationError, PlannedFault, Point, Run, Step
     from apiserver.nodes.runtimes.cri import ArchiveError, BuildError, add_bare_image, build_image
     from apiserver.server import Credentials, User
     from apiserver.server.fault_injection import LoggedRequest
     from apiserver.server.fault_injection.matching import Match
     from apiserver.server.fault_injection.rules import FaultMatch
     from apiserver.server.fault_injection.watches import WatchMatch
+    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.testing.handles import Device, Fault, Node, Pods, Requests, Rule
+    from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
+    from apiserver.testing.objects import ObjectCommands
+    from apiserver.testing.sync import AwaitableLocalCluster, LocalCluster
+    from apiserver.testing.webhooks import WebhookEndpoint
 else:
     __getattr__ = lazy_getattr(__name__)
 
@@ -41,6 +44,7 @@ __all__ = [
     "ArchiveError",
     "AsyncLocalCluster",
     "AuditConfig",
+    "AwaitableKubeCluster",
     "AwaitableLocalCluster",
     "BuildError",
     "Client",
@@ -52,6 +56,7 @@ __all__ = [
     "Fault",
     "FaultMatch",
     "History",
+    "KubeCluster",
     "KubeletConfig",
     "LocalCluster",
     "LoggedRequest",

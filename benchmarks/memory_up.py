@@ -20,8 +20,8 @@ from typing import Any
 
 import uvloop
 
+from apiserver import AsyncLocalCluster
 from apiserver.client import Client
-from apiserver.cluster import AsyncLocalCluster
 from apiserver.config import ApiServerConfig
 from benchmarks.pairs import write
 from benchmarks.scheduler import create_all

@@ -18,8 +18,8 @@ import asyncio
 import time
 from statistics import median
 
-from apiserver.client import Client, Object, is_ready, resource_name
-from apiserver.cluster import AsyncLocalCluster, wait_for
+from apiserver import AsyncLocalCluster
+from apiserver.client import Client, Object, is_ready, resource_name, wait_for
 
 SERVE = """
 import socket

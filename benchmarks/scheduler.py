@@ -32,8 +32,8 @@ from typing import Any, NamedTuple
 
 import uvloop
 
+from apiserver import AsyncLocalCluster
 from apiserver.client import Client
-from apiserver.cluster import AsyncLocalCluster
 from benchmarks.pairs import write
 
 CREATORS = 32

@@ -10,7 +10,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import kvcluster
-from apiserver import AccessConfig, Client, LocalCluster
+from apiserver import AccessConfig, Client, KubeCluster, LocalCluster
 from apiserver.scheduler import (
     SUCCESS,
     CycleState,
@@ -41,6 +41,19 @@ def create_clusters() -> None:
     Cluster(time="fake")  # type: ignore[arg-type]
     AccessConfig(authorization_modes=("Rbac",))  # type: ignore[arg-type]
     Plan(workload="puts")  # type: ignore[arg-type]
+
+
+async def use_any_cluster(kube: KubeCluster) -> None:
+    kube.wait("deployment/web", "Available")["status"]
+    await kube.aio.apply("web.yaml")
+
+    kube.fail(503)  # type: ignore[attr-defined]
+    await kube.aio.advance(60)  # type: ignore[attr-defined]
+
+
+async def pass_a_fake_cluster(kube: LocalCluster) -> None:
+    await use_any_cluster(kube)
+    await kube.aio.advance(60)
 
 
 def use_a_fake_cluster(kube: LocalCluster) -> None:

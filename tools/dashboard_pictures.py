@@ -19,7 +19,7 @@ from typing import Any
 from PIL import Image
 from playwright.sync_api import Browser, Page, sync_playwright
 
-from apiserver.cluster import AsyncLocalCluster, LocalCluster, ObjectCommands
+from apiserver import AsyncLocalCluster, LocalCluster, ObjectCommands
 from tests.apiserver.dashboard.broken_shop import create_broken_shop
 
 HELLO = """

@@ -14,15 +14,17 @@ from typing import Any
 import griffe
 
 INTERNAL = (
-    "apiserver.cluster.aio.AsyncLocalCluster.clock",
-    "apiserver.cluster.aio.AsyncLocalCluster.fault_injector",
-    "apiserver.cluster.aio.AsyncLocalCluster.fleet",
-    "apiserver.cluster.aio.AsyncLocalCluster.nodes",
-    "apiserver.cluster.aio.AsyncLocalCluster.real_nodes",
+    "apiserver.cluster.in_process.InProcessCluster.clock",
+    "apiserver.cluster.in_process.InProcessCluster.issue_kubeconfig",
+    "apiserver.cluster.in_process.InProcessCluster.fleet",
+    "apiserver.cluster.in_process.InProcessCluster.nodes",
+    "apiserver.cluster.in_process.InProcessCluster.real_nodes",
     "apiserver.cluster.snapshots.ClusterSnapshot.identities",
     "apiserver.cluster.snapshots.ClusterSnapshot.node_specs",
     "apiserver.cluster.snapshots.ClusterSnapshot.store",
-    "apiserver.cluster.objects.ObjectCommands.reference",
+    "apiserver.testing.aio.AsyncLocalCluster.commands_as",
+    "apiserver.testing.aio.AsyncLocalCluster.fault_injector",
+    "apiserver.testing.objects.ObjectCommands.reference",
     "apiserver.scheduler.scheduler.Scheduler.schedule_one",
     "apiserver.server.fault_injection.request_log.LoggedRequest.__init__",
     "apiserver.server.fault_injection.request_log.LoggedRequest.matches",
@@ -32,8 +34,8 @@ INTERNAL = (
     "kvcluster.embedded.EmbeddedClient.__init__",
     "kvcluster.embedded.EmbeddedClient.move_watches",
     "kvcluster.embedded.EmbeddedClient.share_packed",
-    "kvcluster.process.loop_thread.AsyncFacade.__init__",
     "kvcluster.process.loop_thread.Handle.__init__",
+    "kvcluster.process.loop_thread.SyncFacade.__init__",
 )
 """Members of public classes that only our own packages use. The reference leaves them out."""
 
@@ -96,7 +98,8 @@ def _forward_arguments(owner: griffe.Class) -> None:
 
 
 def _unwrap(wrapper: griffe.Attribute, modules: griffe.ModulesCollection) -> griffe.Function:
-    method = modules[wrapper.value.arguments[0].canonical_path]
+    owner, _, name = wrapper.value.arguments[0].canonical_path.rpartition(".")
+    method = modules[owner].all_members[name]
     handles = [each.value for each in wrapper.value.arguments if getattr(each, "name", "") == "handle"]
     _, *parameters = method.parameters
     function = griffe.Function(

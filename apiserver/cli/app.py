@@ -387,7 +387,7 @@ def envtest(
 
     Use it as in: export KUBEBUILDER_ASSETS=$(apiserver envtest). All other flags of `apiserver serve` can be given too.
     """
-    from apiserver.cli.envtest.assets import run_envtest
+    from apiserver.cli.envtest import run_envtest
 
     if context.args and not context.args[0].startswith("-"):  # setup-envtest has the arguments `use VERSION`
         context.fail(f"Got unexpected argument {context.args[0]!r}. Choose a version as in --kubernetes-version 1.34.")

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from textwrap import indent
 
 from apiserver.cli.junit import Case, Failure, format_suite
-from apiserver.cluster import Finding, Manifest
+from apiserver.diagnosis.manifest_check import Finding, Manifest
 from apiserver.diagnosis.verdicts import Verdict
 
 VERDICT_ICONS = {Verdict.READY: "✅", Verdict.NOT_READY: "❌", Verdict.UNKNOWN: "❔"}

@@ -9,10 +9,12 @@ from pathlib import Path
 from apiserver.cli.clients import KNOWN_ERRORS
 from apiserver.cli.findings import FORMATS, find_verdict, to_markdown
 from apiserver.cli.running import fail
-from apiserver.cluster import AsyncLocalCluster, Finding, ManifestError, check_manifests, read_manifests
+from apiserver.client import ManifestError
 from apiserver.config import ApiServerConfig
+from apiserver.diagnosis.manifest_check import Finding, check_manifests, read_manifests
 from apiserver.diagnosis.verdicts import Verdict
 from apiserver.features import KubernetesVersion
+from apiserver.testing.aio import AsyncLocalCluster
 from kvcluster.cli.running import UsageError, run_command
 from kvcluster.terminal import echo, log_to_terminal
 from kvcluster.timing.virtual_clock import VirtualClock

@@ -12,8 +12,8 @@ from typing import Any
 
 from apiserver.cli.clients import adopt_server_version, run_client
 from apiserver.cli.running import fail, lock_names
-from apiserver.client import Client, is_ready
-from apiserver.cluster import NodeControl, check_runtime, find_free_nodes, serve_control, wait_for
+from apiserver.client import Client, is_ready, wait_for
+from apiserver.cluster import NodeControl, check_runtime, find_free_nodes, serve_control
 from apiserver.errors import ignoring
 from apiserver.nodes.simulated import DeviceSource, Fleet, add_rules
 from kvcluster.cli.running import UsageError

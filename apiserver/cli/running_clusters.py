@@ -10,13 +10,13 @@ from pathlib import Path
 
 from apiserver.cli.clusters import run_on_cluster
 from apiserver.client import Client
-from apiserver.cluster import ObjectCommands
 from apiserver.dashboard import DashboardServer
 from apiserver.diagnosis.health import fetch_health
 from apiserver.diagnosis.history import fetch_history
 from apiserver.diagnosis.report import report_cluster, report_object
 from apiserver.diagnosis.verdicts import Verdict
 from apiserver.errors import StatusError, ignoring
+from apiserver.testing.objects import ObjectCommands
 from kvcluster.cluster import ClusterError
 from kvcluster.process.gc_tuning import GcTuner
 from kvcluster.terminal import echo

@@ -105,8 +105,8 @@ def _check_options(options: ServeOptions) -> None:
 
 async def _host_store(options: ServeOptions, time: Time, stack: AsyncExitStack) -> AsyncCluster | None:
     """Starts the store in this process if --etcd-servers names a placeholder. `stack` stops it."""
-    from apiserver.cli.envtest.placeholder import exit_with_envtest
-    from apiserver.cli.envtest.store import HostedStore, claim_data_dir
+    from apiserver.envtest.placeholder import exit_with_envtest
+    from apiserver.envtest.store import HostedStore, claim_data_dir
 
     exit_with_envtest(options.server.access.cert_dir)
     data_dir = await claim_data_dir(options.etcd_servers)

@@ -7,9 +7,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from apiserver.cli.serve_flags import ServeOptions
-from apiserver.cluster import AsyncLocalCluster
 from apiserver.scheduler import SchedulerConfig
 from apiserver.server import ApiServer
+from apiserver.testing.aio import AsyncLocalCluster
 from kvcluster import AsyncCluster
 from kvcluster.client import Client as KvClient
 from kvcluster.cluster import MemberStatus, endpoint_status
@@ -54,9 +54,9 @@ class ServedCluster(AsyncLocalCluster):
             self._api_server.may_be_healthy.clear()
             await self.wait_ready()
             if has_test_api:
-                from apiserver.cli.test_api import serve_test_api  # noqa: PLC0415 - only this option needs it
+                from apiserver.testing.test_api import serve_test_api  # noqa: PLC0415 - only this option needs it
 
-                url_file = Path(self._access.cert_dir, TEST_URL_FILE)
+                url_file = Path(self._server_config.access.cert_dir, TEST_URL_FILE)
                 write_private_file(url_file, await stack.enter_async_context(serve_test_api(self)))
                 stack.callback(url_file.unlink, missing_ok=True)
             self._api_server.may_be_healthy.set()

@@ -23,22 +23,17 @@ from apiserver.cli.options import UpOptions
 from apiserver.cli.running import fail, lock_names, run_command, usage_errors
 from apiserver.cli.scheduling import load_scheduler_config
 from apiserver.cli.serve_flags import with_tls
-from apiserver.client import STDIN
+from apiserver.client import STDIN, ManifestError, load_manifests
 from apiserver.cluster import (
     STALL_S,
-    AsyncLocalCluster,
-    ManifestError,
-    ObjectCommands,
     ProcessFailed,
     SupervisedCluster,
     access_control_for,
     choose_version,
     find_free_kubeconfig,
     keep_system_pods,
-    load_manifests,
     wait_devices,
     wait_nodes,
-    wait_workloads,
     write_kubeconfig,
 )
 from apiserver.config import ApiServerConfig
@@ -48,6 +43,9 @@ from apiserver.nodes.simulated import DeviceSource
 from apiserver.objects.kinds import Catalog, catalog_of
 from apiserver.scheduler import PluginError
 from apiserver.server.registry import find_unreadable
+from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.objects import ObjectCommands
+from apiserver.testing.waiting import wait_workloads
 from kvcluster.cli.running import STOP_S, UsageError
 from kvcluster.client import TlsConfig
 from kvcluster.configuration.settings import arguments_of
@@ -172,7 +170,7 @@ def _maybe_serve_test_api(
     """Serves the test API and yields its URL; yields "" without --test-api."""
     if not options.test_api or not isinstance(cluster, AsyncLocalCluster):
         return nullcontext("")
-    from apiserver.cli.test_api import serve_test_api  # noqa: PLC0415 - aiohttp is slow to load
+    from apiserver.testing.test_api import serve_test_api  # noqa: PLC0415 - aiohttp is slow to load
 
     return serve_test_api(cluster)
 

@@ -9,6 +9,7 @@
     models           converts the models of other Python clients to plain objects
     objects          object keys, controller references and conditions
     reflector        lists and watches one resource, and recovers from errors
+    watching         waits until objects are in a state
     informer         an indexed cache of a resource, with event handlers
     work_queue       a rate-limited queue of keys to reconcile
     leader_election  leader election with a Lease
@@ -28,7 +29,7 @@ from apiserver.client.client import (
     PatchType,
     PropagationPolicy,
 )
-from apiserver.client.discovery import Discovery, ServedResource, discover
+from apiserver.client.discovery import Discovery, ServedResource, discover, split_reference
 from apiserver.client.events import EventRecorder, reference_to
 from apiserver.client.informer import Indexer, Informer, InformerFactory
 from apiserver.client.kustomize import find_included_directories, find_kubectl, is_kustomization
@@ -40,6 +41,7 @@ from apiserver.client.reflector import ListOptions, ObjectReceiver, Reflector
 from apiserver.client.resources import ResourceLike, ResourceName, path_of, resource_name
 from apiserver.client.responses import WatchEvent, WatchStream
 from apiserver.client.transport import LineStream, Transport, TransportResponse
+from apiserver.client.watching import wait_for, watch_objects
 from apiserver.client.work_queue import QueueClosedError, WorkQueue
 from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import find_condition

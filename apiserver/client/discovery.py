@@ -64,6 +64,21 @@ class Discovery(NamedTuple):
                 return resource
         return None
 
+    def resolve(self, text: str) -> ServedResource:
+        """Returns the resource that `find` finds. Raises ValueError if there is none."""
+        resource = self.find(text)
+        if resource is None:
+            raise ValueError(f'the server has no resource "{text}"')
+        return resource
+
+
+def split_reference(reference: str) -> tuple[str, str]:
+    """Returns the type and the name in a reference such as "deployment/blog". Raises ValueError if it is malformed."""
+    resource, slash, name = reference.partition("/") if isinstance(reference, str) else ("", "", "")
+    if not slash or not name or "/" in name:
+        raise ValueError(f'{reference!r} is not an object reference: expected TYPE/NAME, such as "deployment/blog"')
+    return resource, name
+
 
 async def discover(client: Client) -> Discovery:
     """Reads the discovery documents. Raises StatusError or ServerUnreachableError if the root documents cannot be read."""

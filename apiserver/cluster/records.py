@@ -12,8 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from apiserver.client import Client
-from apiserver.cluster.objects import ObjectCommands
+from apiserver.client import Client, discover, split_reference
 from apiserver.diagnosis.history import History, build_history, read_events
 from apiserver.errors import bad_request, method_not_allowed
 from apiserver.objects.meta import encode
@@ -44,8 +43,9 @@ class Records:
         """
         registry, storage_key = self._registry, b""
         if reference:
-            commands = ObjectCommands(self._connect())
-            resource, name, scope = await commands.reference(reference, namespace)
+            type_name, name = split_reference(reference)
+            resource = (await discover(self._connect())).resolve(type_name)
+            scope = namespace if resource.namespaced else None
             served = registry.catalog.find(*resource.name)
             assert served is not None
             storage_key = "/".join(filter(None, (served.storage_prefix, scope, name))).encode()

@@ -3,7 +3,7 @@
 Start the operator inside `kube.env()`. Otherwise it could use your own cluster: the `kubernetes` client reads KUBECONFIG
 when it is imported, and `kube.env()` corrects this. KopfRunner reports errors of the operator only when it exits.
 
-`pytest --kubeconfig FILE` runs these tests on a real cluster, apart from the two that inject faults.
+`pytest --kvcluster-kubeconfig=FILE` runs these tests on a real cluster, apart from the two that inject faults.
 """
 
 from __future__ import annotations

@@ -21,26 +21,8 @@ from kvcluster.process.loop_thread import AsyncFacade, LoopThread, SyncFacade, b
 from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
 
 
-class Cluster(SyncFacade[AsyncCluster]):
-    """An in-process etcd cluster in a background thread. `with` or `async with` starts and stops it.
-
-    Use it as the etcd of a test or script: any etcd client can connect to `url`. It can be started only once. Methods
-    block, and take a member as its number (from 0), its name, such as "m0", or as "leader" or "follower".
-
-    Example:
-
-        with Cluster(members=3) as etcd:
-            etcd.put("greeting", "hello")
-            etcd.lose_leader()
-            assert etcd.get("greeting") == "hello"
-    """
-
-    @with_arguments_of(AsyncCluster)
-    def __init__(self, *, time: Time = "real", port: int | None = None, **options: Any) -> None:
-        clock = build_clock(time)
-        super().__init__(
-            LoopThread("the cluster", clock.new_event_loop), AsyncCluster(time=clock, port=port or 0, **options)
-        )
+class ClusterFacade(SyncFacade[AsyncCluster]):
+    """The methods of `Cluster` and of its awaitable form."""
 
     @property
     def urls(self) -> list[str]:
@@ -97,10 +79,32 @@ class Cluster(SyncFacade[AsyncCluster]):
     @property
     def aio(self) -> AwaitableCluster:
         """The same methods as coroutines. `await etcd.aio.lose_leader()` does not block the caller's event loop."""
-        return AwaitableCluster(self)
+        return AwaitableCluster(self._thread, self._inner)
 
 
-class AwaitableCluster(AsyncFacade, Cluster):
+class Cluster(ClusterFacade):
+    """An in-process etcd cluster in a background thread. `with` or `async with` starts and stops it.
+
+    Use it as the etcd of a test or script: any etcd client can connect to `url`. It can be started only once. Methods
+    block, and take a member as its number (from 0), its name, such as "m0", or as "leader" or "follower".
+
+    Example:
+
+        with Cluster(members=3) as etcd:
+            etcd.put("greeting", "hello")
+            etcd.lose_leader()
+            assert etcd.get("greeting") == "hello"
+    """
+
+    @with_arguments_of(AsyncCluster)
+    def __init__(self, *, time: Time = "real", port: int | None = None, **options: Any) -> None:
+        clock = build_clock(time)
+        super().__init__(
+            LoopThread("the cluster", clock.new_event_loop), AsyncCluster(time=clock, port=port or 0, **options)
+        )
+
+
+class AwaitableCluster(AsyncFacade, ClusterFacade):
     """A Cluster whose methods are coroutines.
 
     Example:

@@ -5,7 +5,7 @@ thread.run(cluster.start)                      # blocks until the coroutine retu
 await thread.run_from_loop(cluster.stop)       # the same from a coroutine of another event loop
 thread.stop()
 
-class Cluster(SyncFacade[AsyncCluster]):
+class ClusterFacade(SyncFacade[AsyncCluster]):
     leader = blocking(AsyncCluster.leader)     # same arguments, same errors, but it blocks
 """
 
@@ -19,6 +19,7 @@ import os
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
+from enum import Flag, auto
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, overload
 
 from kvcluster.configuration.arguments import check_call
@@ -243,11 +244,12 @@ class SyncFacade(LoopCaller, Generic[Inner]):
 class AsyncFacade(SyncFacade[Any]):
     """The awaitable form of a facade: `await cluster.aio.wait(…)` leaves the caller's event loop free.
 
-    class AwaitableCluster(AsyncFacade, Cluster): ...
-    """
+    A facade has no state but its thread and its inner object, so both forms wrap the same two:
 
-    def __init__(self, facade: SyncFacade[Any]) -> None:
-        self.__dict__ = facade.__dict__
+        class AwaitableCluster(AsyncFacade, ClusterFacade): ...
+
+        AwaitableCluster(cluster._thread, cluster._inner)
+    """
 
     async def _call(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
         self._check_started()
@@ -284,16 +286,32 @@ class BlockingMethod(Protocol[P, Result]):
     def __get__(self, instance: LoopCaller, owner: Any) -> Callable[P, Result]: ...
 
 
+class Effect(Flag):
+    """What a method does with the stored objects. A facade that intercepts calls, as `explore` does, goes by it."""
+
+    NONE = 0
+    READS = auto()
+    WRITES = auto()
+    WAITS = auto()
+    """It blocks until the objects are in some state, for at most its argument `timeout_s`."""
+
+
 H = TypeVar("H", bound=Handle)
 
 
 @overload
 def blocking(method: Callable[Concatenate[Any, P], Any], of: str = "", *, handle: type[H]) -> BlockingMethod[P, H]: ...
 @overload
-def blocking(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]], of: str = "") -> BlockingMethod[P, R]: ...
+def blocking(
+    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]], of: str = "", *, effect: Effect = ...
+) -> BlockingMethod[P, R]: ...
 @overload
-def blocking(method: Callable[Concatenate[Any, P], R], of: str = "") -> BlockingMethod[P, R]: ...
-def blocking(method: Callable[..., Any], of: str = "", *, handle: type[Handle] | None = None) -> Any:
+def blocking(
+    method: Callable[Concatenate[Any, P], R], of: str = "", *, effect: Effect = ...
+) -> BlockingMethod[P, R]: ...
+def blocking(
+    method: Callable[..., Any], of: str = "", *, handle: type[Handle] | None = None, effect: Effect = Effect.NONE
+) -> Any:
     """Creates a facade method that calls `method` of the inner object in its loop and waits for the result.
 
     If the class of the object overrides the method, the override is called.
@@ -302,6 +320,7 @@ def blocking(method: Callable[..., Any], of: str = "", *, handle: type[Handle] |
         method: The method to wrap.
         of: The dotted path of the inner object's attribute that has the method.
         handle: The wrapper for a result whose own methods must be called in the loop too.
+        effect: What the method does with the stored objects. `effect_of` returns it.
     """
     find = operator.attrgetter(of) if of else None
 
@@ -309,13 +328,19 @@ def blocking(method: Callable[..., Any], of: str = "", *, handle: type[Handle] |
     def in_loop(inner: object, *arguments: Any, **options: Any) -> Any:
         return _bind(method, find(inner) if find else inner)(*arguments, **options)
 
-    @functools.wraps(method)
+    @functools.wraps(method, updated=())  # without its attributes, or the wrapper of an abstract method would be abstract
     def call(self: LoopCaller, *arguments: Any, **options: Any) -> Any:
         return self._call(in_loop, self._inner, *arguments, **options)
 
     in_loop.handle = handle  # type: ignore[attr-defined]
+    in_loop.effect = effect  # type: ignore[attr-defined]
     call.in_loop = in_loop  # type: ignore[attr-defined]
     return call
+
+
+def effect_of(function: Callable[..., object]) -> Effect:
+    """Returns the declared effect of a function that `LoopCaller._call` receives."""
+    return getattr(function, "effect", Effect.NONE)
 
 
 def _bind(method: Callable[..., Any], target: object) -> Callable[..., Any]:

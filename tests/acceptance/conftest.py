@@ -16,7 +16,8 @@ from typing import NamedTuple
 
 import pytest
 
-from apiserver.cluster import AsyncLocalCluster, write_kubeconfig
+from apiserver import AsyncLocalCluster
+from apiserver.cluster import write_kubeconfig
 from apiserver.server import Credentials
 from tests.processes import etcd_command, find_binary
 from tests.waiting import WAIT_S

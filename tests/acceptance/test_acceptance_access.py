@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from kubernetes.client.rest import ApiException
 
-from apiserver.cluster import AsyncLocalCluster
+from apiserver import AsyncLocalCluster
 from apiserver.config import AccessConfig
 from apiserver.server import Credentials
 from tests.acceptance.conftest import Kubectl

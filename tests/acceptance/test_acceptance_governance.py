@@ -17,7 +17,7 @@ import pytest
 import yaml
 from kubernetes.client import ApiException
 
-from apiserver.cluster import LocalCluster
+from apiserver import LocalCluster
 from tests import builders
 from tests.acceptance.conftest import Etcd, Kubectl
 from tests.acceptance.extension import serve_extension

@@ -12,10 +12,10 @@ ROOT = Path(__file__).resolve().parents[2]
 OTHERS = {
     "apiserver/server/audit/log_file.py LogFile._open": "the audit log: created with mode 0600, then appended to",
     "apiserver/cli/detached.py _spawn": "the log of a cluster in the background",
-    "apiserver/cli/envtest/assets.py _write_scripts": "scripts with flags, which name secrets only by their files",
+    "apiserver/envtest/assets.py write_scripts": "scripts with flags, which name secrets only by their files",
     "apiserver/cli/explore/command.py run_explore": "RBAC roles, which name only resources and verbs",
     "apiserver/cli/manifest_check.py run_try": "what is wrong with manifests, for the page of a CI run",
-    "apiserver/cluster/explore/": "the log of an operator, in a private directory",
+    "apiserver/explore/": "the log of an operator, in a private directory",
     "apiserver/cluster/processes.py SupervisedCluster._spawn": "the logs of its processes, in a private directory",
     "apiserver/cluster/store_access.py StoreAccess._make_certificates": "a certificate without its key",
     "apiserver/nodes/kubelet/": "volumes, whose modes pods choose, in a private directory",

@@ -11,7 +11,7 @@ from functools import cache
 
 import pytest
 
-from apiserver.cluster import AsyncLocalCluster
+from apiserver import AsyncLocalCluster
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.decisions.asker import Asker

@@ -42,8 +42,8 @@ async with aiohttp.request("PATCH", url, json=site, headers={"Content-Type": "ap
 TABLES = "from apiserver.objects.kinds.tables import AGE, NAME, table_of"
 
 SETUPS = {
-    "apiserver.cluster.explore.end_state": CLUSTER,
-    "apiserver.cluster.handles": """
+    "apiserver.explore.end_state": CLUSTER,
+    "apiserver.testing.handles": """
 import apiserver
 kube = stack.enter_context(apiserver.LocalCluster(time="manual", devices="h100"))
 """,
@@ -56,8 +56,9 @@ kube = stack.enter_context(apiserver.LocalCluster(time="manual", devices="h100")
     "apiserver.client.reflector": CLUSTER + "import asyncio, random\nfrom apiserver.client import LoopClock",
     "apiserver.client.responses": CLUSTER,
     "apiserver.client.work_queue": "from apiserver.client import LoopClock",
-    "apiserver.cluster.objects": CLUSTER,
-    "apiserver.cluster.sync": SITE,
+    "apiserver.testing.kube": SITE,
+    "apiserver.testing.objects": CLUSTER,
+    "apiserver.testing.sync": SITE,
     "apiserver.controllers.manager": CLUSTER,
     "apiserver.diagnosis.changes": CLUSTER + "await fleet.node('node-0').cordon()",
     "apiserver.diagnosis.history": CLUSTER,

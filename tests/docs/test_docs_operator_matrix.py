@@ -27,7 +27,7 @@ def run_operator_tests(option: str) -> str:
 
 @pytest.mark.parametrize("version", RELEASES)
 def test_the_operator_passes_in_each_version(version: str):
-    report = run_operator_tests(f"--kube-version={version}")
+    report = run_operator_tests(f"--kvcluster-version={version}")
     assert f"Kubernetes {version}" in report and "4 passed" in report, report
 
 
@@ -40,6 +40,6 @@ def test_the_operator_passes_on_a_real_control_plane_and_leaves_nothing():
         subprocess.run([*kubectl, "wait", "--for=create", "node/node-0", f"--timeout={WAIT_S}s"], check=True)
         list_objects = [*kubectl, "get", "namespaces,crds", "--output=name"]
         before = subprocess.check_output(list_objects)
-        report = run_operator_tests(f"--kubeconfig={plane.kubeconfig}")
-        assert "2 passed, 2 skipped" in report and "needs fault injection" in report, report
+        report = run_operator_tests(f"--kvcluster-kubeconfig={plane.kubeconfig}")
+        assert "2 passed, 2 skipped" in report and "which only the fake cluster has" in report, report
         assert subprocess.check_output(list_objects) == before

@@ -12,7 +12,7 @@ import os
 import sys
 from pathlib import Path
 
-from apiserver.cluster import AsyncLocalCluster
+from apiserver import AsyncLocalCluster
 
 HERE = Path(__file__).parent
 EXAMPLES = 20

@@ -11,7 +11,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 
-from apiserver.cluster import LocalCluster
+from apiserver import LocalCluster
 from kvcluster.security.pki import (
     KeyPair,
     choose_server_name,

@@ -12,14 +12,14 @@ from typing import Any
 
 from apiserver.cli.clients import KNOWN_ERRORS
 from apiserver.cli.explore.formats import FORMATS
-from apiserver.cli.explore.steps import read_scenario
 from apiserver.cli.manifest_check import INVALID, NOT_RUN
 from apiserver.cli.running import fail
 from apiserver.client import ManifestError
-from apiserver.cluster import LocalCluster
-from apiserver.cluster.explore.rbac import format_roles
-from apiserver.cluster.explore.results import ExplorationError
+from apiserver.explore.rbac import format_roles
+from apiserver.explore.results import ExplorationError
+from apiserver.explore.steps import read_scenario
 from apiserver.features import KubernetesVersion
+from apiserver.testing.sync import LocalCluster
 from kvcluster.cli.running import UsageError
 from kvcluster.configuration.settings import split_list
 from kvcluster.process.listening import raise_open_files_limit

@@ -8,8 +8,8 @@ from functools import partial
 from typing import Any
 
 from apiserver.cli.junit import Case, Failure, format_suite
-from apiserver.cluster.explore.report import IN_SHELL, format_alarm, format_report, format_requests
-from apiserver.cluster.explore.results import FAILURES, Alarm, Exploration, Run
+from apiserver.explore.report import IN_SHELL, format_alarm, format_report, format_requests
+from apiserver.explore.results import FAILURES, Alarm, Exploration, Run
 
 
 def to_json(exploration: Exploration) -> str:

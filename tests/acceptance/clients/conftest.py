@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 import yaml
 
+from apiserver import LocalCluster
 from apiserver.client import Client
-from apiserver.cluster import LocalCluster, write_kubeconfig
+from apiserver.cluster import write_kubeconfig
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster

@@ -13,7 +13,7 @@ import pytest
 from kubernetes.client import ApiException
 from kubernetes.informer import SharedInformer
 
-from apiserver.cluster import LocalCluster
+from apiserver import LocalCluster
 from apiserver.config import KUBERNETES_VERSION
 from tests.acceptance.clients.conftest import SHIRT, app_deployment, app_pod, shirt
 from tests.builders import config_map

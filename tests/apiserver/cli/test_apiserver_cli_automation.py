@@ -16,9 +16,9 @@ import pytest
 import yaml
 
 import kvcluster
+from apiserver import ObjectCommands
 from apiserver.cli.addresses import Addresses
 from apiserver.client import Client, HttpTransport, load_kubeconfig
-from apiserver.cluster import ObjectCommands
 from apiserver.objects.kinds.core.pod_row import pod_status
 from kvcluster.client import TlsConfig
 from tests.apiserver.cli.processes import ROOT, start

@@ -24,7 +24,7 @@ from click.testing import CliRunner
 
 import kvcluster
 from apiserver.cli.app import app
-from apiserver.cli.envtest.assets import run_envtest
+from apiserver.cli.envtest import run_envtest
 from benchmarks.envtest_binaries import Environment
 from kvcluster.security.pki import issue_serving, make_ca
 from kvcluster.security.trust import load_certificate

@@ -17,17 +17,17 @@ import yaml
 
 from apiserver import LocalCluster
 from apiserver.cli.explore.formats import FORMATS
-from apiserver.cli.explore.steps import read_scenario
 from apiserver.client import ResourceName
-from apiserver.cluster.explore.progress import show_progress
-from apiserver.cluster.explore.rbac import build_roles
-from apiserver.cluster.explore.results import Exploration, PlannedFault, Point, Run, Step
 from apiserver.errors import StatusError
+from apiserver.explore.progress import show_progress
+from apiserver.explore.rbac import build_roles
+from apiserver.explore.results import Exploration, PlannedFault, Point, Run, Step
+from apiserver.explore.steps import read_scenario
 from kvcluster.cli.running import UsageError
 from tests.apiserver.cli.processes import ROOT, start
 from tests.builders import config_map, deployment
 
-MIRROR = [sys.executable, "-S", str(ROOT / "tests/apiserver/cluster/explore/mirror_operator.py")]
+MIRROR = [sys.executable, "-S", str(ROOT / "tests/apiserver/explore/mirror_operator.py")]
 STEPS = """
 - apply: {apiVersion: v1, kind: ConfigMap, metadata: {name: blog, labels: {mirror: "yes"}}}
 - wait: secret/blog-a

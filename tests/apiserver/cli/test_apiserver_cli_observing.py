@@ -16,8 +16,8 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
+from apiserver import LocalCluster
 from apiserver.cli.app import app
-from apiserver.cluster import LocalCluster
 from apiserver.objects.kinds.core.pod_row import pod_status
 from tests.apiserver.cli.processes import strip_waiting_notice
 from tests.processes import run_process

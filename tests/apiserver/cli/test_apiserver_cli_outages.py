@@ -14,10 +14,11 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from click.testing import CliRunner
 
+from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.cli import clusters
 from apiserver.cli.app import app
 from apiserver.client import Client
-from apiserver.cluster import AsyncLocalCluster, LocalCluster, write_kubeconfig
+from apiserver.cluster import write_kubeconfig
 from apiserver.diagnosis.health import Health, check_health, confirm_health
 from kvcluster import AsyncCluster
 from kvcluster.client import MemberInfo

@@ -15,8 +15,8 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from apiserver.cli.test_api import serve_test_api
-from apiserver.cluster import AsyncLocalCluster
+from apiserver import AsyncLocalCluster
+from apiserver.testing.test_api import serve_test_api
 from kvcluster.process.loop_thread import LoopThread
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.waiting import WAIT_S

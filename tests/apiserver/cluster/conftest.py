@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.cluster import LocalCluster
+from apiserver import LocalCluster
 
 
 @pytest.fixture

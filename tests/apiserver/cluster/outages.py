@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 
-from apiserver.cluster import AsyncLocalCluster
+from apiserver import AsyncLocalCluster
 from apiserver.server.storage import object_store, store_watch
 
 Outage = Callable[[AsyncLocalCluster], AbstractAsyncContextManager[None]]

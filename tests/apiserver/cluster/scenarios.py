@@ -11,8 +11,8 @@ from math import inf
 from textwrap import dedent
 from typing import Any
 
+from apiserver import AsyncLocalCluster
 from apiserver.client import Object, find_condition, is_ready
-from apiserver.cluster import AsyncLocalCluster
 
 STEP_S = 1.0
 LIMIT_S = 1800.0

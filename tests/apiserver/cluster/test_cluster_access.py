@@ -7,8 +7,8 @@ import asyncio
 import pytest
 import yaml
 
+from apiserver import AsyncLocalCluster
 from apiserver.client import Client, HttpTransport, is_ready, load_kubeconfig
-from apiserver.cluster import AsyncLocalCluster
 from apiserver.config import AccessConfig
 from apiserver.scheduler import Scheduler, SchedulerConfig
 from apiserver.server.auth import User

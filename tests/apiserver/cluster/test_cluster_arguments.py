@@ -11,10 +11,10 @@ from collections.abc import Callable
 import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster
-from apiserver.cluster.handles import Device, Fault, Node, Pods, Requests, Rule
 from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
 from apiserver.pytest_plugin import mark_etcd, mark_kube
 from apiserver.server.fault_injection import FaultRule, RequestLog
+from apiserver.testing.handles import Device, Fault, Node, Pods, Requests, Rule
 from kvcluster import AsyncCluster, Cluster
 
 

@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from apiserver.cluster import AsyncLocalCluster, LocalCluster, wait_devices
+from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver.cluster import wait_devices
 from apiserver.nodes.simulated import DeviceSource
 
 TEMPLATE = """

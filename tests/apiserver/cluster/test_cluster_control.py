@@ -13,8 +13,9 @@ import pytest
 import yaml
 
 import kvcluster
+from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.client import Client, HttpTransport, is_ready, load_kubeconfig
-from apiserver.cluster import AsyncLocalCluster, LocalCluster, SupervisedCluster
+from apiserver.cluster import SupervisedCluster
 from apiserver.errors import StatusError
 from tests.apiserver.changes import changed
 from tests.builders import pod

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from apiserver.cluster import LocalCluster
+from apiserver import LocalCluster
 from apiserver.controllers import Controller, ControllerContext
 from apiserver.scheduler import MAX_NODE_SCORE, SchedulerConfig, WeightedPlugin
 

@@ -13,7 +13,7 @@ from kubernetes.config import new_client_from_config
 from kubernetes.watch import Watch
 from urllib3.exceptions import ProtocolError, ReadTimeoutError
 
-from apiserver.cluster import LocalCluster
+from apiserver import LocalCluster
 from tests.builders import job
 
 

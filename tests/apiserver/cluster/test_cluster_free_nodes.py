@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from apiserver import AsyncLocalCluster
 from apiserver.client import Client
-from apiserver.cluster import AsyncLocalCluster, find_free_nodes, wait_nodes
+from apiserver.cluster import find_free_nodes, wait_nodes
 from kvcluster.cluster import ClusterError
 
 

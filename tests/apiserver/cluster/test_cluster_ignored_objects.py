@@ -7,7 +7,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from apiserver.cluster import LocalCluster
+from apiserver import LocalCluster
 
 POLICY = {"metadata": {"name": "p"}, "spec": {"podSelector": {}}}
 INGRESS = {"metadata": {"name": "i"}, "spec": {"defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}}}

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from apiserver.cluster import AsyncLocalCluster
+from apiserver import AsyncLocalCluster
 from kvcluster.errors import WrongLoopError
 from tests.waiting import WAIT_S
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from apiserver import AsyncLocalCluster
 from apiserver.client import Client, is_ready
-from apiserver.cluster import AsyncLocalCluster
 from apiserver.server.storage import encode_value
 from tests.apiserver.changes import until
 

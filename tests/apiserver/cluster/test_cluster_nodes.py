@@ -13,7 +13,9 @@ from typing import Any
 
 import pytest
 
-from apiserver.cluster import AsyncLocalCluster, LocalCluster, wait_for, wait_nodes
+from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver.client import wait_for
+from apiserver.cluster import wait_nodes
 from apiserver.server.assembly.in_process import InProcessTransport
 
 WEB = """

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.cluster import LocalCluster, ManifestError
+from apiserver import LocalCluster
+from apiserver.client import ManifestError
 
 CONFIG = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"mode": "old"}}
 CRONTABS = """

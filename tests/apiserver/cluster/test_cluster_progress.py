@@ -11,8 +11,8 @@ from urllib.request import urlopen
 import pytest
 from click.testing import CliRunner
 
+from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.cli.app import app
-from apiserver.cluster import AsyncLocalCluster, LocalCluster
 from apiserver.diagnosis.progress import ReadinessExplainer
 from tests.waiting import WAIT_S
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from apiserver.cluster import LocalCluster
+from apiserver import LocalCluster
 from tests.builders import workload
 
 CONTROLLERS = "kube-controller-manager*"

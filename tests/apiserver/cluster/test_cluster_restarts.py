@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.client import Client, is_ready
-from apiserver.cluster import AsyncLocalCluster, LocalCluster, SupervisedCluster, components, processes
+from apiserver.cluster import SupervisedCluster, components, processes
 from apiserver.controllers import Controller
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.apiserver.changes import changed

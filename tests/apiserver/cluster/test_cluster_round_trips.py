@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.client import discover
-from apiserver.cluster import LocalCluster, ManifestError, load_manifests
+from apiserver import LocalCluster
+from apiserver.client import ManifestError, discover, load_manifests
 
 WORKLOADS = Path(__file__).with_name("workloads.yaml")
 CREATED_BY_THE_CLUSTER = {

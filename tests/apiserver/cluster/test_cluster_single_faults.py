@@ -22,12 +22,12 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from apiserver.cluster import AsyncLocalCluster, LocalCluster
-from apiserver.cluster.explore.comparison import ExpectedState
-from apiserver.cluster.explore.end_state import EndState, StateRecorder
-from apiserver.cluster.explore.injections import match_point
-from apiserver.cluster.explore.plan import Trace, find_points
-from apiserver.cluster.explore.results import Point
+from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver.explore.comparison import ExpectedState
+from apiserver.explore.end_state import EndState, StateRecorder
+from apiserver.explore.injections import match_point
+from apiserver.explore.plan import Trace, find_points
+from apiserver.explore.results import Point
 from apiserver.server.fault_injection import ApiFaults, FaultRule
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.apiserver.cluster.outages import OUTAGES

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.cluster import AsyncLocalCluster
+from apiserver import AsyncLocalCluster
 from kvcluster import connect
 from kvcluster.client import TlsConfig
 from kvcluster.errors import ConnectionLostError

@@ -6,7 +6,9 @@ import asyncio
 
 import pytest
 
-from apiserver.cluster import STALL_S, AsyncLocalCluster, wait_for, wait_nodes
+from apiserver import AsyncLocalCluster
+from apiserver.client import wait_for
+from apiserver.cluster import STALL_S, wait_nodes
 from tests.clocks import ManualTimerClock
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from apiserver.cluster import LocalCluster
+from apiserver import LocalCluster
 from tests.builders import Object, container, deployment, pod_spec, pvc, requesting, service, workload
 
 HEALTHY = ("web", "api", "catalog", "auth")

@@ -15,8 +15,8 @@ from urllib.request import urlopen
 
 import pytest
 
+from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.client import is_ready, key_of
-from apiserver.cluster import AsyncLocalCluster, LocalCluster
 from tests.apiserver.dashboard.broken_shop import create_broken_shop
 from tests.builders import deployment, pod, service
 from tests.processes import kubectl_command, run_process

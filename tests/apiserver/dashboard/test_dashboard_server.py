@@ -9,7 +9,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from apiserver.cluster import AsyncLocalCluster, LocalCluster
+from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.protocols.forwarding import POD_CLIENTS
 from tests.waiting import WAIT_S
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from apiserver import LocalCluster
 from apiserver.client import is_ready
-from apiserver.cluster import LocalCluster
 from apiserver.diagnosis.changes import Changes, ObjectChange
 from tests.builders import pod
 

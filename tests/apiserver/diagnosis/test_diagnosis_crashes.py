@@ -9,8 +9,8 @@ from urllib.request import urlopen
 
 import pytest
 
+from apiserver import LocalCluster
 from apiserver.client import Object
-from apiserver.cluster import LocalCluster
 from apiserver.diagnosis import crash_logs
 from apiserver.diagnosis.progress import ReadinessExplainer
 from tests import builders

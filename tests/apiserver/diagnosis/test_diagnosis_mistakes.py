@@ -10,11 +10,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.cli.app import app
 from apiserver.cli.manifest_check import SERVER
 from apiserver.client import load_manifests
-from apiserver.cluster import AsyncLocalCluster, Finding, LocalCluster, Manifest, check_manifests, read_manifests
 from apiserver.dashboard.events import stream_events
+from apiserver.diagnosis.manifest_check import Finding, Manifest, check_manifests, read_manifests
 from tests.builders import deployment
 from tests.waiting import WAIT_S
 

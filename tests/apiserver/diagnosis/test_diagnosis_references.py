@@ -6,8 +6,9 @@ import asyncio
 from contextlib import aclosing
 from pathlib import Path
 
-from apiserver.cluster import AsyncLocalCluster, check_manifests, read_manifests
+from apiserver import AsyncLocalCluster
 from apiserver.dashboard.events import stream_events
+from apiserver.diagnosis.manifest_check import check_manifests, read_manifests
 from apiserver.objects.kinds import catalog
 from apiserver.objects.placement import REFERENCE_FIELDS
 from kvcluster.timing.virtual_clock import VirtualClock

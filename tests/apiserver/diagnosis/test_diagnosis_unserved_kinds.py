@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.cluster import AsyncLocalCluster, ManifestError
+from apiserver import AsyncLocalCluster
+from apiserver.client import ManifestError
 from apiserver.errors import StatusError
 from apiserver.features.removed_apis import REMOVALS
 

@@ -10,10 +10,11 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner
 
+from apiserver import LocalCluster
 from apiserver.cli.app import app
 from apiserver.cli.findings import FORMATS, to_markdown
 from apiserver.client import Object
-from apiserver.cluster import LocalCluster, Manifest, check_manifests
+from apiserver.diagnosis.manifest_check import Manifest, check_manifests
 from apiserver.diagnosis.progress import ReadinessExplainer
 from tests.apiserver.cli.processes import strip_waiting_notice
 from tests.builders import config_map, container, deployment, job, pod, pod_spec, service

@@ -119,8 +119,10 @@ def test_the_settings_of_a_project_apply_although_the_kubeconfig_is_elsewhere(pr
     (project / "pytest.ini").write_text("[pytest]\naddopts = -k 'not destructive'")
     (project / "conftest.py").write_text("def pytest_addoption(parser): parser.addoption('--color-of-site')")
     suite = "def test_harmless(): pass\ndef test_destructive(): pass"
-    report = run_pytest(project, suite, "--kubeconfig", str(kubeconfig), "--color-of-site=blue")
+    report = run_pytest(project, suite, f"--kvcluster-kubeconfig={kubeconfig}", "--color-of-site=blue")
     assert "1 passed, 1 deselected" in report, report
+    report = run_pytest(project, suite, "--kvcluster-kubeconfig", str(kubeconfig))
+    assert f"write --kvcluster-kubeconfig={kubeconfig}" in report and "passed" not in report, report
 
 
 def test_a_replaced_cluster_is_freed(project: Path):

@@ -21,17 +21,17 @@ def kube_arguments():
 def test_version(kube, minor):
     assert json.load(urlopen(kube.url + "/version"))["minor"] == minor
 """
-    report = run_pytest(tmp_path, suite, "--kube-version", "1.34")
+    report = run_pytest(tmp_path, suite, "--kvcluster-version", "1.34")
     assert "2 passed" in report, report
 
 
 @pytest.mark.parametrize(
     ("option", "message"),
     [
-        ("--kube-version=1.20", "'1.20' is not served; choose one of 1.34, "),
-        ("--kubeconfig=", "--kubeconfig is empty"),
-        ("--kubeconfig={}/missing", "missing: No such file or directory"),
-        ("--kubeconfig={}/broken", "broken: not YAML: see line 2"),
+        ("--kvcluster-version=1.20", "'1.20' is not served; choose one of 1.34, "),
+        ("--kvcluster-kubeconfig=", "--kvcluster-kubeconfig is empty"),
+        ("--kvcluster-kubeconfig={}/missing", "missing: No such file or directory"),
+        ("--kvcluster-kubeconfig={}/broken", "broken: not YAML: see line 2"),
     ],
 )
 def test_an_invalid_option_is_a_usage_error(tmp_path: Path, option: str, message: str):
@@ -41,6 +41,18 @@ def test_an_invalid_option_is_a_usage_error(tmp_path: Path, option: str, message
     assert "very-secret" not in report
 
 
+@pytest.mark.parametrize("option", ["--kvcluster-kubeconfig", "--kvcluster-context", "--kvcluster-version"])
+@pytest.mark.parametrize("is_in_environment", [False, True])
+def test_a_value_that_pytest_takes_for_a_test_path_needs_an_equals_sign(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, option: str, is_in_environment: bool
+):
+    (tmp_path / "staging").mkdir()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTEST_ADDOPTS", f"{option} staging" if is_in_environment else "")
+    report = run_pytest(tmp_path, "def test_any(): pass", *([] if is_in_environment else [option, "staging"]))
+    assert f"write {option}=staging" in report and report.endswith(f"exit code {pytest.ExitCode.USAGE_ERROR:d}")
+
+
 def test_a_project_keeps_its_own_option_kubeconfig(tmp_path: Path):
     (tmp_path / "conftest.py").write_text(OWN_OPTION)
     suite = """
@@ -48,7 +60,7 @@ def test_fake(kube, pytestconfig):
     assert pytestconfig.getoption("--kubeconfig") == "theirs" and kube.namespace == "default"
 """
     report = run_pytest(tmp_path, suite, "--kubeconfig", "theirs")
-    assert "1 passed" in report and "use --kvcluster-kubeconfig" in report, report
+    assert "1 passed" in report and "warning" not in report, report
 
 
 def test_a_conftest_that_is_loaded_during_collection_can_define_kubeconfig(tmp_path: Path):

@@ -1,4 +1,4 @@
-"""`pytest --kubeconfig`: tests run on a cluster that has other users. A cluster with TLS and RBAC plays the real one."""
+"""Tests on a real cluster that has other users. A fake cluster with TLS and RBAC plays the real one."""
 
 from __future__ import annotations
 
@@ -9,9 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from apiserver import LocalCluster, ObjectCommands
-from apiserver.cluster.real import cleanup
-from apiserver.cluster.real.cluster import RealCluster
+from apiserver import KubeCluster, LocalCluster
+from apiserver.testing.real import cleanup
 from tests.apiserver.pytest_plugin.runs import run_pytest
 
 pytestmark = pytest.mark.kube(authorization="RBAC")
@@ -40,7 +39,7 @@ THEIRS = """
 
 
 def run_on(cluster: LocalCluster, directory: Path, suite: str, *options: str) -> str:
-    return run_pytest(directory, BUILDERS + suite, f"--kubeconfig={cluster.kubeconfig_path}", "-rs", *options)
+    return run_pytest(directory, BUILDERS + suite, f"--kvcluster-kubeconfig={cluster.kubeconfig_path}", "-rs", *options)
 
 
 def list_objects(cluster: LocalCluster) -> dict[str, str]:
@@ -194,6 +193,7 @@ def test_only_finalizers_of_the_tests_own_kinds_are_removed(kube, tmp_path: Path
 
 def test_webhooks_leave_other_users_alone(kube, tmp_path: Path):
     suite = """
+from apiserver import KubeCluster, LocalCluster
 from apiserver import StatusError
 
 def configuration(name):
@@ -218,10 +218,17 @@ def test_theirs(kube, tmp_path):
     assert kube.list("validatingwebhookconfigurations") == before
 
 
-def test_every_method_works_or_skips_on_a_real_cluster():
-    """A new method of LocalCluster needs a decision: a command of `objects` works, and others need a line in RealCluster."""
-    inherited = {name for name in vars(LocalCluster) if name not in vars(RealCluster) and not name.startswith("_")}
-    assert inherited - set(vars(ObjectCommands)) == {"env", "stop", "url"}
+def test_everything_that_only_the_fake_cluster_has_skips_and_a_misspelt_name_fails(kube, tmp_path: Path):
+    names = sorted(name for name in {*dir(LocalCluster)} - {*dir(KubeCluster), "end_faults"} if name[0] != "_")
+    suite = f"""
+def test_all(kube):
+    for name in {names}:
+        with pytest.raises(pytest.skip.Exception, match=f"needs kube.{{name}}, which only the fake cluster has"):
+            getattr(kube, name)()
+    with pytest.raises(AttributeError):
+        kube.aply
+"""
+    assert "explore" in names and "1 passed" in run_on(kube, tmp_path, suite)
 
 
 def test_tests_that_need_the_fake_cluster_are_skipped(kube, tmp_path: Path):
@@ -243,7 +250,7 @@ def test_matching_marker(kube): pass
 """
     report = run_on(kube, tmp_path, suite)
     assert "1 passed, 9 skipped" in report, report
-    for need in ("fault injection", "the request log", "virtual time", "simulated pods", "the argument controllers"):
+    for need in ("kube.fail", "kube.requests", "kube.advance", "kube.pods", "virtual time", "the argument controllers"):
         assert f"needs {need}" in report
     assert "needs nodes=2, but the real cluster has 1" in report
     assert "needs Kubernetes 1.34, but the real cluster has 1.37" in report
@@ -276,8 +283,8 @@ def test_the_environment_selects_no_cluster_unless_a_context_is_named(kube, tmp_
     with kube.env():
         assert "1 passed" in run_pytest(tmp_path, suite)
         assert kube.requests.count() == 0
-        assert "no context named 'other'" in run_pytest(tmp_path, suite, "--kube-context", "other")
-        assert "assert 'pytest-" in run_pytest(tmp_path, suite, "--kube-context", "kvcluster")
+        assert "no context named 'other'" in run_pytest(tmp_path, suite, "--kvcluster-context", "other")
+        assert "assert 'pytest-" in run_pytest(tmp_path, suite, "--kvcluster-context", "kvcluster")
 
 
 @pytest.mark.slow
@@ -298,7 +305,7 @@ pathlib.Path(__file__).with_name("kubeconfig").write_text("current-context: prod
 
 def test_any(kube): pass
 """
-    report = run_pytest(tmp_path, suite, f"--kubeconfig={tmp_path}/kubeconfig")
+    report = run_pytest(tmp_path, suite, f"--kvcluster-kubeconfig={tmp_path}/kubeconfig")
     assert "1 passed" in report, report
 
 
@@ -316,6 +323,6 @@ def test_no_error_shows_the_token(kube, tmp_path: Path, cluster: dict, user: dic
     kubeconfig["users"][0]["user"] = {"token": "very-secret", **user}
     (tmp_path / "kubeconfig").write_text(json.dumps(kubeconfig))
     options = ["--showlocals", "--tb=long", "-vv"]
-    report = run_pytest(tmp_path, "def test_any(kube): pass", f"--kubeconfig={tmp_path}/kubeconfig", *options)
+    report = run_pytest(tmp_path, "def test_any(kube): pass", f"--kvcluster-kubeconfig={tmp_path}/kubeconfig", *options)
     assert "1 error" in report and message in report, report
     assert "very-secret" not in report

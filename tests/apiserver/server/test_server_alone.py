@@ -8,7 +8,18 @@ import sys
 from pathlib import Path
 
 APISERVER = Path(__file__).parents[3] / "apiserver"
-CLIENTS = ["client", "cli", "cluster", "controllers", "nodes", "pytest_plugin.py", "scheduler"]
+CLIENTS = [
+    "client",
+    "cli",
+    "cluster",
+    "controllers",
+    "envtest",
+    "explore",
+    "nodes",
+    "pytest_plugin.py",
+    "scheduler",
+    "testing",
+]
 
 SCRIPT = """
 import asyncio, json, urllib.request

@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from apiserver.cluster import AsyncLocalCluster
+from apiserver import AsyncLocalCluster
 from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
 from kvcluster.bench.kube.lines import make_receiver, parse_bookmark, parse_line
 from kvcluster.bench.kube.objects import WRITE_TIME_ANNOTATION, verb_for_write

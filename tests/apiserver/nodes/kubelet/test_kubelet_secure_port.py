@@ -13,8 +13,9 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from apiserver import AsyncLocalCluster
 from apiserver.client import LoopClock
-from apiserver.cluster import AsyncLocalCluster, RealNodes
+from apiserver.cluster import RealNodes
 from apiserver.config import AccessConfig
 from apiserver.nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.protocols.forwarding import POD_CLIENTS

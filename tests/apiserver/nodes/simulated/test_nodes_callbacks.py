@@ -11,7 +11,7 @@ import kubernetes
 import pytest
 from kubernetes.stream import stream
 
-from apiserver.cluster import LocalCluster
+from apiserver import LocalCluster
 from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
 

@@ -14,7 +14,7 @@ import pytest
 import uvloop
 from aiohttp import web
 
-from apiserver.cluster import LocalCluster
+from apiserver import LocalCluster
 from apiserver.nodes.runtimes import RuntimeFailure
 from apiserver.nodes.streaming import serve_attached, serve_command, serve_ports
 from kvcluster.process.loop_thread import LoopThread

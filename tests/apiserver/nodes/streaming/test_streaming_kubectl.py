@@ -19,7 +19,7 @@ import pytest
 from kr8s.asyncio.objects import Pod
 from kubernetes.stream import portforward, stream
 
-from apiserver.cluster import LocalCluster
+from apiserver import LocalCluster
 from tests.processes import find_binary, run_process
 from tests.waiting import WAIT_S
 

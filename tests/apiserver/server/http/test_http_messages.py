@@ -10,7 +10,7 @@ from contextlib import closing
 import pytest
 from websocket import ABNF, WebSocket, WebSocketBadStatusException, create_connection
 
-from apiserver.cluster import LocalCluster
+from apiserver import LocalCluster
 from tests.waiting import WAIT_S
 
 LOG = "/api/v1/namespaces/default/pods/web/log"

@@ -1,0 +1,70 @@
+"""`apiserver envtest`: validates the flags, writes the directory for KUBEBUILDER_ASSETS, and prints its path."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+from apiserver.cli import serve_flags
+from apiserver.cli.running import fail
+from apiserver.config import ApiServerConfig, features_of
+from apiserver.envtest.assets import build_scripts, choose_directory, write_scripts
+from kvcluster.cli import flags as etcd_flags
+from kvcluster.errors import ConfigError
+from kvcluster.terminal import echo
+
+
+def run_envtest(flags: Sequence[str], parent: Path | None) -> int:
+    """Writes the scripts below `parent` and returns the exit code. `flags` are those of `apiserver serve`."""
+    if os.name != "posix":
+        return fail("envtest: the binaries are shell scripts, which need Linux or macOS; on Windows, use WSL", 1)
+    try:
+        version = _check_flags(flags)
+    except (ConfigError, ValueError) as error:
+        return fail(str(error), 2)
+    scripts = build_scripts(flags, etcd_help=etcd_flags.help_text(), server_help=serve_flags.help_text())
+    directory = choose_directory(parent, version, scripts)
+    try:
+        write_scripts(directory, scripts)
+    except OSError as error:
+        return fail(f"cannot write to {directory}: {error.strerror}; choose another directory with --bin-dir", 1)
+    echo(str(directory))
+    return 0
+
+
+def _check_flags(flags: Sequence[str]) -> str:
+    """Validates the flags now, because envtest hides the server's errors. Returns the Kubernetes version.
+
+    Raises ConfigError or ValueError.
+    """
+    options, _ = serve_flags.parse_flags(flags)
+    if options.shows_help or options.shows_version:
+        raise ConfigError(
+            "-h and --version would make the API server exit at once; see --help and --kubernetes-version"
+        )
+    if options.components.controllers:
+        from apiserver.controllers import choose_controllers  # noqa: PLC0415 - it loads all controllers
+
+        choose_controllers(options.components.controllers)
+    server = options.server
+    if server.runtime_config or server.enabled_admission or server.disabled_admission:
+        asyncio.run(_check_apis_and_plugins(server))
+    return features_of(server).version  # this validates the feature gates
+
+
+async def _check_apis_and_plugins(server: ApiServerConfig) -> None:
+    """Assembles a server without starting it. Omits settings that may depend on flags that the test suite adds."""
+    from apiserver.server import ApiServer  # noqa: PLC0415 - most calls do not need the server
+    from kvcluster import AsyncCluster  # noqa: PLC0415 - nor the store
+
+    config = ApiServerConfig(
+        version=server.version,
+        feature_gates=server.feature_gates,
+        runtime_config=server.runtime_config,
+        enabled_admission=server.enabled_admission,
+        disabled_admission=server.disabled_admission,
+    )
+    async with AsyncCluster() as store:
+        ApiServer(config, store.client())

@@ -1,0 +1,75 @@
+"""Waits for objects to reach a state, with list and watch instead of polling. Upstream: client-go tools/watch/until.go."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping
+from contextlib import aclosing
+
+from apiserver.client.client import Client, Object
+from apiserver.client.resources import ResourceLike
+from apiserver.errors import ServerUnreachableError, StatusError
+
+log = logging.getLogger(__name__)
+
+
+async def wait_for(
+    client: Client,
+    resource: ResourceLike | str,
+    done: Callable[[Collection[Object]], bool],
+    namespace: str | None = None,
+    *,
+    label_selector: str = "",
+    field_selector: str = "",
+) -> list[Object]:
+    """Lists and watches until `done(objects)` is true. Returns those objects, sorted by namespace and name.
+
+    It has no timeout of its own: use asyncio.timeout. Raises StatusError from the server.
+    """
+    changes = watch_objects(client, resource, namespace, label_selector=label_selector, field_selector=field_selector)
+    async with aclosing(changes):
+        async for by_key in changes:
+            if done(by_key.values()):
+                return [by_key[key] for key in sorted(by_key)]
+    raise AssertionError("unreachable")
+
+
+async def watch_objects(
+    client: Client,
+    resource: ResourceLike | str,
+    namespace: str | None = None,
+    *,
+    label_selector: str = "",
+    field_selector: str = "",
+) -> AsyncGenerator[Mapping[tuple[str, str], Object]]:
+    """Yields the objects, keyed by namespace and name, now and after each change. It always yields the same mapping.
+
+    It relists if the watch fails or expires. Raises StatusError from the server.
+    """
+    while True:
+        items, version = await client.list_all(
+            resource, namespace, label_selector=label_selector, field_selector=field_selector
+        )
+        by_key = {_key(item): item for item in items}
+        yield by_key
+        stream = await client.watch(
+            resource, namespace, resource_version=version, label_selector=label_selector, field_selector=field_selector
+        )
+        try:
+            async for event in stream:
+                if event.type == "DELETED":
+                    by_key.pop(_key(event.object), None)
+                elif event.type != "BOOKMARK":
+                    by_key[_key(event.object)] = event.object
+                yield by_key
+        except ServerUnreachableError as error:
+            log.info("%s: %s: listing again", resource, error)
+        except StatusError as error:
+            if error.code != 410:
+                raise
+        finally:
+            await stream.close()
+
+
+def _key(obj: Object) -> tuple[str, str]:
+    return obj["metadata"].get("namespace", ""), obj["metadata"]["name"]

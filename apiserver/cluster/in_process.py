@@ -1,0 +1,432 @@
+"""InProcessCluster: a store, API server, scheduler, controllers and nodes in the caller's event loop.
+
+Users create it as `AsyncLocalCluster` or `LocalCluster` (apiserver/testing/). The store has no TCP port by default
+(store_access.py); with `store_port=0`, any etcd client can connect to `cluster.store_url`.
+
+The components call the API server in process; its port is for external clients. A scheduler, controller manager or set
+of nodes that fails is restarted (components.py). After repeated failures the component stays down: `failed` receives
+its error, and the other components keep running until `stop`.
+"""
+
+# ruff: noqa: PLC0415 - importing the class stays fast; a cluster loads the components that it starts
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
+
+from apiserver.client import Client, LoopClock, TimerClock
+from apiserver.cluster.builtin_components import BuiltinComponents, ComponentSettings
+from apiserver.cluster.components import Components
+from apiserver.cluster.kubeconfig import build_kubeconfig
+from apiserver.cluster.readiness import wait_nodes
+from apiserver.cluster.records import Records
+from apiserver.cluster.snapshots import ClusterSnapshot, ClusterSnapshots
+from apiserver.cluster.store_access import StoreAccess
+from apiserver.config import (
+    ApiServerConfig,
+    features_of,
+)
+from apiserver.nodes.simulated import Fleet, dry_run_devices
+from apiserver.server import Credentials
+from apiserver.server.auth import LOOPBACK_USER, User
+from apiserver.server.http import Request, Response, Serve
+from kvcluster.client import Client as KvClient
+from kvcluster.client import TlsConfig
+from kvcluster.process.user_files import read_file
+from kvcluster.timing.virtual_clock import Time, VirtualClock, find_clock
+
+if TYPE_CHECKING:  # a cluster loads its components when it starts
+    from apiserver.cluster.control import LocalControl
+    from apiserver.cluster.real_nodes import RealNodes
+    from apiserver.dashboard import DashboardServer
+    from apiserver.server import ApiServer
+    from kvcluster import AsyncCluster
+    from kvcluster.cluster import MemberStatus
+    from kvcluster.security.pki import PrivateKey
+
+READY_S = 30.0
+"""How long `wait_ready` waits for the next node: the default timeout of `kubectl wait`. Then it raises TimeoutError."""
+
+
+class StoreSettings(NamedTuple):
+    """The store of a cluster. `AsyncLocalCluster` documents these arguments; `port` is its `store_port`."""
+
+    members: int
+    port: int | None
+    socket_dir: Path | None
+    snapshot: str | Path | None
+    etcd_servers: Sequence[str]
+    tune_gc: bool
+
+
+class InProcessCluster:
+    """Assembles the components of a cluster from validated settings, and runs them between `start` and `stop`."""
+
+    def __init__(
+        self, store: StoreSettings, server: ApiServerConfig, components: ComponentSettings, time: Time
+    ) -> None:
+        self._store_settings = store
+        self._server_config = server
+        self._settings = components
+        self._store_access: StoreAccess | None = None
+        self._store: AsyncCluster | None = None
+        self._kv: KvClient | None = None
+        self._server: ApiServer | None = None
+        self._virtual_clock = find_clock(time)
+        self._clock: TimerClock = self._virtual_clock or LoopClock()
+        self.components = Components(self._clock, features_of(self._server_config), self._component_failed)
+        self._builtin: BuiltinComponents | None = None
+        self._control: LocalControl | None = None
+        self._dashboard: DashboardServer | None = None
+        self._snapshots: ClusterSnapshots | None = None
+        self._records: Records | None = None
+        self.failed: asyncio.Future[None] | None = None
+        """A future, created by `start`, that receives the error of a component that has failed permanently."""
+        self.store_urls: list[str] = []
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
+
+    @property
+    def _api_server(self) -> ApiServer:
+        assert self._server is not None, "the cluster is not started"
+        return self._server
+
+    @property
+    def _started_builtin(self) -> BuiltinComponents:
+        assert self._builtin is not None, "the cluster is not started"
+        return self._builtin
+
+    @property
+    def _started_snapshots(self) -> ClusterSnapshots:
+        assert self._snapshots is not None, "the cluster is not started, or it uses an external store"
+        return self._snapshots
+
+    @property
+    def url(self) -> str:
+        """The URL of the API server."""
+        return self._api_server.url
+
+    @property
+    def store_url(self) -> str:
+        """The URL of the store's first member, for etcd clients.
+
+        Raises:
+            RuntimeError: The store has neither a port nor a socket. Pass `store_port=0`.
+        """
+        if not self.store_urls:
+            raise RuntimeError("the store has no port; use store_port=0")
+        return self.store_urls[0]
+
+    @property
+    def store_tls(self) -> TlsConfig:
+        """The client certificate files for `store_url`; empty if it requires none."""
+        return TlsConfig() if self._store_access is None else self._store_access.client_tls
+
+    @property
+    def store(self) -> AsyncCluster:
+        """The embedded store, for example for fault injection. Not available with `etcd_servers`."""
+        self._started_snapshots.stop_tracking()
+        assert self._store is not None
+        return self._store
+
+    def issue_kubeconfig(self, user: str, groups: Sequence[str], key: PrivateKey | None = None) -> dict[str, Any]:
+        """Builds the kubeconfig of a user. Users that share a `key` can authenticate as each other."""
+        if self._server_config.access.is_open:
+            document = build_kubeconfig(self.url)
+            document["users"][0]["user"] = {"as": user, **({"as-groups": list(groups)} if groups else {})}
+            return document
+        from kvcluster.security.pki import KeyPair, issue_client, make_kubeconfig_key
+
+        authority = KeyPair(*self._api_server.signing_key_pair())
+        issued = issue_client(authority, user, groups, key=key or make_kubeconfig_key())
+        return build_kubeconfig(
+            self.url, self.credentials._replace(token="", certificate=issued.certificate, key=issued.key)
+        )
+
+    @property
+    def credentials(self) -> Credentials:
+        """An administrator's credentials for the API server."""
+        return self._api_server.credentials
+
+    def client(self, user: User = LOOPBACK_USER, *, user_agent: str = "") -> Client:
+        """Creates a client that calls the API server in process, without sockets.
+
+        Args:
+            user: The user that requests are authenticated as. The default is allowed to do everything.
+            user_agent: The client's User-Agent, which becomes its field manager in managedFields.
+
+        Returns:
+            A client for the cluster's event loop.
+        """
+        return Client(self._api_server.in_process_transport(user), clock=self._clock, user_agent=user_agent)
+
+    async def start(self) -> None:
+        """Starts all components, beginning with the store. If one fails to start, the others are stopped.
+
+        It does not wait for the nodes to become Ready, unless there are objects to apply; `wait_ready` does.
+
+        Raises:
+            RuntimeError: The cluster has been started before.
+            ManifestError: The kind of an object in `apply` is unknown.
+            StatusError: The server has rejected an object in `apply`.
+        """
+        if self.failed is not None:
+            raise RuntimeError("the cluster can be started only once; create another one")
+        from apiserver.server import ApiServer
+
+        self.failed = asyncio.get_running_loop().create_future()
+        try:
+            self._kv = await self._open_store()
+            config = self._server_config._replace(seed=self._settings.seed, has_own_nodes=self._has_own_nodes())
+            self._server = ApiServer(config, self._kv, self._clock)
+            self._records = Records(self._server.registry, self._kv, self.client)
+            self._server.control = self._records.with_fallback(self._handle_control)
+            self._builtin = BuiltinComponents(self._settings, self.components, self._server, self._clock)
+            if self._store is not None:
+                self._snapshots = ClusterSnapshots(self._store, self._builtin, self._records, self._virtual_clock)
+                if self.store_urls:
+                    self._snapshots.stop_tracking()
+            await self._server.start()
+            await dry_run_devices(self.client(), self._settings.devices.for_node("node-0", 0))
+            if self._virtual_clock is not None:
+                self._builtin.intercept_requests()  # starts the request log now, for tests
+            self._builtin.start()
+            await self._set_up()
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def _set_up(self) -> None:
+        """The last step of `start`, for subclasses. If it fails, the cluster is stopped."""
+
+    def _has_own_nodes(self) -> bool:
+        return (
+            self._settings.nodes > 0 or self._store_settings.snapshot is None
+        )  # `apiserver nodes` may add nodes later
+
+    async def _handle_control(self, request: Request, _: Serve) -> Response:
+        """Handles a request to the control API (control.py)."""
+        from apiserver.cluster.control import LocalControl
+
+        if self._control is None:
+            self._control = LocalControl(
+                self.members, self._store, self._virtual_clock, self.components, lambda: self.nodes
+            )
+        return await self._control.handle(request)
+
+    async def dashboard(self) -> str:
+        """Starts the dashboard, unless it is running. It runs until the cluster stops.
+
+        Returns:
+            The dashboard's URL. It contains a secret token, and anyone on the host who knows it can control the
+            cluster.
+        """
+        from apiserver.dashboard import DashboardServer
+
+        if self._dashboard is None:
+            self._dashboard = DashboardServer(self.client(user_agent="dashboard/kvcluster"))
+            await self._dashboard.start()
+        return self._dashboard.url
+
+    async def _open_store(self) -> KvClient:
+        settings = self._store_settings
+        if settings.etcd_servers:
+            self.store_urls = list(settings.etcd_servers)
+            from kvcluster import connect
+
+            return await connect(settings.etcd_servers)
+        from kvcluster import AsyncCluster
+
+        # A single member sends no heartbeats, and ticks are most of the cost of an idle cluster.
+        tick_ms, election_ticks = (100, 2) if settings.members == 1 else (20, 10)
+        self._store = AsyncCluster(
+            members=settings.members,
+            tick_ms=tick_ms,
+            election_ticks=election_ticks,
+            time=self._virtual_clock or "real",
+            seed=self._settings.seed or 0,  # with the same member IDs, a copy of the cluster can restore its snapshots
+            tune_gc=settings.tune_gc,
+        )
+        await self._store.start()
+        if settings.snapshot is not None:
+            from kvcluster.server import extract_database
+
+            await self._store.snapshots.load(extract_database(read_file(settings.snapshot)))
+            await self._store.faults.free_quota()  # a snapshot includes the alarms of its cluster
+        access = self._store_access = StoreAccess(
+            settings.members, settings.socket_dir, settings.port, is_secured=not self._server_config.access.is_open
+        )
+        self.store_urls = [
+            await self._store.listen(member, path=str(path)) for member, path in enumerate(access.sockets)
+        ]
+        if access.ports:
+            self.store_urls = [
+                await self._store.listen(member, port, tls=access.server_tls)
+                for member, port in enumerate(access.ports)
+            ]
+        return self._store.client()
+
+    def _component_failed(self, error: Exception) -> None:
+        if self.failed is not None and not self.failed.done():
+            self.failed.set_exception(error)
+
+    async def stop(self) -> None:
+        """Stops the components, then the API server, then the store. Idempotent."""
+        if self._dashboard is not None:
+            await self._dashboard.stop()
+        await self.components.stop()
+        if self._builtin is not None:
+            await self._builtin.kubelet_socket.close()
+            if self._builtin.fault_injector is not None:
+                self._builtin.fault_injector.faults.reset()
+        if self._server is not None:
+            await self._server.stop()
+        if self._kv is not None:
+            await self._kv.close()
+        if self._store is not None:
+            await self._store.stop()
+        if self._store_access is not None:
+            self._store_access.close()
+        if self.failed is not None and not self.failed.done():
+            self.failed.cancel()
+
+    # -- the components and their state ---------------------------------------------------------------------------------
+
+    @property
+    def fleet(self) -> Fleet:
+        """The simulated nodes.
+
+        Raises:
+            RuntimeError: The cluster has no simulated nodes.
+        """
+        nodes = self.nodes
+        if not isinstance(nodes, Fleet):
+            raise RuntimeError("the cluster has no simulated nodes")
+        return nodes
+
+    @property
+    def real_nodes(self) -> RealNodes:
+        """The nodes that run pods as processes or containers.
+
+        Raises:
+            RuntimeError: The cluster has no real nodes.
+        """
+        nodes = self.nodes
+        if nodes is None or isinstance(nodes, Fleet):
+            raise RuntimeError("the cluster has no real nodes")
+        return nodes
+
+    @property
+    def limitations(self) -> str:
+        """The features that real nodes lack on this host, such as Services; "" if none. Valid after `wait_ready`."""
+        nodes = self.nodes
+        return "" if nodes is None or isinstance(nodes, Fleet) else nodes.limitations
+
+    @property
+    def nodes(self) -> Fleet | RealNodes | None:
+        """The simulated or the real nodes; None without nodes."""
+        if self._snapshots is not None:
+            self._snapshots.mark_changed()  # the caller can change the nodes without a request
+        return None if self._builtin is None else self._builtin.fleet or self._builtin.real_nodes
+
+    async def members(self) -> Sequence[MemberStatus]:
+        """Queries the status of the store's members. This also works with `etcd_servers`.
+
+        Returns:
+            One status for each member.
+        """
+        assert self._kv is not None, "the cluster is not started"
+        if self._store is not None:
+            return await self._store.status()
+        from kvcluster.cluster import endpoint_status
+
+        return await endpoint_status(self._store_settings.etcd_servers)
+
+    @property
+    def clock(self) -> VirtualClock:
+        """The virtual clock that all components share.
+
+        Raises:
+            RuntimeError: The cluster uses the real clock.
+        """
+        if self._virtual_clock is None:
+            raise RuntimeError("the clock cannot be advanced; use LocalCluster, or time=VirtualClock(…)")
+        return self._virtual_clock
+
+    @property
+    def _started_records(self) -> Records:
+        assert self._records is not None, "the cluster is not started"
+        return self._records
+
+    async def wait_ready(self, timeout_s: float = READY_S) -> None:
+        """Waits until every simulated node is Ready, accepts pods, and has published its devices.
+
+        Args:
+            timeout_s: How long to wait for the next node to become ready, in seconds of real time.
+
+        Raises:
+            TimeoutError: No further node became ready within `timeout_s`.
+        """
+        client = self.client(user_agent="test/kvcluster")
+        await wait_nodes(client, self._settings.nodes, self._settings.controllers or (), stall_s=timeout_s)
+        async with asyncio.timeout(timeout_s):
+            if (fleet := self._started_builtin.fleet) is not None:
+                await fleet.registered.wait()
+
+    async def snapshot(self) -> ClusterSnapshot:
+        """Captures the whole state of the cluster. Use it to share an expensive setup between tests.
+
+        Returns:
+            A snapshot for `restore`.
+        """
+        return await self._started_snapshots.create()
+
+    async def restore(self, snapshot: ClusterSnapshot) -> None:
+        """Restores a snapshot, cancels all faults, and clears the request log.
+
+        This restores objects, resource versions, leases, addresses, and the devices of simulated nodes. The scheduler,
+        controllers and nodes are restarted. Watches fail with 410 Expired, as after an etcd restore in a real cluster,
+        and clients relist. An `advance` in progress is aborted.
+
+        Args:
+            snapshot: A result of `snapshot`.
+
+        Raises:
+            RuntimeError: The simulated nodes cannot register, for example because an admission policy in the snapshot
+                denies it.
+        """
+        await self._started_snapshots.restore(snapshot)
+        self._control = None  # the control API remembers stopped components, but all of them have restarted
+
+    async def set_baseline(self) -> None:
+        """Makes the current state the baseline that `reset` restores. Does nothing with `etcd_servers`."""
+        if self._snapshots is not None:
+            await self._snapshots.set_baseline()
+        self._api_server.service_addresses.set_baseline()
+        await self._started_records.begin()
+
+    async def reset(self) -> None:
+        """Restores the baseline, as `restore` does, and removes newer routes of `service`.
+
+        Use it between tests instead of starting a new cluster. `LocalCluster` sets the baseline at startup; with
+        `AsyncLocalCluster`, call `set_baseline` first, or pass `apply`. It takes no time if the cluster was not used
+        since the previous reset.
+
+        Raises:
+            RuntimeError: There is no baseline, or the cluster uses `etcd_servers`.
+        """
+        if self._snapshots is None or self._snapshots.baseline is None:
+            raise RuntimeError(
+                "the cluster has no baseline to restore: it uses an external store, or `set_baseline` was not called"
+            )
+        self._api_server.service_addresses.reset()
+        await self._snapshots.reset()
+        self._control = None

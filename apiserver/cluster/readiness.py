@@ -1,0 +1,103 @@
+"""Waits until the nodes of a cluster are ready and have published their devices."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Collection, Iterable
+from contextlib import aclosing, asynccontextmanager
+
+from apiserver.client import (
+    Client,
+    LoopClock,
+    Object,
+    TimerClock,
+    is_ready,
+    wait_for,
+    watch_objects,
+)
+from apiserver.controllers import Controller
+from apiserver.nodes.simulated import DeviceSource
+
+STALL_S = 60.0
+"""How long to wait without progress before giving up. In total, thousands of nodes may take minutes."""
+
+
+@asynccontextmanager
+async def stall_timeout(
+    stall_s: float = STALL_S, clock: TimerClock = LoopClock()
+) -> AsyncIterator[Callable[[int], None]]:
+    """A timeout that progress resets. Yields a function to call with a progress counter.
+
+    Raises TimeoutError if the counter reaches no new maximum for `stall_s` seconds of the clock.
+    """
+    async with asyncio.timeout(None) as limit:
+        highest, timer = 0, clock.call_later(stall_s, limit.reschedule, 0.0)
+
+        def report_progress(number: int) -> None:
+            nonlocal highest, timer
+            if number > highest:
+                highest = number
+                timer.cancel()
+                timer = clock.call_later(stall_s, limit.reschedule, 0.0)
+
+        try:
+            yield report_progress
+        finally:
+            timer.cancel()
+
+
+async def wait_nodes(
+    client: Client,
+    count: int,
+    controllers: Iterable[str | type[Controller]],
+    *,
+    stall_s: float = STALL_S,
+    clock: TimerClock = LoopClock(),
+) -> None:
+    """Waits until the first `count` nodes (node-0, node-1, …) are Ready and accept pods.
+
+    `controllers` are the enabled controllers. Other nodes, such as those from a snapshot, are ignored. Raises
+    TimeoutError as `stall_timeout` does.
+    """
+    from apiserver.controllers import choose_controllers  # noqa: PLC0415 - it loads all controllers
+
+    untaints = "node-lifecycle-controller" in choose_controllers(controllers)
+
+    pending = [f"node-{index}" for index in range(count)]
+
+    def is_usable(node: Object | None) -> bool:
+        return node is not None and is_ready(node) and not (untaints and node["spec"].get("taints"))
+
+    async with stall_timeout(stall_s, clock) as report_progress, aclosing(watch_objects(client, "nodes")) as changes:
+        async for by_key in changes:
+            while pending and is_usable(by_key.get(("", pending[-1]))):
+                pending.pop()
+            report_progress(len(by_key) + count - len(pending))
+            if not pending:
+                return
+
+
+async def wait_devices(client: Client, count: int, devices: DeviceSource) -> None:
+    """Waits until the first `count` nodes have published the ResourceSlices for `devices`.
+
+    Raises TimeoutError as `stall_timeout` does.
+    """
+    specs = [spec for index in range(count) for spec in devices.for_node(f"node-{index}", index).slices()]
+    pools = {(spec["driver"], spec["pool"]["name"]) for spec in specs}
+
+    def are_published(slices: Collection[Object]) -> bool:
+        report_progress(len(slices))
+        if len(slices) < len(specs):
+            return False
+        found = [(each["spec"]["driver"], each["spec"]["pool"]) for each in slices]
+        present = Counter((driver, pool["name"]) for driver, pool in found)
+        complete = {
+            (driver, pool["name"]) for driver, pool in found
+            if present[driver, pool["name"]] == pool["resourceSliceCount"]
+        }  # fmt: skip
+        return pools <= complete
+
+    if pools:
+        async with stall_timeout() as report_progress:
+            await wait_for(client, "resource.k8s.io/v1/resourceslices", are_published)

@@ -1,0 +1,383 @@
+"""Validates manifests by applying them to a new cluster, for `apiserver try`.
+
+    CRDs, namespaces ─► quotas, limits ─► policies ─► webhooks ─► everything else ─► WAIT_S of the cluster's time
+
+A rejected object is retried after the others, because it may depend on one of them. Simulated nodes run the pods,
+every PVC gets a PersistentVolume, and every Ingress with a class gets an address. The clock is virtual, so nothing
+waits in real time.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple, Protocol
+
+from apiserver.client import (
+    MANIFEST_SUFFIXES,
+    STDIN,
+    Client,
+    ManifestError,
+    Object,
+    Objects,
+    discover,
+    find_included_directories,
+    is_kustomization,
+    read_manifest,
+)
+from apiserver.diagnosis.dangling import DANGLING
+from apiserver.diagnosis.dependents import NO_POD, has_address, has_class
+from apiserver.diagnosis.ineffective import NO_ENDPOINTS
+from apiserver.diagnosis.known_objects import is_custom
+from apiserver.diagnosis.loading import diagnose
+from apiserver.diagnosis.verdicts import Problem, Severity, name_of
+from apiserver.errors import StatusError
+from apiserver.objects.placement import PROVISIONED_BY
+from kvcluster.timing.virtual_clock import VirtualClock
+
+WAIT_S = 600.0
+"""How long objects get to become ready: the default of a Deployment's progressDeadlineSeconds."""
+STEP_S = 30.0
+APPLY_ORDER = (
+    ("Namespace", "CustomResourceDefinition"),
+    ("ResourceQuota", "LimitRange", "PriorityClass"),
+    ("ValidatingAdmissionPolicy", "MutatingAdmissionPolicy"),
+    ("ValidatingAdmissionPolicyBinding", "MutatingAdmissionPolicyBinding"),
+    ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration"),
+)
+"""The kinds that affect the admission of other objects, in the order in which they are applied."""
+VOLUME_DRIVER = "volumes.kvcluster"
+INGRESS_ADDRESS = "192.0.2.1"
+CERT_MANAGER = "cert-manager.io/"
+_FOR_SECRETS = re.compile("Secret|Certificate")
+_MISSING = re.compile(r'(?P<kind>secret|configmap|(?<=missing: )service) "(?P<name>[^"]+)" not found')
+"""Matches the message about a missing object that a pod or an Ingress needs."""
+
+
+class Commands(Protocol):
+    """The methods of `ObjectCommands` that the check needs."""
+
+    async def apply(self, manifests: Object) -> Objects: ...
+
+    async def list(self, resource: str) -> Objects: ...
+
+    async def set_status(self, reference: str, status: Object, *, namespace: str) -> Object: ...
+
+
+class Target(Protocol):
+    """The cluster to which the manifests are applied: an `AsyncLocalCluster` with a manual clock."""
+
+    @property
+    def clock(self) -> VirtualClock: ...
+
+    @property
+    def objects(self) -> Commands: ...
+
+    def client(self) -> Client: ...
+
+    def commands_as(self, manager: str, on_warning: Callable[[str], None]) -> Commands: ...
+
+
+class Manifest(NamedTuple):
+    """An object and its source.
+
+    Attributes:
+        file: The path as the user gave it, or the directory of a kustomization.
+        object: {} if the file is unreadable.
+    """
+
+    file: str
+    object: Object
+
+    @property
+    def name(self) -> str:
+        """The object's display name, such as "deployment/web" or "deployment/web -n shop"; "" if it is unreadable."""
+        return name_of(self.object) if self.object else ""
+
+    def __str__(self) -> str:
+        """Returns the name and the file, such as "deployment/web (deploy/shop.yaml)"."""
+        return f"{self.name} ({self.file})" if self.object else self.file
+
+
+class Finding(NamedTuple):
+    """A problem with a manifest.
+
+    Attributes:
+        problem: "unreadable", "rejected", "warning", "not ready" or "unknown".
+        message: The message from the server, the scheduler or an Event.
+        is_mistake: False for a warning, and if the object's readiness is unknown. An object that waits for a
+            dependency that a controller creates later, such as the Secret of a certificate, gets a warning.
+        is_unknown: Whether the object's readiness depends on a controller or process that this cluster does not run.
+    """
+
+    problem: str
+    manifest: Manifest
+    message: str
+    is_mistake: bool = True
+    is_unknown: bool = False
+
+
+def read_manifests(sources: Iterable[Path]) -> tuple[list[Manifest], list[Finding]]:
+    """Reads files, directories (recursively) and "-" for stdin.
+
+    Returns the manifests, and a finding for each unreadable one. Raises ManifestError if a source itself is unreadable
+    or contains no manifests.
+    """
+    manifests: list[Manifest] = []
+    findings: list[Finding] = []
+    for source in sources:
+        count = len(manifests) + len(findings)
+        for file in _find_files(source):
+            name = "standard input" if file == STDIN else str(file)
+            for found in _read(file, is_named=file == source):
+                if isinstance(found, ManifestError):
+                    message = str(found).removeprefix(name).lstrip(":, ")
+                    findings.append(Finding("unreadable", Manifest(name, {}), message))
+                else:
+                    manifests.append(Manifest(name, found))
+        if len(manifests) + len(findings) == count:
+            raise ManifestError(f"{source}: there are no manifests ({', '.join(MANIFEST_SUFFIXES)})")
+    return manifests, findings
+
+
+def _read(file: Path, *, is_named: bool) -> Iterator[Object | ManifestError]:
+    """Yields a file's objects and errors. If the user named the file directly (`is_named`), errors are raised."""
+    try:
+        if _is_chart(file):
+            raise ManifestError(f"{file}: this is a Helm chart; try `helm template {file} | apiserver try -`")
+        yield from read_manifest(file)
+    except ManifestError as error:
+        if is_named:
+            raise
+        yield error
+
+
+def _is_chart(directory: Path) -> bool:
+    return (directory / "Chart.yaml").is_file()
+
+
+def _find_files(source: Path) -> list[Path]:
+    """Returns the manifest files, charts and kustomizations under a directory.
+
+    Directories that a kustomization includes are omitted.
+    """
+    if not source.is_dir():
+        return [source]
+    files, built = [], []
+    for root, directories, names in os.walk(source):
+        directory = Path(root)
+        if _is_chart(directory) or is_kustomization(directory):
+            built.append(directory)
+            directories.clear()
+            continue
+        directories[:] = [name for name in directories if not name.startswith(".")]
+        paths = (directory / name for name in names if not name.startswith("."))
+        files += [path for path in paths if path.suffix in MANIFEST_SUFFIXES and path.is_file()]
+    included = {each for directory in built for each in find_included_directories(directory)}
+    return sorted(files + [directory for directory in built if directory.resolve() not in included])
+
+
+async def check_manifests(
+    cluster: Target, manifests: Sequence[Manifest], routed: Collection[str] = ()
+) -> list[Finding]:
+    """Applies the manifests to a cluster with a manual clock, and returns the findings.
+
+    `routed` are the Services ("NAMESPACE/NAME") that were given to `cluster.service`. They need not exist.
+    """
+    applied, findings = await _apply(cluster, manifests)
+    manifests_of = {obj["metadata"]["uid"]: manifest for manifest, obj in applied}
+    await _provide_addresses(cluster)
+    for _ in range(int(WAIT_S / STEP_S)):  # wait even if all objects are ready: a container may crash later
+        await _provide_volumes(cluster)
+        await cluster.clock.advance(STEP_S)
+    problems = defaultdict(list)
+    diagnosis = await diagnose(cluster.client(), uids=manifests_of)
+    findings += await _find_unexamined(cluster, manifests_of, diagnosis.unlisted)
+    for problem in diagnosis.problems:
+        if not _is_created_later(problem, manifests) and not _is_routed(problem, routed):
+            problems[problem.object["metadata"]["uid"]].append(problem)
+    return findings + [
+        _to_finding(manifest, problem, manifests) for uid, manifest in manifests_of.items() for problem in problems[uid]
+    ]
+
+
+async def _find_unexamined(
+    cluster: Target, manifests_of: Mapping[str, Manifest], unlisted: Collection[str]
+) -> list[Finding]:
+    """Returns a finding for each object that the diagnosis has missed: a deleted pod, or one of an unlisted kind."""
+    pods = {pod["metadata"]["uid"] for pod in await cluster.objects.list("pods")}
+    resources = (await discover(cluster.client())).resources if unlisted else []
+    names = {(each.name.group, each.kind): f"{each.name.plural}.{each.name.group}".rstrip(".") for each in resources}
+    findings = []
+    for uid, manifest in manifests_of.items():
+        group, kind = manifest.object["apiVersion"].rpartition("/")[0], manifest.object["kind"]
+        if (name := names.get((group, kind), "")) in unlisted:
+            findings.append(Finding("unknown", manifest, f"could not list {name}", is_mistake=False, is_unknown=True))
+        elif (group, kind) == ("", "Pod") and uid not in pods:
+            findings.append(Finding("not ready", manifest, "it was deleted: it was evicted, or its node is missing"))
+    return findings
+
+
+def _is_routed(problem: Problem, routed: Collection[str]) -> bool:
+    """Whether a warning is about the Service of a webhook or an APIService whose requests go to another address."""
+    labels = ('service "{1}" in namespace "{0}"'.format(*name.split("/")) for name in routed)
+    return problem.reason == DANGLING and problem.obstacle.explanation.startswith(tuple(labels))
+
+
+def _may_write_endpoints(obj: Object) -> bool:
+    """Whether `obj` is a role that lets an application create the endpoints of its Services, as Patroni does."""
+    rules = obj.get("rules") if obj["kind"] in ("Role", "ClusterRole") else None
+    return isinstance(rules, list) and any(
+        {"endpoints", "endpointslices", "*"} & words and {"create", "*"} & words
+        for words in (set(_strings(rule)) for rule in rules)
+    )
+
+
+def _is_created_later(problem: Problem, manifests: Sequence[Manifest]) -> bool:
+    """Whether a warning is only about an object that a controller will create, such as a certificate or endpoints."""
+    if problem.reason == NO_ENDPOINTS:
+        name = problem.object["metadata"]["name"]
+        return any(
+            _may_write_endpoints(each.object) or _may_create(each.object, name, is_mountable=False)
+            for each in manifests
+        )
+    missing = _MISSING.search(problem.message) if problem.severity is Severity.WARNING else None
+    return missing is not None and any(
+        _may_create(each.object, missing["name"], is_mountable=True) for each in manifests
+    )
+
+
+def _to_finding(manifest: Manifest, problem: Problem, manifests: Sequence[Manifest]) -> Finding:
+    if problem.severity is Severity.WARNING:
+        return Finding("warning", manifest, problem.message, is_mistake=False)
+    if problem.severity is Severity.UNKNOWN or _is_readiness_unknown(manifest, problem):
+        return Finding("unknown", manifest, problem.message, is_mistake=False, is_unknown=True)
+    return _unready_finding(manifest, problem.message, manifests)
+
+
+def _is_readiness_unknown(manifest: Manifest, problem: Problem) -> bool:
+    """Whether an object is only unready because it needs more time, or a process that this cluster does not run."""
+    has_default_status = is_custom(problem.object) and "status" not in manifest.object  # the default of its CRD
+    needs_server = problem.kind == "APIService" and problem.reason == "FailedDiscoveryCheck"
+    return problem.obstacle.is_progressing or has_default_status or needs_server
+
+
+def _unready_finding(manifest: Manifest, message: str, manifests: Sequence[Manifest]) -> Finding:
+    """Returns the finding for an object that is not ready."""
+    missing = _MISSING.search(message)
+    is_mountable = missing is not None and missing["kind"] != "service"
+    names = (
+        [missing["name"]] if missing else [*_strings(manifest.object["spec"]["selector"])] if NO_POD in message else []
+    )
+    for creator in manifests:
+        if any(_may_create(creator.object, name, is_mountable=is_mountable) for name in names):
+            return Finding(
+                "warning", manifest, f"{message}; {creator} may create it", is_mistake=False, is_unknown=True
+            )
+    return Finding("not ready", manifest, message)
+
+
+def _may_create(obj: Object, name: str, *, is_mountable: bool) -> bool:
+    """Whether `obj` may cause a controller to create an object called `name`.
+
+    `is_mountable` means that the missing object is a Secret or ConfigMap. The result is true if `obj` is a custom
+    resource whose name is a prefix of `name`, as with database operators. For Secrets and ConfigMaps, it is also true
+    if:
+
+    - `obj` is a secret or certificate custom resource that mentions the name;
+    - `obj` has cert-manager annotations and lists the name under `tls`;
+    - a container command in `obj` mentions the name.
+    """
+    group, metadata = obj["apiVersion"].rpartition("/")[0], obj.get("metadata") or {}
+    annotations = metadata.get("annotations") or {}
+    if "." in group and not group.endswith(".k8s.io"):
+        is_own = f"{name}-".startswith(f"{metadata.get('name')}-")
+        return is_own or (is_mountable and bool(_FOR_SECRETS.search(obj["kind"])) and name in _strings(obj.get("spec")))
+    if not is_mountable:
+        return False
+    if any(key.startswith(CERT_MANAGER) for key in annotations):
+        return name in _strings((obj.get("spec") or {}).get("tls"))
+    return any(re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", word) for word in _commands(obj))
+
+
+def _strings(value: Any) -> Iterator[str]:
+    """Yields all strings in a JSON value."""
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, dict | list):
+        for each in value.values() if isinstance(value, dict) else value:
+            yield from _strings(each)
+
+
+def _commands(value: Any) -> Iterator[str]:
+    """Yields the strings of every `command` and `args` in a value."""
+    if isinstance(value, dict):
+        for field, each in value.items():
+            yield from _strings(each) if field in ("command", "args") else _commands(each)
+    elif isinstance(value, list):
+        for each in value:
+            yield from _commands(each)
+
+
+async def _apply(cluster: Target, manifests: Sequence[Manifest]) -> tuple[list[tuple[Manifest, Object]], list[Finding]]:
+    """Applies the manifests. Returns them with their stored objects, and the server's rejections and warnings."""
+    warnings: list[str] = []
+    commands = cluster.commands_as("kubectl", warnings.append)
+    applied: list[tuple[Manifest, Object]] = []
+    findings: dict[int, list[Finding]] = {}
+
+    async def apply(number: int) -> None:
+        manifest, rejections = manifests[number], []
+        warnings.clear()
+        try:
+            applied.extend((manifest, obj) for obj in await commands.apply(manifest.object))
+        except (StatusError, ManifestError, TimeoutError) as error:
+            rejections.append(Finding("rejected", manifest, str(error)))
+        findings[number] = [
+            Finding("warning", manifest, message, is_mistake=False) for message in warnings
+        ] + rejections
+
+    ranks = {kind: rank for rank, kinds in enumerate(APPLY_ORDER) for kind in kinds}
+    for rank in range(len(APPLY_ORDER) + 1):
+        for number, manifest in enumerate(manifests):
+            if ranks.get(manifest.object["kind"], len(APPLY_ORDER)) == rank:
+                await apply(number)
+        await cluster.clock.settle()  # lets policies take effect and quota usage be computed
+    for number in range(len(manifests)):
+        if any(found.problem == "rejected" for found in findings[number]):
+            await apply(number)
+    return applied, [found for number in range(len(manifests)) for found in findings[number]]
+
+
+async def _provide_addresses(cluster: Target) -> None:
+    """Gives an address to each Ingress that has a class, as its ingress controller would."""
+    for ingress in await cluster.objects.list("ingresses"):
+        if has_class(ingress) and not has_address(ingress):
+            name, namespace = ingress["metadata"]["name"], ingress["metadata"]["namespace"]
+            status = {"loadBalancer": {"ingress": [{"ip": INGRESS_ADDRESS}]}}
+            await cluster.objects.set_status(f"ingress/{name}", status, namespace=namespace)
+
+
+async def _provide_volumes(cluster: Target) -> None:
+    """Creates a PersistentVolume for each unbound PVC, as a dynamic provisioner would."""
+    for claim in await cluster.objects.list("persistentvolumeclaims"):
+        metadata, spec = claim["metadata"], claim["spec"]
+        if spec.get("volumeName"):
+            continue
+        reference = {"namespace": metadata["namespace"], "name": metadata["name"], "uid": metadata["uid"]}
+        volume = {
+            "capacity": {"storage": spec["resources"]["requests"]["storage"]}, "accessModes": spec["accessModes"],
+            "volumeMode": spec.get("volumeMode", "Filesystem"), "storageClassName": spec.get("storageClassName", ""),
+            "claimRef": reference, "hostPath": {"path": "/volumes"},
+        }  # fmt: skip
+        if attributes := spec.get("volumeAttributesClassName"):  # only CSI volumes have attributes
+            del volume["hostPath"]
+            csi = {"driver": VOLUME_DRIVER, "volumeHandle": metadata["uid"]}
+            volume |= {"volumeAttributesClassName": attributes, "csi": csi}
+        identity = {"name": f"pvc-{metadata['uid']}", "annotations": {PROVISIONED_BY: VOLUME_DRIVER}}
+        await cluster.objects.apply(
+            {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": identity, "spec": volume}
+        )

@@ -1,0 +1,80 @@
+"""The store of `apiserver serve --envtest`, which runs in the API server's process on behalf of a placeholder for etcd.
+
+The placeholder's data directory connects the two (placeholder.py). The store serves a Unix socket there, and leaves its
+state there when it stops, so that a suite can restart the API server alone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from apiserver.envtest.placeholder import DATA_DIR_HEADER, LOCAL_ADDRESSES, SNAPSHOT_FILE, SOCKET_FILE
+from kvcluster import AsyncCluster
+from kvcluster.errors import CompactedError
+from kvcluster.process.private_dir import open_private_file, try_lock
+from kvcluster.process.user_files import read_file
+from kvcluster.raft import chunks_of
+from kvcluster.timing.virtual_clock import Time
+
+PROBE_TIMEOUT_S = 10.0
+MEMBER_SEED = 0
+"""The seed of the member's ID. It is fixed, because the saved state contains that ID."""
+
+
+async def claim_data_dir(etcd_servers: Sequence[str]) -> Path | None:
+    """Returns the data directory of the placeholder at `etcd_servers`, and locks it until this process exits.
+
+    Returns None if the caller must connect to `etcd_servers` instead: they are real members, or another API server holds
+    the store. Raises OSError if the directory is gone.
+    """
+    address, _, port = etcd_servers[0].rpartition(":")
+    if address not in LOCAL_ADDRESSES:
+        return None
+    try:
+        async with asyncio.timeout(PROBE_TIMEOUT_S):
+            reader, writer = await asyncio.open_connection("127.0.0.1", int(port))
+            writer.write(b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+            head = await reader.readuntil(b"\r\n\r\n")
+            writer.close()
+    except (OSError, EOFError, ValueError, OverflowError):
+        return None  # the store's client reports the error
+    found = re.search(DATA_DIR_HEADER + rb": ([0-9a-f]+)", head)
+    if found is None:
+        return None
+    data_dir = Path(os.fsdecode(bytes.fromhex(found[1].decode())))
+    return None if try_lock(data_dir) is None else data_dir
+
+
+class HostedStore(AsyncCluster):
+    """A store with one member, which keeps its state in a placeholder's data directory while it is stopped."""
+
+    def __init__(self, data_dir: Path, time: Time) -> None:
+        # A single member sends no heartbeats, and ticks are most of the cost of an idle store.
+        super().__init__(time=time, seed=MEMBER_SEED, tick_ms=100, election_ticks=2, tune_gc=True)
+        self._data_dir = data_dir
+        self._is_serving = False
+
+    async def start(self) -> None:
+        """Starts the member with the saved state, if there is one, and serves the socket."""
+        await super().start()
+        saved = self._data_dir / SNAPSHOT_FILE
+        if saved.exists():
+            await self.snapshots.restore((await self.snapshots.create())._replace(data=read_file(saved)))
+        await self.listen(path=str(self._data_dir / SOCKET_FILE))
+        self._is_serving = True
+
+    async def stop(self) -> None:
+        """Saves the state, unless the directory was removed, and stops the member."""
+        if self._is_serving and self._data_dir.exists():
+            self._is_serving = False
+            with suppress(CompactedError):  # without the history, the time to stop depends only on the live objects
+                await self.client().compact(self.member(0).store.revision)
+            snapshot = await self.snapshots.create()
+            with open_private_file(self._data_dir / SNAPSHOT_FILE) as file:
+                file.writelines(chunks_of(snapshot.data))
+        await super().stop()

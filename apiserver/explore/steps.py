@@ -1,0 +1,133 @@
+"""Reads a scenario from a YAML list of steps. Each step calls the method of LocalCluster that its first key names.
+
+    - apply: site.yaml
+    - wait: site/blog
+      until: Ready
+    - delete: site/blog
+
+The other keys are the method's arguments. All files are read, and all steps are checked, before the first run.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import yaml
+
+from apiserver.client import ManifestError, Object, load_manifests
+from apiserver.objects.meta.yaml_reader import describe_yaml_error, read_yaml
+from apiserver.testing.sync import LocalCluster
+from kvcluster.process.user_files import read_file
+
+
+class _Type(NamedTuple):
+    description: str
+    accepts: Callable[[Any], bool]
+
+
+_STRING = _Type("a string", lambda value: isinstance(value, str))
+_MAP = _Type("a map", lambda value: isinstance(value, dict))
+_COUNT = _Type("a whole number", lambda value: type(value) is int and value >= 0)
+_SECONDS = _Type("a positive number", lambda value: type(value) in (int, float) and value > 0)
+_BOOLEAN = _Type("true or false", lambda value: isinstance(value, bool))
+_REFERENCE = _Type("TYPE/NAME", lambda value: isinstance(value, str) and value.count("/") == 1)
+_MANIFESTS = _Type("a path or an object", lambda value: bool(value) and isinstance(value, str | dict))
+_PATCH = _Type("a map, or a list of JSON Patch operations", lambda value: isinstance(value, dict | list))
+_STATE = _Type('a state such as "Ready", or a map of fields', lambda value: isinstance(value, str | dict))
+
+KEYS: Mapping[str, Mapping[str, _Type]] = {
+    "apply": {"apply": _MANIFESTS},
+    "create": {"create": _MANIFESTS},
+    "patch": {"patch": _REFERENCE, "with": _PATCH},
+    "set_status": {"set_status": _REFERENCE, "with": _MAP},
+    "scale": {"scale": _REFERENCE, "replicas": _COUNT},
+    "delete": {"delete": _REFERENCE, "wait": _BOOLEAN, "timeout_s": _SECONDS},
+    "wait": {"wait": _STRING, "until": _STATE, "label_selector": _STRING, "count": _COUNT, "timeout_s": _SECONDS},
+}
+"""The keys of each kind of step, besides `namespace`. A step is of the first kind whose name is among its keys."""
+POSITIONAL = ("with", "replicas")
+"""The keys that are required. They become the method's second argument."""
+
+
+class Call(NamedTuple):
+    """A call of a method of LocalCluster."""
+
+    method: str
+    arguments: Sequence[Any]
+    options: Mapping[str, Any]
+
+
+def read_scenario(file: Path) -> Callable[[LocalCluster], None]:
+    """Returns the scenario in a file. Raises ValueError if the file, or a manifest that it names, is invalid."""
+    try:
+        steps, duplicates = read_yaml(read_file(file))
+    except OSError as error:
+        raise ValueError(f"{file}: {error.strerror or error}") from None
+    except (yaml.YAMLError, ValueError) as error:
+        raise ValueError(f"{file}: {describe_yaml_error(error)}") from None
+    if duplicates:
+        raise ValueError(f"{file}: {duplicates[0]}")
+    if not isinstance(steps, list) or not steps:
+        raise ValueError(f'{file}: expected a list of steps, such as "- apply: site.yaml"')
+    calls = []
+    for number, step in enumerate(steps, 1):
+        try:
+            calls.append(_parse_step(step, file.parent))
+        except (ValueError, ManifestError) as error:
+            raise ValueError(f"{file}: step {number}: {error}") from None
+    return partial(_run_steps, calls)
+
+
+def _run_steps(calls: Sequence[Call], kube: LocalCluster) -> None:
+    for method, arguments, options in calls:
+        getattr(kube, method)(*arguments, **options)
+
+
+def _parse_step(step: Any, directory: Path) -> Call:
+    method = next((each for each in KEYS if isinstance(step, dict) and each in step), None)
+    if method is None:
+        raise ValueError(f"expected a map with one of the keys {', '.join(KEYS)}")
+    types = {**KEYS[method], "namespace": _STRING}
+    if method == "wait" and "label_selector" not in step:
+        types[method] = _REFERENCE
+    for key, value in step.items():
+        if key not in types:
+            raise ValueError(f'{method} has no key "{key}": expected {", ".join(list(types)[1:])}')
+        if not types[key].accepts(value):
+            raise ValueError(f"{key}: expected {types[key].description}")
+    options = dict(step)
+    arguments = [options.pop(method)]
+    for key in POSITIONAL:
+        if key in types:
+            if key not in options:
+                raise ValueError(f'{method} needs the key "{key}"')
+            arguments.append(options.pop(key))
+    if types[method] is _MANIFESTS:
+        arguments = [load_manifests(directory / arguments[0] if isinstance(arguments[0], str) else arguments[0])]
+    if isinstance(options.get("until"), dict):
+        options["until"] = _HasFields(options["until"])
+    return Call(method, arguments, options)
+
+
+class _HasFields:
+    """A predicate for `wait`: the object has these fields, and possibly others."""
+
+    def __init__(self, fields: Object) -> None:
+        self._fields = fields
+        self.__name__ = f"in the state {json.dumps(fields)}"  # for the message of a timeout
+
+    def __call__(self, obj: Object) -> bool:
+        return _contains(obj, self._fields)
+
+
+def _contains(actual: Any, expected: Any) -> bool:
+    """Returns whether a value has the expected fields and list items. An expected null matches an absent field."""
+    if isinstance(expected, dict):
+        return isinstance(actual, dict) and all(_contains(actual.get(key), each) for key, each in expected.items())
+    if isinstance(expected, list) and expected:
+        return isinstance(actual, list) and all(any(_contains(item, each) for item in actual) for each in expected)
+    return bool(actual == expected)

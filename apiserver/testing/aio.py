@@ -1,0 +1,273 @@
+"""AsyncLocalCluster: the fake cluster in the caller's event loop. `LocalCluster` (sync.py) runs it in a thread.
+
+apiserver/cluster/in_process.py assembles and runs its components. This module adds the arguments that users give, and
+what only tests need: initial objects, kubectl-like commands, fault injection and the history of changes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Literal, cast
+
+from apiserver.client import Manifests, load_manifests
+from apiserver.cluster.builtin_components import ComponentSettings
+from apiserver.cluster.in_process import InProcessCluster, StoreSettings
+from apiserver.cluster.kubeconfig import build_kubeconfig, write_kubeconfig
+from apiserver.cluster.runtimes import (
+    access_control_for,
+    add_implied_controllers,
+    check_cloud,
+    check_runtime,
+    runtime_name,
+)
+from apiserver.config import (
+    AccessConfig,
+    ApiServerConfig,
+    AuthorizationMode,
+    Cloud,
+    Runtime,
+    Switches,
+    add_features,
+)
+from apiserver.controllers import Controller
+from apiserver.diagnosis.history import History
+from apiserver.features import KubernetesVersion
+from apiserver.nodes.simulated import Devices, DeviceSource
+from apiserver.scheduler import SchedulerConfig, check_config
+from apiserver.server.fault_injection import ApiFaultInjector
+from apiserver.testing.kube import Backend
+from apiserver.testing.objects import ObjectCommands
+from kvcluster.configuration.settings import split_list
+from kvcluster.process.private_dir import PrivateDir
+from kvcluster.timing.virtual_clock import Time
+
+SETTLE_S = 2.0
+"""The maximum real time that controllers get to process the objects of `apply` before the start returns.
+
+They need milliseconds. The limit is for objects that never settle, such as a pod that keeps crashing.
+"""
+
+
+class AsyncLocalCluster(InProcessCluster, Backend):
+    """A Kubernetes cluster that runs in the caller's event loop.
+
+    Use it in asyncio applications, or to call the API server in process, without sockets. For tests and scripts, prefer
+    `LocalCluster`, which has its own thread and a virtual clock. `async with` starts and stops the cluster; an instance
+    can be started only once.
+
+    Example:
+
+        async with AsyncLocalCluster(nodes=3) as cluster:
+            await cluster.wait_ready()
+            print(cluster.url)  # http://127.0.0.1:PORT, for any Kubernetes client
+            nodes, _ = await cluster.client().list_all("nodes")
+    """
+
+    def __init__(
+        self,
+        *,
+        nodes: int = 1,
+        apply: Manifests = (),
+        version: KubernetesVersion | None = None,
+        feature_gates: Switches = "",
+        runtime_config: Switches = "",
+        time: Time = "real",
+        seed: int | None = None,
+        devices: Devices = (),
+        runtime: Runtime = "simulated",
+        runtime_socket: str | Path | None = None,
+        members: int = 1,
+        host: str = "127.0.0.1",
+        port: int = 0,
+        store_port: int | None = None,
+        socket_dir: str | Path | None = None,
+        snapshot: str | Path | None = None,
+        etcd_servers: Sequence[str] = (),
+        scheduler: SchedulerConfig | None = SchedulerConfig(),
+        controllers: Iterable[str | type[Controller]] | None = ("*",),
+        cloud: Cloud = "simulated",
+        tls: bool = False,
+        authorization: Literal["", AuthorizationMode, "Node,RBAC"] = "",
+        access: AccessConfig = AccessConfig(),
+        server: ApiServerConfig = ApiServerConfig(),
+        tune_gc: bool = False,
+    ) -> None:
+        """Configures the cluster without starting it.
+
+        Args:
+            nodes: The number of nodes, which are named node-0, node-1, and so on.
+            apply: Manifests to apply at startup, such as `["config/crd"]`: files, directories, YAML strings or objects.
+                They become part of the baseline, so they exist again after each `reset`.
+            version: The Kubernetes version to serve, from "1.34" to "1.37", which is the default. A shorthand for
+                `server`.
+            feature_gates: The feature gates to set, such as {"HPAScaleToZero": True} (docs/versions.md).
+            runtime_config: The API versions and resources to disable, such as {"batch/v1/cronjobs": False}.
+            time: The clock mode. "real" follows the wall clock, "manual" moves only with `advance`, and "auto" skips
+                waiting times. `AsyncLocalCluster` accepts only "real" or the `VirtualClock` of its event loop.
+            seed: A random seed that gives the same UIDs, names, addresses and placements in every run. None means
+                random.
+            devices: The DRA devices of every simulated node: a preset such as "h100", a file, objects, or several of
+                these (docs/devices.md).
+            runtime: How pods run. "simulated" pods only have a status, "process" runs binaries of the host, and "cri"
+                runs containers (docs/nodes.md).
+            runtime_socket: The Unix socket of a running container runtime, for "cri". With None, the cluster starts
+                containerd.
+            members: The number of store members, 1 or 3.
+            host: The address that the API server listens on.
+            port: The port of the API server; 0 picks a free port.
+            store_port: The TCP port of the store's first member; 0 picks a free port, and None opens no port. With
+                `tls` or `authorization`, the port requires mTLS, and `store_tls` names the files.
+            socket_dir: A directory for the store's Unix sockets (store.sock for the first member). Only the current
+                user can open them.
+            snapshot: A snapshot file of etcd or kvcluster to restore at startup. It may be from a real cluster.
+            etcd_servers: The URLs of an external etcd v3 to use instead of the embedded store. `members` is then
+                ignored.
+            scheduler: The scheduler's configuration. None disables it, so that another scheduler, such as
+                kube-scheduler, can take its place.
+            controllers: The controllers to run: names, as for kube-controller-manager's --controllers, and subclasses
+                of `Controller`. None disables all controllers.
+            cloud: The cloud provider for simulated nodes. With "simulated", Services of type LoadBalancer get an
+                address; with "none", they stay pending.
+            tls: Whether to serve HTTPS, with a certificate that is generated at startup. A shorthand for `access`.
+            authorization: An authorization mode such as "RBAC". A shorthand for `access`. It implies TLS, because
+                kubectl sends no credentials over plain HTTP.
+            access: All TLS, authentication and authorization settings. By default, the server uses plain HTTP and
+                allows every request.
+            server: The remaining API server settings, such as the audit log.
+            tune_gc: Whether to tune Python's garbage collector for thousands of pods. This affects the whole process
+                until the cluster stops: long-lived objects are frozen (`gc.freeze`), including the caller's, whose
+                reference cycles are not freed meanwhile. Ignored with `etcd_servers`.
+
+        Raises:
+            TypeError: An argument is unknown.
+            ValueError: A value is invalid, or conflicts with another argument.
+            ManifestError: A manifest of `apply` is unreadable.
+        """
+        if tls or authorization:
+            access = access._replace(tls=True)
+        if authorization:
+            modes = cast(tuple[AuthorizationMode, ...], split_list(authorization))  # the API server validates them
+            access = access._replace(authorization_modes=modes)
+        access = access_control_for(access, runtime)
+        server = add_features(server, version, feature_gates, runtime_config)
+        self._initial_objects = load_manifests(apply)
+        if devices and runtime != "simulated":
+            raise ValueError(
+                f"devices: only for simulated nodes; with the runtime {runtime}, real drivers publish them"
+            )
+        if controllers is not None:
+            controllers = add_implied_controllers(controllers, nodes, runtime, access)
+        components = ComponentSettings(
+            controllers=controllers,
+            scheduler=scheduler,
+            nodes=nodes,
+            devices=DeviceSource(devices),
+            runtime=check_runtime(runtime_name(runtime, runtime_socket)),
+            seed=seed,
+            has_cloud=check_cloud(cloud, nodes, runtime),
+            signs_certificates=not access.tls_cert_file,
+        )
+        if controllers is not None:
+            from apiserver.controllers import choose_controllers  # noqa: PLC0415 - it loads all controllers
+
+            choose_controllers(controllers)
+        if scheduler is not None:
+            check_config(scheduler)
+        sockets = None if socket_dir is None else Path(socket_dir)
+        store = StoreSettings(members, store_port, sockets, snapshot, list(etcd_servers), tune_gc)
+        super().__init__(store, server._replace(host=host, port=port, access=access), components, time)
+        self._commands: ObjectCommands | None = None
+        self._directory: PrivateDir | None = None
+
+    async def _set_up(self) -> None:
+        if not self._initial_objects:
+            return
+        await self.wait_ready()
+        await self.objects.apply(self._initial_objects)
+        if self._virtual_clock is not None:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._virtual_clock.settle(), SETTLE_S)
+        await self.set_baseline()
+
+    async def stop(self) -> None:
+        """Stops the components, then the API server, then the store, and removes the kubeconfig file. Idempotent."""
+        try:
+            await super().stop()
+        finally:
+            if self._directory is not None:
+                self._directory.cleanup()
+
+    @property
+    def namespace(self) -> str:
+        """The namespace of objects that do not specify one."""
+        return "default"
+
+    @property
+    def kubeconfig_path(self) -> Path:
+        """The path of an administrator's kubeconfig, for kubectl and client libraries. It exists until `stop`."""
+        if self._directory is None:
+            directory = PrivateDir()
+            write_kubeconfig(Path(directory.name) / "kubeconfig", self.url, self.credentials)
+            self._directory = directory
+        return Path(self._directory.name) / "kubeconfig"
+
+    def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
+        return self.issue_kubeconfig(user, groups) if user else build_kubeconfig(self.url, self.credentials)
+
+    def now_s(self) -> float:
+        return self._clock.now_s()
+
+    @property
+    def objects(self) -> ObjectCommands:
+        """The kubectl-like commands for test setup and assertions, such as apply, patch, wait, logs and why."""
+        if self._commands is None:
+            self._commands = ObjectCommands(self.client(user_agent="test/kvcluster"), manager="test")
+        return self._commands
+
+    def commands_as(self, manager: str, on_warning: Callable[[str], None]) -> ObjectCommands:
+        """Creates commands like `objects`, with another field manager. `on_warning` receives the server's warnings."""
+        client = self.client(user_agent=f"{manager}/kvcluster")
+        client.on_warning = on_warning
+        return ObjectCommands(client, manager)
+
+    @property
+    def fault_injector(self) -> ApiFaultInjector:
+        """The request log (`requests`) and the fault injector (`faults`) of the API server.
+
+        With a virtual clock, logging begins at startup; otherwise it begins when this property is first read.
+        """
+        return self._started_builtin.intercept_requests()
+
+    def service(self, name: str, url: str) -> None:
+        """Routes a Service to a URL, until `reset`.
+
+        Use it when an APIService refers to a Service, but the server runs in your test. Webhooks have `install_webhooks`.
+
+        Args:
+            name: The Service as "NAMESPACE/NAME". It need not exist.
+            url: The server's URL, such as "http://127.0.0.1:8080". "" restores the Service's own endpoints.
+
+        Raises:
+            ValueError: The name or the URL is malformed.
+        """
+        self._api_server.service_addresses.set_override(name, url)
+
+    async def history(self, reference: str = "", *, namespace: str = "default") -> History:
+        """Returns the changes since the start or the last `restore`, with their times and authors.
+
+        Use it to find out which controller changed a field.
+
+        Args:
+            reference: One object, such as "pods/web-0". The default is all objects except Events and Leases.
+            namespace: The namespace of that object.
+
+        Returns:
+            The changes, oldest first. Printing the result shows a diff for each change.
+
+        Raises:
+            ValueError: The resource is unknown.
+        """
+        return await self._started_records.history(reference, namespace)

@@ -1,0 +1,103 @@
+"""The logic of the pytest fixtures `kube` and `kube_session`. kvcluster/pytest_plugin.py is the entry point.
+
+--kvcluster-kubeconfig or -context            a new namespace of the real cluster (real/)
+the test depends on `kube_session`            the session's cluster, rolled back after the test
+otherwise                                     a cached cluster with equal arguments, reset before the test
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from apiserver.testing.kube import KubeCluster
+from apiserver.testing.sync import LocalCluster
+from kvcluster.testing.cache import ClusterCache
+from kvcluster.testing.fixture import SEED, read_markers
+from kvcluster.testing.reports import add_section
+
+if TYPE_CHECKING:
+    from apiserver.testing.real import RealSession
+    from kvcluster.kubeconfig import ContextDocument
+
+MAX_CHANGES, MAX_UNREADY, MAX_REQUESTS = 28, 5, 8
+"""The maximum numbers of history lines, unready objects and requests in a failure report. Together they fill one screen."""
+
+
+class KubeFixtures:
+    """Provides the clusters of one pytest session.
+
+    Args:
+        arguments: The result of the fixture `kube_arguments`.
+        version: The value of --kvcluster-version, which wins over `arguments`.
+        clusters: The fake clusters that keep running between tests.
+        real: The session on a real cluster, if an option selects one.
+    """
+
+    def __init__(
+        self, arguments: dict[str, Any], version: str | None, clusters: ClusterCache, real: RealSession | None
+    ) -> None:
+        self._defaults = {"seed": SEED, **arguments, **({"version": version} if version else {})}
+        self._clusters = clusters
+        self._real = real
+
+    @contextmanager
+    def open_session(self) -> Iterator[KubeCluster]:
+        """Yields the cluster of `kube_session`."""
+        if self._real:
+            self._real.apply(self._real.cluster, self._defaults)
+            yield self._real.cluster
+        else:
+            with LocalCluster(**self._defaults) as cluster:
+                yield cluster
+
+    @contextmanager
+    def open_test(self, request: pytest.FixtureRequest) -> Iterator[KubeCluster]:
+        """Yields the cluster of `kube`."""
+        marked = read_markers(request.node, "kube")
+        arguments = self._defaults | marked
+        if self._real:
+            self._real.check_marker(marked)
+            with self._real.open_test(arguments) as namespace:
+                add_section(request, {"namespace": namespace.namespace}, partial(_describe_unready, namespace))
+                yield namespace
+        elif "kube_session" in request.fixturenames and arguments == self._defaults:
+            cluster: LocalCluster = request.getfixturevalue("kube_session")
+            cluster.set_baseline()
+            add_section(request, arguments, partial(_describe, cluster))
+            yield cluster
+            cluster.reset()
+        else:
+            cluster = self._clusters.get(LocalCluster, arguments)
+            add_section(request, arguments, partial(_describe, cluster))
+            yield cluster
+
+
+@contextmanager
+def open_real_session(kubeconfig: ContextDocument, version: str | None) -> Iterator[RealSession]:
+    """Yields the session on a real cluster. Fails the test unless the cluster has `version`, if that is given."""
+    from apiserver.testing.real import RealSession  # noqa: PLC0415 - aiohttp is slow to load
+
+    with RealSession(kubeconfig, pytest.skip) as real:
+        if version and version != (actual := real.cluster.version()):
+            pytest.fail(f"--kvcluster-version is {version}, but the real cluster has {actual}", pytrace=False)
+        yield real
+
+
+def _describe_unready(kube: KubeCluster, context: str) -> str:
+    unready = "\n".join(f"  {line}" for line in kube.why().splitlines()[:MAX_UNREADY])
+    return f"Not ready:\n{unready}\n" if unready else ""
+
+
+def _describe(kube: LocalCluster, context: str) -> str:
+    changes = kube.history().about(context, MAX_CHANGES)
+    requests = kube.requests.tail(MAX_REQUESTS)
+    return (
+        _describe_unready(kube, context)
+        + f"Changes:\n{changes}"
+        + (f"\nLast requests:\n{requests}" if "\n" in requests else "")
+    )

@@ -1,0 +1,583 @@
+"""kubectl-like commands for tests: they write and read objects, wait for them, and explain their state.
+
+Objects are named as in kubectl: "deployment/blog", "deploy/blog", "crontabs.example.com/nightly". Custom resources work
+as soon as their CRD is established.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import builtins
+import inspect
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple, overload
+
+from apiserver.client import (
+    Client,
+    Discovery,
+    ManifestError,
+    Manifests,
+    Object,
+    PatchType,
+    ResourceName,
+    ServedResource,
+    discover,
+    is_deleting,
+    load_manifests,
+    split_reference,
+    wait_for,
+)
+from apiserver.diagnosis.conditions import describe_state
+from apiserver.diagnosis.health import fetch_health, find_outage, outage_timeout
+from apiserver.diagnosis.known_objects import time_of_event
+from apiserver.diagnosis.report import report_cluster, report_object
+from apiserver.diagnosis.unserved_kinds import explain_unserved_kind
+from apiserver.diagnosis.verdicts import Verdict
+from apiserver.errors import ServerUnreachableError, StatusError, ignoring
+from apiserver.objects.meta import encode_yaml
+from apiserver.testing.pod_logs import find_newest_pod, read_log
+from apiserver.testing.states import Until, format_wait_target, is_in_state
+from apiserver.testing.webhooks import WebhookEndpoint, prepare_webhooks
+from kvcluster.terminal import sanitize
+
+WAIT_S = 30.0
+Patch = Object | list[Object]
+SERVER_SET_METADATA = ("managedFields", "uid", "resourceVersion", "generation", "creationTimestamp")
+"""Server-set metadata. `dump` omits it, so that its output can be applied again."""
+PREREQUISITES = (
+    "CustomResourceDefinition", "Namespace", "PriorityClass", "RuntimeClass", "ServiceAccount", "ServiceCIDR",
+)  # fmt: skip
+"""Kinds that must exist before the objects that refer to them can be created. `dump` puts them first."""
+
+
+class Reference(NamedTuple):
+    """Identifies one object. `namespace` is None for a cluster-scoped resource."""
+
+    resource: ServedResource
+    name: str
+    namespace: str | None
+
+    def __str__(self) -> str:
+        return f"{self.resource.name.plural}/{self.name}"
+
+
+class ObjectCommands:
+    """kubectl-like commands on top of a client, as returned by `AsyncLocalCluster.objects`.
+
+    Args:
+        client: The client that sends the requests.
+        manager: The field manager of the writes.
+
+    Example:
+
+        commands = ObjectCommands(client, manager="setup")
+        await commands.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}})
+        await commands.wait("namespace/shop", "Active")
+    """
+
+    def __init__(self, client: Client, manager: str = "kvcluster") -> None:
+        self._client = client
+        self._manager = manager
+        self._discovery = Discovery([], [])
+
+    async def _find(self, find: Callable[[Discovery], ServedResource | None]) -> ServedResource | None:
+        """Looks up a resource in the discovery cache, refreshing it on a miss."""
+        if find(self._discovery) is None:
+            self._discovery = await discover(self._client)
+        return find(self._discovery)
+
+    async def _resource(self, name: str) -> ServedResource:
+        return await self._find(lambda discovery: discovery.find(name)) or self._discovery.resolve(name)
+
+    async def _resource_of(self, obj: Object) -> ServedResource:
+        """Returns the resource of an object. Raises ManifestError unless its kind is served in its version."""
+        api_version, kind = str(obj["apiVersion"]), str(obj["kind"])
+        group = api_version.rpartition("/")[0]
+        found = await self._find(lambda each: each.find_kind(group, kind) if each.serves(api_version, kind) else None)
+        if found is None:
+            raise ManifestError(await explain_unserved_kind(self._client, self._discovery, api_version, kind))
+        return found
+
+    def _all_namespaces(self) -> Sequence[str | None]:
+        """Returns the namespaces to read if the caller names none. On a real cluster, these are the test's namespaces."""
+        return [None]
+
+    async def _list(self, resource: ServedResource, namespace: str | None, label_selector: str = "") -> list[Object]:
+        namespaces = [namespace] if namespace else self._all_namespaces()
+        found = []
+        for each in namespaces if resource.namespaced else [None]:
+            found += (await self._client.list_all(resource.name, each, label_selector=label_selector))[0]
+        return found
+
+    async def reference(self, text: str, namespace: str) -> Reference:
+        """Resolves a string of the form "resource/name".
+
+        Args:
+            text: The object as kubectl names it, such as "deployment/blog".
+            namespace: The object's namespace. It is ignored for cluster-scoped resources.
+
+        Returns:
+            The resource, name and namespace.
+
+        Raises:
+            ValueError: The string is malformed, or the resource is unknown.
+        """
+        resource, name = split_reference(text)
+        found = await self._resource(resource)
+        return Reference(found, name, namespace if found.namespaced else None)
+
+    async def apply(self, manifests: Manifests, *, namespace: str = "default") -> list[Object]:
+        """Creates or updates objects with server-side apply, like `kubectl apply --server-side --force-conflicts`.
+
+        Objects are applied in order. After a CRD, it waits until the CRD is established, so custom resources can follow
+        in the same call.
+
+        Args:
+            manifests: A file, a directory, a YAML string, an object, or several of these.
+            namespace: The namespace for objects that do not specify one.
+
+        Returns:
+            The objects as the server has stored them.
+
+        Raises:
+            ManifestError: A manifest is unreadable, or its kind is not served in its API version.
+            StatusError: The server has rejected an object. The objects before it stay applied.
+        """
+        return [await self._write(obj, namespace, may_update=True) for obj in load_manifests(manifests)]
+
+    async def create(self, manifests: Manifests, *, namespace: str = "default") -> list[Object]:
+        """Creates objects, like `kubectl create`. Unlike `apply`, it fails if an object exists.
+
+        Args:
+            manifests: A file, a directory, a YAML string, an object, or several of these.
+            namespace: The namespace for objects that do not specify one.
+
+        Returns:
+            The objects as the server has stored them, with their generated names.
+
+        Raises:
+            ManifestError: A manifest is unreadable, or its kind is not served in its API version.
+            StatusError: The server has rejected an object, for example with AlreadyExists. Those before it remain.
+        """
+        return [await self._write(obj, namespace, may_update=False) for obj in load_manifests(manifests)]
+
+    async def _write(self, obj: Object, namespace: str, *, may_update: bool) -> Object:
+        group, _, version = str(obj["apiVersion"]).rpartition("/")
+        served = await self._resource_of(obj)
+        metadata = dict(obj.get("metadata") or {})
+        if served.namespaced:
+            metadata.setdefault("namespace", namespace)
+        else:
+            metadata.pop("namespace", None)
+        resource = ResourceName(group, version, served.name.plural)
+        obj = {**obj, "metadata": metadata}
+        if may_update and metadata.get("name"):  # apply does not support generateName
+            result = await self._client.apply(resource, obj, field_manager=self._manager, force=True)
+        else:
+            result = await self._client.create(resource, obj, field_manager=self._manager, strict=True)
+        if served.kind == "CustomResourceDefinition":
+            return await self.wait(f"{served.name.plural}/{metadata['name']}", "Established")
+        return result
+
+    async def patch(
+        self, reference: str, patch: Patch, *, namespace: str = "default", patch_type: PatchType | None = None
+    ) -> Object:
+        """Changes fields of an object, like `kubectl patch`.
+
+        Args:
+            reference: The object as kubectl names it, such as "deployment/blog".
+            patch: The fields to change, where None removes a field; or a list of JSON Patch operations.
+            namespace: The object's namespace.
+            patch_type: "strategic", "merge" or "json". By default, a dict is a strategic merge patch, which merges
+                lists such as `containers`. For custom resources it is a JSON merge patch, which replaces lists.
+
+        Returns:
+            The object as the server has stored it.
+
+        Raises:
+            StatusError: The object does not exist, or the server has rejected the change.
+            ValueError: An argument is malformed, or the resource is unknown.
+        """
+        return await self._patch(reference, namespace, patch, patch_type)
+
+    async def set_status(self, reference: str, status: Object, *, namespace: str = "default") -> Object:
+        """Changes fields of an object's status. Use it in place of a controller that does not run in the test.
+
+        The fields are merged as by `patch`. A controller that does run may overwrite them.
+
+        Args:
+            reference: The object as kubectl names it, such as "certificate/blog".
+            status: The fields of the status to change, such as `{"phase": "Ready"}`.
+            namespace: The object's namespace.
+
+        Returns:
+            The object as the server has stored it.
+
+        Raises:
+            StatusError: The object does not exist, or the server has rejected the change.
+            ValueError: The reference is malformed, or the resource is unknown or has no status subresource.
+        """
+        return await self._patch(reference, namespace, {"status": status}, None, "status")
+
+    async def scale(self, reference: str, replicas: int, *, namespace: str = "default") -> None:
+        """Sets the desired number of replicas, like `kubectl scale`. It does not wait for the pods.
+
+        Args:
+            reference: The object as kubectl names it, such as "deployment/blog".
+            replicas: The desired number of replicas.
+            namespace: The object's namespace.
+
+        Raises:
+            StatusError: The object does not exist, or the server has rejected the change.
+            ValueError: The reference is malformed, or the resource is unknown or has no scale subresource.
+        """
+        await self._patch(reference, namespace, {"spec": {"replicas": replicas}}, "merge", "scale")
+
+    async def _patch(
+        self, reference: str, namespace: str, patch: Patch, patch_type: PatchType | None, subresource: str = ""
+    ) -> Object:
+        if not isinstance(patch, dict | list):
+            raise ValueError(f"patch {patch!r}: expected a dict, or a list of JSON Patch operations")
+        resource, name, scope = await self.reference(reference, namespace)
+        send = partial(
+            self._client.patch,
+            resource.name,
+            name,
+            patch,
+            scope,
+            subresource=subresource,
+            field_manager=self._manager,
+            strict=True,
+        )
+        try:
+            if patch_type or isinstance(patch, list):
+                return await send(patch_type=patch_type or "json")
+            with ignoring("UnsupportedMediaType"):  # custom resources have no strategic merge patch
+                return await send(patch_type="strategic")
+            return await send(patch_type="merge")
+        except StatusError as error:
+            if subresource and error.code == 404 and await self.get(reference, namespace=namespace):
+                raise ValueError(f"{resource.name.plural} have no {subresource} subresource") from None
+            raise
+
+    async def get(self, reference: str, *, namespace: str = "default") -> Object | None:
+        """Reads one object, like `kubectl get`.
+
+        Args:
+            reference: The object as kubectl names it, such as "pod/web-0".
+            namespace: The object's namespace.
+
+        Returns:
+            The object, or None if it does not exist.
+
+        Raises:
+            ValueError: The reference is malformed, or the resource is unknown.
+        """
+        resource, name, scope = await self.reference(reference, namespace)
+        with ignoring("NotFound"):
+            return await self._client.get(resource.name, name, scope)
+        return None
+
+    async def list(self, resource: str, *, namespace: str | None = None, label_selector: str = "") -> list[Object]:
+        """Lists the objects of a resource, like `kubectl get`.
+
+        Args:
+            resource: The resource as kubectl names it, such as "pods".
+            namespace: The namespace to list; None means all namespaces.
+            label_selector: A label selector, such as "app=web,tier!=cache".
+
+        Returns:
+            The matching objects.
+
+        Raises:
+            ValueError: The resource is unknown.
+        """
+        return await self._list(await self._resource(resource), namespace, label_selector)
+
+    async def logs(
+        self, reference: str, *, container: str = "", previous: bool = False, namespace: str = "default"
+    ) -> str:
+        """Reads the log of a container, like `kubectl logs`. For simulated pods, `kube.pods(…).on_logs` supplies it.
+
+        Args:
+            reference: A pod, as "pod/web-0" or "web-0". A workload, such as "job/report", stands for its newest pod.
+            container: The container's name. The default is the pod's default container, or else its first one.
+            previous: Whether to read the log from before the container's last restart.
+            namespace: The object's namespace.
+
+        Returns:
+            The log so far, with a line break after each line.
+
+        Raises:
+            LookupError: The workload has no pods.
+            StatusError: The object or the container does not exist, or the container has not started.
+            ValueError: The reference is malformed, or names neither a pod nor a workload.
+        """
+        resource, name, scope = await self.reference(reference if "/" in reference else f"pod/{reference}", namespace)
+        obj = await self._client.get(resource.name, name, scope)
+        pod = obj if resource.kind == "Pod" else await find_newest_pod(self._client, obj)
+        return await read_log(self._client, pod, container, previous=previous)
+
+    async def events(self, reference: str = "", *, namespace: str | None = None) -> builtins.list[Object]:
+        """Lists Events, like `kubectl events`. Controllers record an Event a moment after the change that it reports.
+
+        Args:
+            reference: The object that the Events are about, such as "pod/web-0". The default is all objects.
+            namespace: The namespace. None means all namespaces, or "default" if an object is named.
+
+        Returns:
+            The Events of the core API group, with `type`, `reason` and `message`, oldest first.
+
+        Raises:
+            ValueError: The reference is malformed, or the resource is unknown.
+        """
+        if reference:
+            resource, name, scope = await self.reference(reference, namespace or "default")
+            selector = f"involvedObject.kind={resource.kind},involvedObject.name={name}"
+            found, _ = await self._client.list_all("events", scope, field_selector=selector)
+        else:
+            found = await self.list("events", namespace=namespace)
+        return sorted(found, key=lambda event: (time_of_event(event), int(event["metadata"]["resourceVersion"])))
+
+    async def delete(
+        self, reference: str, *, namespace: str = "default", wait: bool = True, timeout_s: float = WAIT_S
+    ) -> None:
+        """Deletes an object and waits until it is gone. Does nothing if it does not exist.
+
+        Dependents are deleted in the background, as with `kubectl delete`.
+
+        Args:
+            reference: The object as kubectl names it, such as "deployment/blog".
+            namespace: The object's namespace.
+            wait: Whether to wait. Pass False to inspect an object that a finalizer keeps.
+            timeout_s: How long to wait, in seconds of real time.
+
+        Raises:
+            TimeoutError: The object still exists, for example because of a finalizer.
+            ValueError: The reference is malformed, or the resource is unknown.
+        """
+        target = await self.reference(reference, namespace)
+        resource, name, scope = target
+        with ignoring("NotFound"):
+            result = await self._client.delete(resource.name, name, scope, propagation_policy="Background")
+            if wait and is_deleting(result):  # otherwise it is already deleted
+                await self._watch_until(reference, target, result, "deleted", timeout_s)
+
+    @overload
+    async def wait(
+        self, reference: str, until: Until = ..., *, namespace: str = ..., timeout_s: float = ...
+    ) -> Object: ...
+    @overload
+    async def wait(
+        self, reference: str, until: Until = ..., *, label_selector: str, count: int = ..., namespace: str = ...,
+        timeout_s: float = ...,
+    ) -> builtins.list[Object]: ...  # fmt: skip
+    async def wait(
+        self,
+        reference: str,
+        until: Until = "exists",
+        *,
+        label_selector: str | None = None,
+        count: int = 1,
+        namespace: str = "default",
+        timeout_s: float = WAIT_S,
+    ) -> Object | builtins.list[Object]:
+        """Waits until an object reaches a state, like `kubectl wait`. Use it instead of sleeping or polling.
+
+        As in kubectl, a condition does not count while its `observedGeneration`, or else that of the status, is older
+        than the object's generation. An object also counts as deleted if a new object has taken its name.
+
+        Args:
+            reference: The object as kubectl names it, such as "deployment/blog". With `label_selector`, a resource,
+                such as "pods".
+            until: The state to wait for: a condition that becomes True ("Available", "Ready", "Complete"), a condition
+                with another status ("Ready=False"), a phase ("Running", "Succeeded"), "exists", "deleted", or a
+                predicate that takes the object. Conditions and phases are case-insensitive.
+            label_selector: Waits until all objects that match, such as "app=web", are in the state; "" matches all.
+                Only "deleted" is reached if none matches.
+            count: The minimum number of objects that must match `label_selector`. Set it if a controller may still be
+                creating them.
+            namespace: The object's namespace.
+            timeout_s: How long to wait, in seconds of real time.
+
+        Returns:
+            The object in that state; {} if it was deleted. With `label_selector`, a list of the objects, by name.
+
+        Raises:
+            TimeoutError: The state was not reached. The message describes the object and what blocks it.
+            TypeError: `until` is a coroutine function.
+            ValueError: The reference or `count` is invalid, or the resource is unknown.
+        """
+        if inspect.iscoroutinefunction(until):
+            raise TypeError("until must not be a coroutine function: its result would always be true")
+        if count < 1 or (count > 1 and (label_selector is None or until == "deleted")):
+            raise ValueError(
+                f'count {count}: expected at least 1, with label_selector and a state other than "deleted"'
+            )
+        async with outage_timeout(self._client, reference, timeout_s):
+            if label_selector is not None:
+                return await self._wait_selected(reference, until, label_selector, count, namespace, timeout_s)
+            target = await self.reference(reference, namespace)
+            found = await self.get(reference, namespace=namespace)
+            if is_in_state(target.resource.kind, found, until):
+                return found or {}
+            return await self._watch_until(reference, target, found, until, timeout_s)
+
+    async def _watch_until(
+        self, reference: str, target: Reference, first: Object | None, until: Until, timeout_s: float
+    ) -> Object:
+        """Runs the watch for `wait` and `delete`. `first` is the object's state before the watch."""
+        (resource, name, scope), last = target, first
+
+        def is_done(found: Collection[Object]) -> bool:
+            nonlocal last
+            last = next(iter(found), None)
+            if until == "deleted" and first and last and last["metadata"].get("uid") != first["metadata"].get("uid"):
+                last = None
+            return is_in_state(resource.kind, last, until)
+
+        try:
+            async with asyncio.timeout(timeout_s):
+                await wait_for(self._client, resource.name, is_done, scope, field_selector=f"metadata.name={name}")
+        except TimeoutError:
+            raise await self._timeout_error(reference, resource.kind, last, until, timeout_s) from None
+        return last or {}
+
+    async def _wait_selected(
+        self, resource_name: str, until: Until, label_selector: str, count: int, namespace: str, timeout_s: float
+    ) -> builtins.list[Object]:
+        """Runs `wait` for the objects that match a label selector."""
+        if "/" in resource_name:
+            raise ValueError(
+                f'{resource_name!r}: with label_selector, expected a resource without a name, such as "pods"'
+            )
+        resource = await self._resource(resource_name)
+        scope = namespace if resource.namespaced else None
+        last = await self._list(resource, scope, label_selector)
+
+        def find_pending() -> Object | None:
+            return next((each for each in last if not is_in_state(resource.kind, each, until)), None)
+
+        def is_done(found: Collection[Object]) -> bool:
+            nonlocal last
+            last = [*found]
+            return (until == "deleted" or len(last) >= count) and find_pending() is None
+
+        if is_done(last):
+            return last
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                return await wait_for(self._client, resource.name, is_done, scope, label_selector=label_selector)
+        if pending := find_pending():
+            reference = f"{resource_name}/{pending['metadata']['name']}"
+            raise await self._timeout_error(reference, resource.kind, pending, until, timeout_s)
+        matching = f"{len(last)} {resource.name.plural} match {label_selector!r}"
+        raise TimeoutError(f"{matching} after {timeout_s:g} s: expected at least {count}")
+
+    async def _timeout_error(
+        self, reference: str, kind: str, obj: Object | None, until: Until, timeout_s: float
+    ) -> TimeoutError:
+        why = await find_outage(self._client) or await self._explain(kind, obj, until)
+        failure = "does not exist" if until == "exists" else f"is not {format_wait_target(until)}"
+        return TimeoutError(sanitize(f"{reference} {failure} after {timeout_s:g} s: {why}"))
+
+    async def install_webhooks(
+        self, manifests: Manifests, cert_dir: str | Path, *, host: str = "127.0.0.1", port: int = 0
+    ) -> WebhookEndpoint:
+        """Registers a webhook server that runs beside the test, from the operator's own manifests.
+
+        It applies the webhook configurations and CRDs, and ignores other objects, such as the Service. Each admission
+        or conversion webhook keeps its path, but gets the server's address and certificate, as in envtest.
+
+        Args:
+            manifests: A file, a directory, a YAML string, an object, or several of these, such as
+                `["config/webhook", "config/crd"]`.
+            cert_dir: The directory for the server's tls.crt and tls.key. They are generated unless they exist.
+            host: The address at which the API server reaches the server.
+            port: The server's port; 0 picks a free one.
+
+        Returns:
+            The address that the server must listen on, and its certificate files.
+
+        Raises:
+            ManifestError: A manifest is unreadable, or none has a webhook.
+            StatusError: The API server has rejected an object.
+            ValueError: An argument is invalid, or the existing certificate is not valid for `host`.
+        """
+        objects, endpoint = prepare_webhooks(load_manifests(manifests), cert_dir, host, port)
+        await self.apply(objects)
+        return endpoint
+
+    async def why(self, reference: str = "", *, namespace: str | None = None) -> str:
+        """Explains why objects are not ready. Use it in assertion messages, or to debug a stuck rollout.
+
+        Args:
+            reference: One object, such as "deployment/blog". The default is all objects except running Jobs; the
+                store's alarms and members that are down are then listed first.
+            namespace: The namespace. None means all namespaces, or "default" if an object is named.
+
+        Returns:
+            One line for each object that is not ready. Lines that start with "warning: " follow, and lines that start
+            with "unknown: " for what could not be examined. "" if all are ready. If the store has no quorum, a line
+            that names the members that are down.
+
+        Raises:
+            StatusError: The named object does not exist.
+        """
+        health = await fetch_health(self._client)
+        if health.outage:
+            return "\n".join(health.problems)
+        if not reference:
+            namespaces = [namespace] if namespace else self._all_namespaces()
+            return "\n".join((await report_cluster(self._client, namespaces, health.problems)).lines)
+        resource, name, scope = await self.reference(reference, namespace or "default")
+        obj = await self._client.get(resource.name, name, scope)
+        return "\n".join((await report_object(self._client, resource.kind, obj)).lines)
+
+    async def _explain(self, kind: str, obj: Object | None, until: Until) -> str:
+        """Returns why an object is not ready. If it is ready, or the caller awaits another state, describes its status."""
+        if obj is None or (until == "deleted" and not is_deleting(obj)) or (isinstance(until, str) and "=" in until):
+            return describe_state(obj)
+        with suppress(StatusError, ServerUnreachableError):
+            verdict, lines, _ = await report_object(self._client, kind, obj)
+            return "; ".join([describe_state(obj), *lines] if verdict is Verdict.READY else lines)
+        return describe_state(obj)
+
+    async def dump(self, *resources: str, namespace: str | None = None) -> str:
+        """Exports objects as YAML that `apply` accepts. Server-set metadata, such as UIDs, is omitted.
+
+        Args:
+            *resources: The resources to export, such as "configmaps". The default is all that can be created, except
+                nodes, events and leases.
+            namespace: The namespace of namespaced objects; None means all namespaces.
+
+        Returns:
+            A multi-document YAML string.
+
+        Raises:
+            ValueError: A resource is unknown.
+        """
+        if resources:
+            selected = [await self._resource(name) for name in resources]
+        else:
+            self._discovery = await discover(self._client)
+            selected = [
+                found for found in self._discovery.resources
+                if {"list", "create"} <= found.verbs and found.name.plural not in ("nodes", "events", "leases")
+            ]  # fmt: skip
+        objects = []
+        for found in sorted(selected, key=lambda each: each.kind not in PREREQUISITES):
+            items = await self._list(found, namespace)
+            objects += [
+                {"apiVersion": found.api_version, "kind": found.kind, **_without_server_set_metadata(item)}
+                for item in items
+            ]
+        return b"---\n".join(map(encode_yaml, objects)).decode()
+
+
+def _without_server_set_metadata(obj: Object) -> Object:
+    metadata = {name: value for name, value in obj["metadata"].items() if name not in SERVER_SET_METADATA}
+    return {**obj, "metadata": metadata}

@@ -1,0 +1,100 @@
+"""Deletes the objects that tests have created in a real cluster. Each deletion has the object's UID as a precondition."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Collection
+from contextlib import suppress
+
+from apiserver.client import Client, ResourceName, is_deleting
+from apiserver.errors import ServerUnreachableError, StatusError, ignoring
+from apiserver.testing.real.transport import NAMESPACES, Created
+
+CLEANUP_S = 120.0
+"""How long to wait until the objects are gone. Those that remain are named in an error."""
+FINALIZER_GRACE_S = 3.0
+"""How long an operator has to remove its finalizers from the custom resources of a test."""
+POLL_S = 0.1
+"""The first delay between two checks. It doubles up to MAX_POLL_S."""
+MAX_POLL_S = 1.0
+CRDS = ResourceName("apiextensions.k8s.io", "v1", "customresourcedefinitions")
+
+
+async def delete_created(
+    client: Client, inventory: dict[str, Created], objects: Collection[Created], *, in_background: str = ""
+) -> None:
+    """Deletes objects, the newest first, and removes them from the inventory when they are gone.
+
+    A failed request is retried, because its cause may be another of these objects, such as a webhook.
+
+    Args:
+        client: A client that may delete them.
+        inventory: All objects that the session and its tests have created, by UID.
+        objects: The objects to delete. Those in one of these namespaces are left to the namespace controller.
+        in_background: A namespace not to wait for. It stays in the inventory.
+
+    Raises:
+        TimeoutError: Objects remain after CLEANUP_S. The message names them.
+    """
+    namespaces = {each.name for each in objects if each.resource == NAMESPACES}
+    remaining = {each: "" for each in reversed(list(objects)) if each.namespace not in namespaces}
+    for each in set(objects) - set(remaining):
+        del inventory[each.uid]
+    start_s, delay_s = time.monotonic(), POLL_S
+    while remaining:
+        for each in list(remaining):
+            try:
+                if await _delete(client, each):
+                    del remaining[each], inventory[each.uid]
+                elif (each.resource, each.name) == (NAMESPACES, in_background):
+                    del remaining[each]
+                else:
+                    remaining[each] = "it is still terminating"
+            except (StatusError, ServerUnreachableError) as error:
+                remaining[each] = str(error)
+        elapsed_s = time.monotonic() - start_s
+        if remaining and elapsed_s > CLEANUP_S:
+            reasons = "".join(f"\n  {each}: {reason}" for each, reason in remaining.items())
+            raise TimeoutError(f"these objects remain in the real cluster after {CLEANUP_S:g} s:{reasons}")
+        if remaining:
+            if elapsed_s > FINALIZER_GRACE_S:
+                await _remove_finalizers(client, list(inventory.values()))
+            await asyncio.sleep(delay_s)
+            delay_s = min(2 * delay_s, MAX_POLL_S)
+
+
+async def _delete(client: Client, obj: Created) -> bool:
+    """Starts the deletion of an object, unless it is terminating. Returns whether it is gone."""
+    with ignoring("NotFound"):
+        found = await client.get(obj.resource, obj.name, obj.namespace)
+        if found["metadata"]["uid"] == obj.uid:  # otherwise, another client has reused the name
+            if not is_deleting(found):
+                found = await client.delete(
+                    obj.resource, obj.name, obj.namespace, uid=obj.uid, propagation_policy="Background"
+                )
+            return found.get("kind") == "Status"
+    return True
+
+
+async def _remove_finalizers(client: Client, created: Collection[Created]) -> None:
+    """Removes the finalizers of the tests' terminating custom resources, if the tests have also created the CRD.
+
+    Their operator has usually stopped with the test. All other finalizers stay, because the controllers of the cluster
+    may have to release something, such as a volume or a load balancer.
+    """
+    uids = {each.uid for each in created}
+    namespaces = {each.name for each in created if each.resource == NAMESPACES}
+    for crd in (each for each in created if each.resource == CRDS):
+        with suppress(StatusError, ServerUnreachableError):  # the next check tries again
+            found = await client.get(CRDS, crd.name)
+            spec = found["spec"]
+            version = next((each["name"] for each in spec["versions"] if each["served"]), None)
+            if found["metadata"]["uid"] != crd.uid or version is None:
+                continue
+            resource = ResourceName(spec["group"], version, spec["names"]["plural"])
+            for obj in filter(is_deleting, (await client.list_all(resource))[0]):
+                metadata = obj["metadata"]
+                if metadata["uid"] in uids or metadata.get("namespace") in namespaces:
+                    patch = {"metadata": {"uid": metadata["uid"], "finalizers": None}}
+                    await client.patch(resource, metadata["name"], patch, metadata.get("namespace"))

@@ -1,0 +1,72 @@
+"""A pytest run on a real cluster: it decides which tests can run, and applies the objects of `apply=` once."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+from apiserver.client import Object, load_manifests
+from apiserver.testing.real.cluster import RealCluster, build_real_cluster, format_skip_reason
+from apiserver.testing.real.transport import Created, Scope, Skip
+from kvcluster.kubeconfig import ContextDocument
+
+NAMESPACE_PREFIX = "pytest-"
+IGNORED_ARGUMENTS = ("apply", "authorization", "seed", "tls", "tune_gc")
+"""The arguments of a marker that do not prevent a test from running on any real cluster."""
+
+
+class RealSession:
+    """Provides the clusters of the fixtures `kube` and `kube_session`. `with` starts and stops the session's own.
+
+    Args:
+        kubeconfig: A kubeconfig with one context.
+        skip: Skips the running test, with a reason.
+    """
+
+    def __init__(self, kubeconfig: ContextDocument, skip: Skip) -> None:
+        self._kubeconfig = kubeconfig
+        self._skip = skip
+        self._inventory: dict[str, Created] = {}
+        self._applied: list[Object] = []
+        self.cluster = build_real_cluster(kubeconfig, self._new_scope(), is_session=True)
+
+    def __enter__(self) -> RealSession:
+        self.cluster.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.cluster.stop()
+
+    def _new_scope(self) -> Scope:
+        return Scope(NAMESPACE_PREFIX + secrets.token_hex(5), self._inventory, self._skip)
+
+    def check_marker(self, arguments: Mapping[str, Any]) -> None:
+        """Skips the test if the real cluster does not match these arguments of its markers."""
+        for name, value in arguments.items():
+            if name == "time":
+                if value != "real":
+                    self._skip(format_skip_reason("virtual time"))
+            elif name == "version":
+                if value and value != (version := self.cluster.version()):
+                    self._skip(f"needs Kubernetes {value}, but the real cluster has {version}")
+            elif name == "nodes":
+                if value > (count := len(self.cluster.list("nodes"))):
+                    self._skip(f"needs nodes={value}, but the real cluster has {count}")
+            elif name not in IGNORED_ARGUMENTS:
+                self._skip(format_skip_reason(f"the argument {name}"))
+
+    def apply(self, cluster: RealCluster, arguments: Mapping[str, Any]) -> None:
+        """Applies the objects of `apply=`: those of the namespace "default" for `cluster`, the others once per session."""
+        new = [obj for obj in load_manifests(arguments.get("apply") or ()) if obj not in self._applied]
+        in_default = self.cluster.apply_outside_default(new)
+        self._applied += [obj for obj in new if obj not in in_default]
+        cluster.apply(in_default)
+
+    @contextmanager
+    def open_test(self, arguments: Mapping[str, Any]) -> Iterator[RealCluster]:
+        """Yields the cluster of one test, with a new namespace. Deletes the test's objects when the block exits."""
+        with build_real_cluster(self._kubeconfig, self._new_scope()) as cluster:
+            self.apply(cluster, arguments)
+            yield cluster

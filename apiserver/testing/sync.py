@@ -1,0 +1,211 @@
+"""LocalCluster: a fake Kubernetes cluster for tests and scripts, which runs in a background thread.
+
+It is the synchronous facade of AsyncLocalCluster (aio.py), and adds faults, time and simulated nodes to what any
+cluster can do (kube.py). Its role resembles that of controller-runtime's envtest, but it also has a scheduler,
+controllers and nodes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from apiserver.config import PATIENCE_S
+from apiserver.nodes.simulated import Fleet
+from apiserver.server.fault_injection import ApiFaults
+from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.handles import Fault, Node, Pods, Requests
+from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
+from kvcluster.configuration.arguments import with_arguments_of
+from kvcluster.process.loop_thread import Effect, LoopThread, blocking
+from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
+
+if TYPE_CHECKING:
+    from apiserver.explore.results import Exploration, FaultKind
+
+
+async def _open_dashboard(cluster: AsyncLocalCluster) -> str:
+    import webbrowser  # noqa: PLC0415 - clusters start faster without it
+
+    url = await cluster.dashboard()
+    await asyncio.to_thread(webbrowser.open, url)
+    return url
+
+
+class FakeCluster(KubeCluster):
+    """The methods of `LocalCluster` and of its awaitable form that no real cluster has."""
+
+    _inner: AsyncLocalCluster
+    _token_s = 365 * 86_400
+    """The lifetime of a ServiceAccount's token. It is long, because a test may advance the clock by months."""
+
+    async def _start(self) -> None:
+        await self._inner.start()
+        await self._inner.wait_ready()
+        await self._inner.set_baseline()
+
+    @property
+    def store_url(self) -> str:
+        """The URL of the store, for etcd clients.
+
+        Raises:
+            RuntimeError: The store has neither a port nor a socket. Pass `store_port=0`.
+        """
+        self._check_started()
+        return self._inner.store_url
+
+    def dashboard(self) -> str:
+        """Opens the dashboard in a web browser.
+
+        Use it to inspect the cluster while a test waits, for example at a breakpoint. It runs until the cluster stops.
+
+        Returns:
+            The dashboard's URL. It contains a secret token, so keep it private.
+        """
+        url: str = self._call(_open_dashboard, self._inner)
+        return url
+
+    # -- nodes and pods -------------------------------------------------------------------------------------------------
+
+    node = blocking(Fleet.node, of="fleet", handle=Node)
+    pods = blocking(Fleet.pods, of="fleet", handle=Pods)
+    add_node = blocking(Fleet.add_node, of="fleet", handle=Node)
+    service = blocking(AsyncLocalCluster.service)
+
+    # -- requests and faults --------------------------------------------------------------------------------------------
+
+    @property
+    def requests(self) -> Requests:
+        """The request log since the start or the last `reset`. Requests of the built-in components are excluded."""
+        self._check_started()
+        return Requests(self._thread, self._inner.fault_injector.requests)
+
+    history = blocking(AsyncLocalCluster.history)
+    fail = blocking(ApiFaults.fail, of="fault_injector.faults", handle=Fault)
+    delay = blocking(ApiFaults.delay, of="fault_injector.faults", handle=Fault)
+    hang = blocking(ApiFaults.hang, of="fault_injector.faults", handle=Fault)
+    cut = blocking(ApiFaults.cut, of="fault_injector.faults", handle=Fault)
+    lose_response = blocking(ApiFaults.lose_response, of="fault_injector.faults", handle=Fault)
+    fence = blocking(ApiFaults.fence, of="fault_injector.faults", handle=Fault)
+    drop_watches = blocking(ApiFaults.drop_watches, of="fault_injector.faults", handle=Fault)
+    expire_watches = blocking(ApiFaults.expire_watches, of="fault_injector.faults", handle=Fault)
+    delay_watches = blocking(ApiFaults.delay_watches, of="fault_injector.faults", handle=Fault)
+    hold_events = blocking(ApiFaults.hold_events, of="fault_injector.faults", handle=Fault)
+    lag = blocking(ApiFaults.lag, of="fault_injector.faults", handle=Fault)
+    end_faults = blocking(ApiFaults.clear, of="fault_injector.faults")
+
+    # -- time and state -------------------------------------------------------------------------------------------------
+
+    advance = blocking(VirtualClock.advance, of="clock")
+    settle = blocking(VirtualClock.settle, of="clock", effect=Effect.READS)
+    snapshot = blocking(AsyncLocalCluster.snapshot)
+    restore = blocking(AsyncLocalCluster.restore)
+    set_baseline = blocking(AsyncLocalCluster.set_baseline)
+    reset = blocking(AsyncLocalCluster.reset)
+
+    @property
+    def aio(self) -> AwaitableLocalCluster:
+        """The same methods as coroutines: `await kube.aio.wait(…)` does not block the caller's event loop."""
+        return AwaitableLocalCluster(self._thread, self._inner)
+
+
+class LocalCluster(FakeCluster):
+    """A fake Kubernetes cluster for tests and scripts: a store, API server, scheduler, controllers and nodes.
+
+    Use it to test operators, controllers and manifests against the Kubernetes API, with fault injection and a virtual
+    clock. Any client can connect through `url` or `kubeconfig_path`. In pytest, the `kube` fixture provides a cluster
+    and resets it between tests.
+
+    `with` or `async with` starts the cluster, waits until its nodes are Ready, and stops it on exit. An instance can be
+    started only once. The cluster runs in a background thread and keeps its data in memory. Its methods block until
+    they are done and can be called from any thread; `aio` offers them as coroutines.
+
+    Objects are named as in kubectl, such as "deployment/blog" or "sites.example.com/blue". Arguments called `seconds`
+    refer to the cluster's clock. Arguments called `timeout_s` are in seconds of real time, and raise `TimeoutError`
+    when they expire.
+
+    Example:
+
+        with LocalCluster(nodes=1) as kube:
+            kube.apply("site.yaml")
+            kube.wait("deployment/blog", "Available")
+            kube.fail(verb="create", resource="jobs", status=500, times=2)
+            kube.node("node-0").fail()
+            kube.advance(minutes=6)
+            print(kube.why())  # what is not ready, and why
+            print(kube.history("deployment/blog"))  # the changes, with their times and authors
+            kube.reset()
+    """
+
+    @with_arguments_of(AsyncLocalCluster)
+    def __init__(self, *, time: Time = "real", **options: Any) -> None:
+        clock = build_clock(time)
+        super().__init__(LoopThread("the cluster", clock.new_event_loop), AsyncLocalCluster(time=clock, **options))
+        self.arguments: Mapping[str, Any] = {**options, "time": clock.mode}
+        """The arguments that the cluster was created with. `time` is the mode of its clock."""
+
+    def explore(
+        self,
+        scenario: Callable[[LocalCluster], object],
+        *,
+        operator: Sequence[str | os.PathLike[str]],
+        env: Mapping[str, str] | None = None,
+        faults: Collection[FaultKind] | None = None,
+        masks: Sequence[str] = (),
+        only: str | Sequence[str] = (),
+        jobs: int = 1,
+        patience: float = PATIENCE_S,
+        check: bool = True,
+    ) -> Exploration:
+        """Runs a scenario repeatedly, each time with one fault at a different write by the operator.
+
+        Use it to find the bugs that appear when an operator crashes, loses a response or acts on a stale cache. Each run
+        must end in the same state as three runs without a fault. The runs take place on copies of this cluster in its
+        present state; the cluster itself is not changed. The copies have its objects, but not its faults, pod rules or
+        routes of `service`: set those in the scenario.
+
+        Args:
+            scenario: A function that takes a cluster, changes objects and waits for the outcome. It must use only the
+                cluster that it receives, and may be called in several threads at once.
+            operator: The command, such as `["python", "operator.py"]`. KUBECONFIG names its credentials. `{kubeconfig}`
+                in an argument becomes that path, and each `{port}` a free port.
+            env: Additional environment variables of the operator, with the same placeholders.
+            faults: The kinds of faults to inject: "kill", "lost-response", "500", "429", "409", "stale-cache", "down",
+                "expired" and "stale-restart". The default is all.
+            masks: Objects or fields to exclude from the comparison, such as "configmap/scratch-*" or "site/*:status.attempts".
+            only: The id of a run to replay, or several, from a report. It overrides `faults`.
+            jobs: The number of parallel runs. Runs that wait for a retry do not count.
+            patience: How long the operator may take to recover, in seconds of real time.
+            check: Whether an alarm raises AssertionError.
+
+        Returns:
+            All runs with their verdicts, and the alarms.
+
+        Raises:
+            AssertionError: There are alarms. The message is the report.
+            ExplorationError: The operator or the scenario fails without a fault, the runs without a fault disagree, a
+                port of the operator is in use, or an id is unknown.
+            TypeError: `scenario` is not a plain function, or `operator` is not a list.
+            ValueError: An argument is invalid, or the cluster has real nodes or an external store.
+        """
+        __tracebackhide__ = True  # pytest shows the report without this source
+        from apiserver.explore.explorer import explore  # noqa: PLC0415 - few tests explore
+
+        return explore(
+            self, scenario, operator=operator, env=env, faults=faults, masks=masks, only=only, jobs=jobs,
+            patience=patience, check=check,
+        )  # fmt: skip
+
+
+class AwaitableLocalCluster(FakeCluster, AwaitableKubeCluster):
+    """A view of a `LocalCluster` whose methods are coroutines, as returned by `kube.aio`.
+
+    Use it when the code under test runs in the test's own event loop, which a blocking call would stall.
+
+    Example:
+
+        async with LocalCluster(nodes=1) as kube:
+            await kube.aio.wait("node/node-0", "Ready")
+    """

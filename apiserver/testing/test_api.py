@@ -1,0 +1,249 @@
+"""The test API (`apiserver up --test-api`): LocalCluster's methods over HTTP, for tests in other languages.
+
+    POST /advance             {"minutes": 6}                                kube.advance(minutes=6)
+    POST /fail                {"verb": "create", "resource": "jobs"}        kube.fail(verb="create", resource="jobs")
+    POST /nodes/node-0/fail                                                 kube.node("node-0").fail()
+    POST /nodes/node-0/gpu-3/fail                                           kube.node("node-0").device("gpu-3").fail()
+    POST /pods/crash_loop     {"selector": "app=web", "exit_code": 3}       kube.pods("app=web").crash_loop(exit_code=3)
+    POST /requests/wait       {"verb": "patch", "count": 2}                 kube.requests.wait(verb="patch", count=2)
+    GET  /requests?verb=patch                                               kube.requests.filter(verb="patch")
+    GET  /                                                                  the methods and their arguments
+
+Every method has a path. It accepts the Python method's arguments, and returns the result as JSON. A method that waits, such as
+`advance`, is cancelled when its client disconnects.
+Rules and snapshots get an id: GET and DELETE /rules/1, POST /rules/1/wait, POST /restore {"snapshot": "2"}.
+
+The server listens on a loopback address, and has a capability URL (docs/decisions/0021-secret-in-the-test-api-url.md).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import itertools
+import json
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from types import UnionType
+from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
+
+from aiohttp import web
+
+from apiserver.cluster import ClusterSnapshot
+from apiserver.errors import StatusError
+from apiserver.nodes.simulated import Fleet, NodeHandle, PodRule
+from apiserver.protocols.capability_url import HOST, CapabilityUrl
+from apiserver.server.fault_injection import FaultRule, LoggedRequest
+from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.sync import LocalCluster
+from apiserver.testing.webhooks import WebhookEndpoint
+from kvcluster.configuration.arguments import list_arguments
+from kvcluster.process.listening import BACKLOG
+
+SHUTDOWN_S = 0.2
+MAX_SNAPSHOTS = 100
+"""The number of snapshots that are retained. The oldest is evicted first."""
+READ_ONLY = (["filter"], ["count"])
+"""The read-only methods, which GET may call."""
+TYPES = {str: "a string", int: "a whole number", float: "a number", bool: "true or false"}
+STATUSES: dict[type[Exception], int] = {LookupError: 404, ValueError: 400, TimeoutError: 504, RuntimeError: 409}
+
+log = logging.getLogger(__name__)
+
+
+class ApiMethod(NamedTuple):
+    """A method of the test API. `signature` defines its arguments; `call` takes the same arguments, without `self`."""
+
+    signature: Callable[..., Any]
+    call: Callable[..., Any]
+
+
+def _methods(target: object) -> dict[str, ApiMethod]:
+    """Returns the public methods of a rule, a node, a pod selection, or the request log."""
+    if isinstance(target, FaultRule | PodRule):
+        names = [name for name in ("wait", "end") if hasattr(target, name)]
+    else:
+        names = [name for name, _ in inspect.getmembers(type(target), inspect.isfunction) if name[0] != "_"]
+    return {name: ApiMethod(getattr(target, name), getattr(target, name)) for name in names}
+
+
+def _matches_hint(value: object, hint: Any) -> bool:
+    """Whether a JSON value matches a type hint."""
+    expected_type = get_origin(hint) or hint
+    if expected_type in (Union, UnionType):
+        return any(_matches_hint(value, each) for each in get_args(hint))
+    if expected_type is Any or not isinstance(expected_type, type):
+        return True  # the method validates the value
+    if isinstance(value, bool | int | str):
+        return expected_type is type(value) or (expected_type is float and type(value) is int)
+    return isinstance(value, expected_type)
+
+
+def call_method(method: ApiMethod, arguments: dict[str, Any]) -> Any:
+    """Calls a method. Raises ValueError for an unknown, mistyped or missing argument."""
+    hints = list_arguments(method.signature)
+    known = {
+        name: str if get_origin(hint) is Literal else hint for name, hint in hints.items()
+    }  # each method validates its Literal values
+    for name, value in arguments.items():
+        if name not in known:
+            raise ValueError(f"there is no argument {name!r}; there are: {', '.join(known) or 'none'}")
+        if not _matches_hint(value, known[name]):
+            raise ValueError(f"{name} {value!r}: expected {TYPES.get(known[name], known[name])}")
+    positional: Sequence[Any] = ()
+    for name, parameter in inspect.signature(method.signature).parameters.items():
+        if parameter.kind is parameter.VAR_POSITIONAL:
+            positional = arguments.pop(name, ())
+        elif name in known and name not in arguments and parameter.default is parameter.empty:
+            raise ValueError(f"the argument {name!r} is missing")
+    return method.call(*positional, **arguments)
+
+
+class ApiHandler:
+    """The request handler of the test API. The cluster runs in the same event loop."""
+
+    def __init__(self, cluster: AsyncLocalCluster) -> None:
+        self._cluster = cluster
+        self._ids = map(str, itertools.count(1))
+        self._rules: dict[str, FaultRule | PodRule] = {}
+        self._snapshots: dict[str, ClusterSnapshot] = {}
+        self.address = CapabilityUrl("that `apiserver up --json` prints as test_url")
+        self._methods = {
+            name: ApiMethod(method, partial(method.in_loop, cluster))
+            for name, method in inspect.getmembers(LocalCluster, lambda member: hasattr(member, "in_loop"))
+        }
+
+    async def handle(self, request: web.BaseRequest) -> web.Response:
+        try:
+            status, result = 200, await self._dispatch(request)
+        except StatusError as error:
+            status, result = error.code, {"error": error.message}
+        except Exception as error:
+            status = next((code for error_type, code in STATUSES.items() if isinstance(error, error_type)), 500)
+            result = {"error": str(error.args[0] if isinstance(error, KeyError) else error) or type(error).__name__}
+            if status == 500:
+                log.exception("%s", request.path.rpartition("/")[2])
+        return web.json_response(result, status=status)
+
+    async def _dispatch(self, request: web.BaseRequest) -> Any:
+        """Validates the request, calls the method, and returns its result as a JSON value."""
+        path = self.address.authenticate(request.path.rstrip("/"), request.url.host, request.remote)
+        body = await request.read()
+        if body and request.content_type != "application/json":
+            raise StatusError(415, "UnsupportedMediaType", "the arguments must be sent as application/json", {})
+        arguments = json.loads(body) if body else dict(request.query)
+        if not isinstance(arguments, dict):
+            raise ValueError('the arguments must be an object, such as {"minutes": 6}')
+        if not path and request.method == "GET":
+            return {name: list(list_arguments(method.signature)) for name, method in self._methods.items()}
+        if path[:1] == ["rules"] and len(path) == 2 and request.method in ("GET", "DELETE"):
+            rule = self._rule(path[1])
+            if request.method == "DELETE":
+                rule.end()
+            return _describe_rule(path[1], rule)
+        if path == ["requests"]:
+            path = ["requests", "filter"]
+        if request.method != "POST" and not (request.method == "GET" and path[-1:] in READ_ONLY):
+            raise StatusError(405, "MethodNotAllowed", "methods are called with POST", {})
+        result = call_method(self._find_method(path, arguments), self._resolve_snapshot(arguments))
+        if path in (["reset"], ["restore"]):
+            result = asyncio.shield(self._restore(result))
+        return self._encode(await result if inspect.isawaitable(result) else result)
+
+    async def _restore(self, restoring: Awaitable[None]) -> None:
+        """Completes a restore even if the client disconnects, because a half-restored cluster has no scheduler."""
+        await restoring
+        self._rules.clear()  # a restore cancels all rules
+
+    def _find_method(self, path: Sequence[str], arguments: dict[str, Any]) -> ApiMethod:
+        """Returns the method at this path, and pops the pod selection arguments.
+
+        Raises LookupError, which lists the methods.
+        """
+        match path:
+            case ["rules", id, name]:
+                methods = _methods(self._rule(id))
+            case ["nodes", node, name]:
+                methods = _methods(self._cluster.fleet.node(node))
+            case ["nodes", node, device, name]:
+                methods = _methods(self._cluster.fleet.node(node).device(device))
+            case ["pods", name]:
+                selection = {key: arguments.pop(key) for key in list_arguments(Fleet.pods) if key in arguments}
+                methods = _methods(call_method(ApiMethod(Fleet.pods, self._cluster.fleet.pods), selection))
+            case ["requests", name]:
+                methods = _methods(self._cluster.fault_injector.requests)
+            case _:
+                name, methods = "/".join(path), self._methods
+        if name not in methods:
+            raise LookupError(f"there is no method {name!r}; there are: {', '.join(methods)}")
+        return methods[name]
+
+    def _rule(self, id: str) -> FaultRule | PodRule:
+        if id not in self._rules:
+            raise LookupError(f"there is no rule {id!r}; `reset` and `restore` remove all rules")
+        return self._rules[id]
+
+    def _resolve_snapshot(self, arguments: dict[str, Any]) -> dict[str, Any]:
+        """Returns the arguments with a snapshot ID replaced by its snapshot."""
+        id = arguments.get("snapshot")
+        if id is None:
+            return arguments
+        if id not in self._snapshots:
+            raise LookupError(f"there is no snapshot {id!r}; the last {MAX_SNAPSHOTS} are kept")
+        return {**arguments, "snapshot": self._snapshots[id]}
+
+    def _encode(self, result: Any) -> Any:
+        """Converts a result to a JSON value. Rules and snapshots are assigned an ID."""
+        if isinstance(result, FaultRule | PodRule):
+            id = next(self._ids)
+            self._rules[id] = result
+            return _describe_rule(id, result)
+        if isinstance(result, ClusterSnapshot):
+            id = next(self._ids)
+            self._snapshots[id] = result
+            if len(self._snapshots) > MAX_SNAPSHOTS:
+                del self._snapshots[next(iter(self._snapshots))]
+            return {"id": id}
+        if isinstance(result, NodeHandle):
+            return {"name": result.name}
+        if isinstance(result, WebhookEndpoint):
+            return {name: self._encode(value) for name, value in result._asdict().items()}
+        if isinstance(result, LoggedRequest):
+            return _describe_request(result)
+        if type(result) is list:  # not a subclass: a History is returned as a string
+            return [self._encode(each) for each in result]
+        return result if result is None or isinstance(result, dict | str | int | float) else str(result)
+
+
+def _describe_rule(id: str, rule: FaultRule | PodRule) -> dict[str, Any]:
+    found: dict[str, Any] = {"id": id, "is_over": rule.is_over}
+    return {**found, "hits": rule.hits} if isinstance(rule, FaultRule) else found
+
+
+def _describe_request(request: LoggedRequest) -> dict[str, Any]:
+    """Returns the fields of a LoggedRequest. `body` is decoded, or None if it is absent or no longer retained."""
+    fields = (
+        "number", "time_s", "duration_s", "verb", "group", "resource", "subresource", "namespace", "name", "method", "path",
+        "query", "user", "user_agent", "status", "faults",
+    )  # fmt: skip
+    try:
+        body = request.json()
+    except (LookupError, ValueError):
+        body = None
+    return {**{field: getattr(request, field) for field in fields}, "body": body}
+
+
+@asynccontextmanager
+async def serve_test_api(cluster: AsyncLocalCluster) -> AsyncIterator[str]:
+    """Serves the test API inside the block, and yields its URL. The current state becomes the baseline for `reset`."""
+    await cluster.set_baseline()
+    methods = ApiHandler(cluster)
+    server = web.Server(methods.handle, access_log=None, handler_cancellation=True)
+    listener = await asyncio.get_running_loop().create_server(server, HOST, 0, backlog=BACKLOG)
+    try:
+        yield methods.address.url(listener.sockets[0].getsockname()[1])
+    finally:
+        listener.close()
+        await server.shutdown(SHUTDOWN_S)

@@ -1,0 +1,90 @@
+"""Waits until applied workloads have their pods, or cannot get them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from functools import partial
+
+from apiserver.client import (
+    Client,
+    Object,
+    find_condition,
+    is_finished,
+    is_ready,
+    wait_for,
+)
+from apiserver.cluster.readiness import stall_timeout
+from apiserver.diagnosis.dependents import NO_BALANCER
+from apiserver.diagnosis.known_objects import RESOURCES
+from apiserver.diagnosis.loading import diagnose
+from apiserver.diagnosis.readiness import SCALED, describe_unready_state
+from apiserver.diagnosis.verdicts import Problem, Severity
+
+SETTLED_S = 3.0
+"""How long `wait_workloads` continues while no pod is starting. An unscheduled pod may be waiting for a volume."""
+
+
+async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Problem]:
+    """Waits until the workloads have their desired pods, or until they stop making progress.
+
+    Returns the applied objects that are not ready. Running Jobs are excluded, because they may take hours.
+    """
+    uids_by_kind: defaultdict[str, set[str]] = defaultdict(set)
+    for obj in applied:
+        uids_by_kind[obj["kind"]].add(obj["metadata"]["uid"])
+
+    async def until_ready() -> None:
+        ready: Counter[str] = Counter()
+
+        def are_ready(kind: str, objects: Iterable[Object]) -> bool:
+            waited = [each for each in objects if each["metadata"]["uid"] in uids_by_kind[kind]]
+            ready[kind] = sum(map(_count_ready, waited))
+            report_progress(ready.total())
+            return not any(describe_unready_state(kind, each) for each in waited)
+
+        with suppress(TimeoutError):
+            async with stall_timeout() as report_progress:
+                for kind in (*SCALED, "Pod"):
+                    if uids_by_kind[kind]:
+                        await wait_for(client, RESOURCES[kind], partial(are_ready, kind))
+
+    async def until_settled() -> None:
+        while True:
+            await wait_for(client, "pods", _are_settled)
+            try:
+                async with asyncio.timeout(SETTLED_S):
+                    await wait_for(client, "pods", lambda pods: not _are_settled(pods))
+            except TimeoutError:
+                return
+
+    waiting = [asyncio.ensure_future(each) for each in (until_ready(), until_settled())]
+    done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+    for each in waiting:
+        each.cancel()
+    await asyncio.wait(waiting)
+    for each in done:
+        each.result()  # propagates its exception
+    diagnosis = await diagnose(client, uids=set().union(*uids_by_kind.values()))
+    unready = diagnosis.without_progress().select(Severity.PROBLEM)
+    # A cloud provider may need minutes for a load balancer, or there may be no provider.
+    return [each for each in unready if each.obstacle.state != NO_BALANCER]
+
+
+def _count_ready(workload: Object) -> int:
+    """Returns the number of a workload's ready pods; for a pod, 0 or 1."""
+    status = workload.get("status") or {}
+    return int(status.get("readyReplicas") or status.get("numberReady") or is_ready(workload))
+
+
+def _are_settled(pods: Collection[Object]) -> bool:
+    """Whether no pod is starting, and some will never be ready because they have terminated or are unschedulable."""
+    found = False
+    for pod in reversed(pods):  # type: ignore[call-overload]  # the values of a dict; the newest is the last to start
+        if not is_ready(pod):
+            if not is_finished(pod) and (find_condition(pod, "PodScheduled") or {}).get("status") != "False":
+                return False
+            found = True
+    return found

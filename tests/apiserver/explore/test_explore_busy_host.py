@@ -1,0 +1,135 @@
+"""The timeouts of an exploration stand still while the operator waits for a CPU. The tests simulate that wait."""
+
+from __future__ import annotations
+
+import sys
+import threading
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver.explore import operator_process, runs, supervisor
+from apiserver.explore.explorer import REFERENCES
+from apiserver.explore.operator_process import OperatorProcess
+from apiserver.explore.supervisor import Supervisor
+from kvcluster.security.pki import make_kubeconfig_key
+
+EXAMPLES = Path(__file__).parents[3] / "examples" / "faulty_operators"
+
+
+class FakeHost:
+    """A manual clock, and the scheduler statistics of the operator's threads."""
+
+    def __init__(self) -> None:
+        self.now_s = 0
+        self.cpu_wait_s: Counter[str] = Counter()
+
+    def advance(self, seconds: int, *waiting_threads: str) -> None:
+        self.now_s += seconds
+        self.cpu_wait_s.update(dict.fromkeys(waiting_threads, seconds))
+
+    def read_thread_files(self, pid: int, name: str) -> Iterator[bytes]:
+        assert name == "schedstat"  # nanoseconds on a CPU, nanoseconds in a run queue, time slices
+        return (f"5000 {seconds * 10**9} 7\n".encode() for seconds in self.cpu_wait_s.values())
+
+
+@pytest.fixture
+def host(monkeypatch: pytest.MonkeyPatch) -> FakeHost:
+    host = FakeHost()
+    monkeypatch.setattr(supervisor, "monotonic", lambda: host.now_s)
+    monkeypatch.setattr(operator_process, "_read_thread_files", host.read_thread_files)
+    return host
+
+
+@pytest.fixture
+async def operator(host: FakeHost) -> AsyncIterator[Supervisor]:
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+        with closing(Supervisor(cluster, ["sleep", "600"], {}, make_kubeconfig_key())) as operator:
+            operator.start()
+            yield operator
+
+
+async def poll_clock(operator: Supervisor) -> float:
+    await operator.check(may_exit=False)
+    return operator.now_s()
+
+
+async def test_the_clock_stands_still_only_while_the_operator_waits_for_a_cpu(host: FakeHost, operator: Supervisor):
+    host.advance(60, "main")
+    assert await poll_clock(operator) == 0
+    operator.note_change()
+    host.advance(2)
+    host.advance(60, "main")
+    assert await poll_clock(operator) == 2
+    assert operator.unchanged_s == 2
+
+
+async def test_threads_that_wait_together_count_once_even_after_they_exit(host: FakeHost, operator: Supervisor):
+    host.advance(60, "main", "worker")
+    assert await poll_clock(operator) == 0
+    host.cpu_wait_s.clear()
+    assert await poll_clock(operator) == 0
+
+
+async def test_the_waits_before_and_after_a_restart_add_up(host: FakeHost, operator: Supervisor):
+    host.advance(60, "main")
+    await poll_clock(operator)
+    await operator.kill()
+    host.cpu_wait_s.clear()
+    host.advance(2)
+    operator.start()
+    host.advance(30, "main")
+    assert await poll_clock(operator) == 2
+
+
+class SlowStarts:
+    """Once `is_enabled`, each process waits for a CPU during its first polls, each time for longer than any timeout.
+
+    The clock jumps by that time, but only in the thread of the process's cluster, since runs may overlap.
+    """
+
+    POLLS = 3
+    JUMP_S = 1000
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.is_enabled = False
+        self._waits: Counter[OperatorProcess] = Counter()
+        self._jumps: Counter[threading.Thread] = Counter()
+        self._read_real_wait_s = OperatorProcess.read_cpu_wait_s
+        monkeypatch.setattr(OperatorProcess, "read_cpu_wait_s", lambda process: self._read_cpu_wait_s(process))
+        for module in (runs, supervisor):
+            monkeypatch.setattr(module, "monotonic", self._monotonic)
+
+    def _monotonic(self) -> float:
+        return time.monotonic() + self._jumps[threading.current_thread()] * self.JUMP_S
+
+    def _read_cpu_wait_s(self, process: OperatorProcess) -> float:
+        if self.is_enabled and self._waits[process] < self.POLLS:
+            self._waits[process] += 1
+            self._jumps[threading.current_thread()] += 1
+        return self._read_real_wait_s(process) + self._waits[process] * self.JUMP_S
+
+
+@pytest.mark.slow
+def test_slow_starts_neither_hide_a_bug_nor_raise_an_alarm(monkeypatch: pytest.MonkeyPatch):
+    starts, finished = SlowStarts(monkeypatch), []
+
+    def upgrade(kube: LocalCluster) -> None:
+        starts.is_enabled = len(finished) >= REFERENCES
+        kube.apply(EXAMPLES / "site.yaml")
+        kube.wait("site/blog", "Ready")
+        kube.patch("site/blog", {"spec": {"image": "nginx:1.29"}})
+        kube.wait("site/blog", lambda site: site["status"]["observedGeneration"] == 2)
+        finished.append(kube)
+
+    ids = ["stale-restart:delete:pods:blog:1", "kill:patch:sites/status:blog:2"]
+    command = [sys.executable, EXAMPLES / "stale_restart.py", "faulty"]
+    with LocalCluster(nodes=1, apply=[EXAMPLES / "site-crd.yaml"]) as kube:
+        harmful, harmless = kube.explore(upgrade, operator=command, only=ids, check=False).runs
+    assert harmful.verdict == "extra creates or deletes"
+    assert harmless.verdict in ("passed", "recovered late")

@@ -1,0 +1,155 @@
+"""`kube.explore` with a real subprocess: the plan, the verdicts, replay, bad input and the cleanup of processes."""
+
+from __future__ import annotations
+
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from apiserver import Exploration, ExplorationError, LocalCluster
+from tests.waiting import WAIT_S
+
+slow = pytest.mark.slow
+BLOG = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "blog", "labels": {"mirror": "yes"}}}
+AFTER_FIRST = "kill:create:secrets:blog-a:1"
+ERROR_FOR_FIRST = "500:create:secrets:blog-a:1"
+
+
+@pytest.fixture(scope="module")
+def running() -> Iterator[LocalCluster]:
+    with LocalCluster(nodes=0) as cluster:
+        yield cluster
+
+
+def mirror(*flags: str) -> list[str]:
+    return [sys.executable, "-S", str(Path(__file__).with_name("mirror_operator.py")), *flags]
+
+
+def scenario(kube: LocalCluster) -> None:
+    kube.apply(BLOG)
+    kube.wait("secret/blog-a")
+
+
+def verdicts(result: Exploration) -> dict[str, str]:
+    return {run.fault.id: run.verdict for run in result.runs if run.fault}
+
+
+def test_a_crash_between_two_writes_is_found_and_the_cluster_is_left_alone(kube: LocalCluster):
+    with pytest.raises(AssertionError) as caught:
+        kube.explore(scenario, operator=mirror("all-or-nothing"), faults=["kill"], patience=1, jobs=3)
+    for part in ("killed after: create secrets/blog-a", "secret/blog-b is missing", AFTER_FIRST, "blog is complete"):
+        assert part in str(caught.value)
+    assert "1 passed, 1 failed" in str(caught.value)
+    assert kube.get("configmap/blog") is None
+
+
+@slow
+@pytest.mark.parametrize("flags", [(), ("exit-on-error",), ("port={port}",)], ids=str)
+def test_a_correct_operator_passes_with_each_fault_that_can_happen(kube: LocalCluster, flags: tuple[str, ...]):
+    result = kube.explore(scenario, operator=mirror(*flags), jobs=2)
+    points = [f"{kind}:create:secrets:blog-{each}:1" for each in "ab" for kind in ("kill", "lost-response", 500, 429)]
+    assert list(verdicts(result)) == [*points, "down:step:1", "expired:step:1"]
+    assert set(verdicts(result).values()) <= {"passed", "recovered late"}
+
+
+@slow
+@pytest.mark.parametrize(
+    ("flag", "fault", "verdict"),
+    [
+        ("slow-retry", ERROR_FOR_FIRST, "recovered late"),
+        ("hot-loop", "500:create:secrets:blog-b:1", "never idle"),
+        ("all-or-nothing", "kill:create:secrets:blog-a:2", "not reached"),
+    ],
+)
+def test_verdicts(kube: LocalCluster, flag: str, fault: str, verdict: str):
+    assert verdicts(kube.explore(scenario, operator=mirror(flag), only=fault, check=False)) == {fault: verdict}
+
+
+@slow
+@pytest.mark.parametrize(("flags", "verdict"), [((), "passed"), (("all-or-nothing",), "wrong end state")], ids=str)
+def test_an_operator_that_polls_is_not_taken_for_a_hot_loop(kube: LocalCluster, flags: tuple[str, ...], verdict: str):
+    result = kube.explore(scenario, operator=mirror("poll", *flags), only=AFTER_FIRST, patience=2, check=False)
+    assert verdicts(result) == {AFTER_FIRST: verdict}
+
+
+@slow
+def test_a_wait_that_never_ends_fails_the_scenario(kube: LocalCluster):
+    def wait_for_both(kube: LocalCluster) -> None:
+        kube.apply(BLOG)
+        kube.wait("secret/blog-b")
+
+    result = kube.explore(wait_for_both, operator=mirror("all-or-nothing"), only=AFTER_FIRST, patience=1, check=False)
+    [alarm] = result.alarms
+    assert alarm.verdict == "scenario failed"
+    assert alarm.differences[0].startswith("TimeoutError: secret/blog-b")
+
+
+@slow
+def test_a_failure_that_does_not_repeat_is_no_alarm(kube: LocalCluster):
+    outcomes = iter([True, True, True, False, True])
+
+    def flaky(kube: LocalCluster) -> None:
+        scenario(kube)
+        assert next(outcomes)
+
+    assert verdicts(kube.explore(flaky, operator=mirror(), only="down:step:1")) == {"down:step:1": "unconfirmed"}
+
+
+@slow
+def test_a_fixed_port_is_an_error_with_several_jobs_and_a_note_with_one(kube: LocalCluster):
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        operator = mirror("slow-retry", f"port={free.getsockname()[1]}")
+    with pytest.raises(ExplorationError, match="a port of the operator is in use"):
+        kube.explore(scenario, operator=operator, jobs=2)
+    result = kube.explore(scenario, operator=operator, faults=["500"])
+    assert set(verdicts(result).values()) == {"recovered late"}
+    assert "fixed port" in result.notes[0]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error", "message"),
+    [
+        ({"operator": "python main.py"}, TypeError, "expected an executable and its arguments"),
+        ({"faults": ["crash"]}, ValueError, "faults 'crash': expected one or more of 'kill'"),
+        ({"only": "3", "operator": ["false"]}, ValueError, "only '3': expected the id of a run"),
+        ({"jobs": 0}, ValueError, "at least 1"),
+        ({"patience": 0}, ValueError, "above 0"),
+        ({"operator": ["no-such-operator"]}, ExplorationError, "cannot be started: .*no-such-operator"),
+        ({"operator": ["sh", "-c", "echo oops; exit 3"]}, ExplorationError, "code 3 before its first request: oops"),
+        pytest.param({"only": "kill:create:secrets:blog:1"}, ExplorationError, "did you mean kill:", marks=slow),
+        pytest.param({"operator": ["sleep", "600"]}, ExplorationError, "sent no request within", marks=slow),
+        pytest.param({"scenario": lambda kube: None}, ExplorationError, "wrote nothing", marks=slow),
+        pytest.param({"scenario": lambda kube: 1 / 0}, ExplorationError, "without a fault: ZeroDivision", marks=slow),
+    ],
+)
+def test_bad_input_gets_one_sentence(kube: LocalCluster, arguments: dict, error: type[Exception], message: str):
+    with pytest.raises(error, match=message):
+        kube.explore(**{"scenario": scenario, "operator": mirror(), **arguments})
+
+
+def test_an_operator_that_never_connects_is_quoted(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("apiserver.explore.runs.START_S", 1.0)
+    with pytest.raises(ExplorationError, match="sent no request within .*: 401 Unauthorized$"):
+        kube.explore(scenario, operator=["sh", "-c", "echo 401 Unauthorized; echo; exec sleep 600"])
+
+
+@slow
+@pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGKILL])
+def test_no_process_is_left_behind(stop: signal.Signals):
+    """A grandchild of the exploration holds a connection, which ends only with that process."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(WAIT_S)
+        child = f"import socket; socket.create_connection({listener.getsockname()}).recv(1)"
+        operator = ["sh", "-c", f'"{sys.executable}" -c "{child}" & wait']
+        script = f"import apiserver\nwith apiserver.LocalCluster() as kube: kube.explore(print, operator={operator})"
+        with subprocess.Popen([sys.executable, "-c", script], stderr=subprocess.DEVNULL) as exploring:
+            connection, _ = listener.accept()
+            exploring.send_signal(stop)
+        with connection:
+            connection.settimeout(WAIT_S)
+            assert connection.recv(1) == b""

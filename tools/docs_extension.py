@@ -15,6 +15,7 @@ import griffe
 
 INTERNAL = (
     "apiserver.cluster.in_process.InProcessCluster.clock",
+    "apiserver.cluster.in_process.InProcessCluster.control",
     "apiserver.cluster.in_process.InProcessCluster.issue_kubeconfig",
     "apiserver.cluster.in_process.InProcessCluster.fleet",
     "apiserver.cluster.in_process.InProcessCluster.nodes",

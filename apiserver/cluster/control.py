@@ -8,10 +8,11 @@
     POST /kvcluster/NAME/kill|pause|start    NAME: "scheduler", "controllers", a store member, a node, or a device of
                                              a simulated node, such as "node-0/gpu-3". "leader" and "follower" are
                                              store members, and the response has the member's name
-    POST /kvcluster/advance {"seconds": 60}  advances the cluster's clock
+    POST /kvcluster/advance {"seconds": 60}  advances the cluster's clock; also "minutes" and "hours"
 
 `kill` acts like a crash, and `pause` like SIGSTOP. Both last until `start`. With access control, only cluster
-administrators have access. Queries about past writes are served by the API server itself (records.py).
+administrators have access. Queries about past writes are served by the API server itself (records.py). The test API
+passes its requests for the clock and for failed nodes to the same Control.
 
 Each type of cluster has its own Control. In a multi-process cluster, requests are forwarded over Unix sockets:
 
@@ -26,10 +27,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from apiserver.errors import StatusError, bad_request, method_not_allowed, no_such_resource, service_unavailable
 from apiserver.objects.meta import decode_json, encode
+from apiserver.protocols.method_calls import ApiMethod, call_method
 from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.upstreams import Upstream, open_session
@@ -47,13 +49,13 @@ from kvcluster.cluster import (
 )
 from kvcluster.errors import KvClusterError
 from kvcluster.process.listening import BACKLOG, PeerCredFilter
+from kvcluster.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
     from apiserver.cluster.components import Components
     from apiserver.cluster.real_nodes import RealNodes
     from apiserver.nodes.simulated import Fleet
     from kvcluster import AsyncCluster
-    from kvcluster.timing.virtual_clock import VirtualClock
 
 COMPONENTS = ("scheduler", "controllers")
 VERBS = ("kill", "pause", "start")
@@ -67,9 +69,9 @@ class Control(ABC):
     """Handles the control API's requests for one cluster."""
 
     can_change = True
-    has_clock = False
 
-    def __init__(self) -> None:
+    def __init__(self, clock: VirtualClock | None = None) -> None:
+        self._clock = clock
         self._stopped: dict[str, str] = {}
 
     async def handle(self, request: Request, _: Serve | None = None) -> Response:
@@ -86,25 +88,20 @@ class Control(ABC):
                     "down": describe_down_members(rows),
                     "lostQuorum": describe_lost_quorum(rows),
                     "mayBeSlow": may_be_slow(rows),
-                    "time": "manual" if self.has_clock else "real",
+                    "time": "real" if self._clock is None else "manual",
                     "canChange": self.can_change,
                     "stopped": self._stopped,
                 }
             case ["advance"] if request.method == "POST":
-                seconds = decode_json(request.body or b"{}").obj.get("seconds")
-                if not isinstance(seconds, int | float) or isinstance(seconds, bool):
-                    raise bad_request('expected a number of seconds, such as {"seconds": 60}')
-                await _as_bad_request(lambda: self.advance(seconds))
+                arguments = decode_json(request.body or b"{}").obj
+                await _as_bad_request(lambda: call_method(self.advance, arguments))
             case [*names, verb] if names and verb in VERBS:
                 name = "/".join(names)
                 if request.method != "POST":
                     raise method_not_allowed()
                 if name in ROLES:
                     name = result["name"] = await self._resolve_role(name, verb)
-                await _as_bad_request(lambda: self.change(name, verb))
-                self._stopped.pop(name, "")
-                if verb != "start":
-                    self._stopped[name] = verb
+                await _as_bad_request(lambda: self.apply(name, verb))
             case _:
                 raise no_such_resource()
         return Response(200, _JSON, encode(result))
@@ -122,9 +119,21 @@ class Control(ABC):
     async def members(self) -> Sequence[MemberStatus]:
         """Returns the status of the store's members."""
 
-    async def advance(self, seconds: float) -> None:
-        """Advances the cluster's clock. Raises ValueError if it is the real clock."""
-        raise ValueError("this cluster runs on the real clock; start it with --time manual")
+    @property
+    def advance(self) -> ApiMethod:
+        """The method that advances the cluster's clock. It raises ValueError if that is the real clock."""
+        return ApiMethod(VirtualClock.advance, _reject_advance if self._clock is None else self._clock.advance)
+
+    async def apply(self, name: str, verb: str) -> None:
+        """Makes a `change`, and records which components are stopped."""
+        await self.change(name, verb)
+        self._stopped.pop(name, "")
+        if verb != "start":
+            self._stopped[name] = verb
+
+    def forget_stopped(self) -> None:
+        """Records that all components run again, as after a restore."""
+        self._stopped.clear()
 
     @abstractmethod
     async def change(self, name: str, verb: str) -> None:
@@ -166,19 +175,14 @@ class LocalControl(Control):
         components: Components,
         find_nodes: Callable[[], Fleet | RealNodes | None],
     ) -> None:
-        super().__init__()
+        super().__init__(clock)
         self._members = members
         self._store = store
-        self._clock = clock
         self._components = components
         self._find_nodes = find_nodes
-        self.has_clock = clock is not None
 
     async def members(self) -> Sequence[MemberStatus]:
         return await self._members()
-
-    async def advance(self, seconds: float) -> None:
-        await (super().advance(seconds) if self._clock is None else self._clock.advance(seconds))
 
     async def change(self, name: str, verb: str) -> None:
         store, running = self._store, self._components
@@ -225,6 +229,10 @@ class NodeControl(Control):
             await apply_verb({"kill": nodes.kill, "pause": nodes.pause, "start": nodes.start}, verb, name)
         else:
             raise LookupError(f"the cluster runs no nodes, and {name} is not one of its other components")
+
+
+def _reject_advance(**_: object) -> NoReturn:
+    raise ValueError("this cluster runs on the real clock; start it with --time manual")
 
 
 def _describe_member(row: MemberStatus) -> dict[str, Any]:

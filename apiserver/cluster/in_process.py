@@ -32,7 +32,6 @@ from apiserver.config import (
 from apiserver.nodes.simulated import Fleet, dry_run_devices
 from apiserver.server import Credentials
 from apiserver.server.auth import LOOPBACK_USER, User
-from apiserver.server.http import Request, Response, Serve
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
 from kvcluster.process.user_files import read_file
@@ -188,7 +187,7 @@ class InProcessCluster:
             config = self._server_config._replace(seed=self._settings.seed, has_own_nodes=self._has_own_nodes())
             self._server = ApiServer(config, self._kv, self._clock)
             self._records = Records(self._server.registry, self._kv, self.client)
-            self._server.control = self._records.with_fallback(self._handle_control)
+            self._server.control = self._records.with_fallback(lambda request, _: self.control.handle(request))
             self._builtin = BuiltinComponents(self._settings, self.components, self._server, self._clock)
             if self._store is not None:
                 self._snapshots = ClusterSnapshots(self._store, self._builtin, self._records, self._virtual_clock)
@@ -212,15 +211,16 @@ class InProcessCluster:
             self._settings.nodes > 0 or self._store_settings.snapshot is None
         )  # `apiserver nodes` may add nodes later
 
-    async def _handle_control(self, request: Request, _: Serve) -> Response:
-        """Handles a request to the control API (control.py)."""
+    @property
+    def control(self) -> LocalControl:
+        """The handler of the control API (control.py)."""
         from apiserver.cluster.control import LocalControl
 
         if self._control is None:
             self._control = LocalControl(
                 self.members, self._store, self._virtual_clock, self.components, lambda: self.nodes
             )
-        return await self._control.handle(request)
+        return self._control
 
     async def dashboard(self) -> str:
         """Starts the dashboard, unless it is running. It runs until the cluster stops.
@@ -404,7 +404,7 @@ class InProcessCluster:
                 denies it.
         """
         await self._started_snapshots.restore(snapshot)
-        self._control = None  # the control API remembers stopped components, but all of them have restarted
+        self._forget_stopped()
 
     async def set_baseline(self) -> None:
         """Makes the current state the baseline that `reset` restores. Does nothing with `etcd_servers`."""
@@ -429,4 +429,8 @@ class InProcessCluster:
             )
         self._api_server.service_addresses.reset()
         await self._snapshots.reset()
-        self._control = None
+        self._forget_stopped()
+
+    def _forget_stopped(self) -> None:
+        if self._control is not None:
+            self._control.forget_stopped()

@@ -1,17 +1,10 @@
-"""The operator as a subprocess, which never outlives this process.
-
-    this process ──pipe──▶ guard (sh), the leader of a new process group ◀── the operator and its children join it
-
-If this process exits, even by SIGKILL, the pipe closes and the guard kills its group. kvcluster.process.child does the same
-for Python modules; an operator can be any executable.
-"""
+"""The operator as a subprocess. It and its children are in a `ProcessGroup`, so they never outlive this process."""
 
 from __future__ import annotations
 
 import json
 import os
 import re
-import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
@@ -20,10 +13,10 @@ from typing import Any
 
 from apiserver.cluster.kubeconfig import IN_CLUSTER_VARIABLES
 from apiserver.explore.results import ExplorationError
+from kvcluster.process.child import ProcessGroup
 from kvcluster.process.listening import listen_tcp
 from kvcluster.process.private_dir import write_private_file
 
-GUARD = ("/bin/sh", "-c", "trap '' HUP INT TERM; read _; kill -9 0")
 LOG_BYTES = 16 * 1024
 """The number of bytes that are read from the end of the operator's output."""
 
@@ -65,7 +58,7 @@ class OperatorProcess:
                 **{name: fill(value) for name, value in env.items()},
             }
         self._cpu_wait_s = 0.0
-        self._guard = subprocess.Popen(GUARD, stdin=subprocess.PIPE, process_group=0)
+        self._group = ProcessGroup()
         try:
             with log.open("ab") as output:
                 self._process = subprocess.Popen(
@@ -74,10 +67,10 @@ class OperatorProcess:
                     stdin=subprocess.DEVNULL,
                     stdout=output,
                     stderr=output,
-                    process_group=self._guard.pid,
+                    process_group=self._group.id,
                 )
         except (OSError, ValueError) as error:
-            self._guard.communicate()
+            self._group.kill()
             raise ExplorationError(f"the operator cannot be started: {error}") from None
 
     @property
@@ -99,13 +92,9 @@ class OperatorProcess:
 
     def kill(self) -> None:
         """Kills the process and its children with SIGKILL, and waits for it. This method is idempotent."""
-        if self._guard.returncode is not None:
-            return
-        with suppress(ProcessLookupError, PermissionError):  # macOS denies signals to a group of zombies
-            os.killpg(self._guard.pid, signal.SIGKILL)
+        self._group.kill()
         self._process.kill()  # it may have left the group
         self._process.wait()
-        self._guard.communicate()
 
 
 def _read_thread_files(pid: int, name: str) -> Iterator[bytes]:

@@ -6,5 +6,6 @@ spdy            SPDY, the protocol of `kubectl exec` and `port-forward`, sans I/
 forwarding      TCP and UDP port forwarding from the host
 kubelet_socket  the Unix socket through which the API server reaches a local kubelet
 pod_usage       the CPU and memory usage of pods, as a kubelet reports it
+method_calls    calls of Python methods with the JSON arguments of a request
 capability_url  authentication by a token in the URL
 """

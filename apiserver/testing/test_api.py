@@ -13,6 +13,9 @@ Every method has a path. It accepts the Python method's arguments, and returns t
 `advance`, is cancelled when its client disconnects.
 Rules and snapshots get an id: GET and DELETE /rules/1, POST /rules/1/wait, POST /restore {"snapshot": "2"}.
 
+Advancing the clock and failing a node are operations of the control API (cluster/control.py), to which this server passes
+them. So the dashboard and `apiserver start` know about a node that a test has failed.
+
 The server listens on a loopback address, and has a capability URL (docs/decisions/0021-secret-in-the-test-api-url.md).
 """
 
@@ -23,11 +26,10 @@ import inspect
 import itertools
 import json
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
-from types import UnionType
-from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
+from typing import Any
 
 from aiohttp import web
 
@@ -35,6 +37,7 @@ from apiserver.cluster import ClusterSnapshot
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated import Fleet, NodeHandle, PodRule
 from apiserver.protocols.capability_url import HOST, CapabilityUrl
+from apiserver.protocols.method_calls import ApiMethod, call_method
 from apiserver.server.fault_injection import FaultRule, LoggedRequest
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.sync import LocalCluster
@@ -47,17 +50,9 @@ MAX_SNAPSHOTS = 100
 """The number of snapshots that are retained. The oldest is evicted first."""
 READ_ONLY = (["filter"], ["count"])
 """The read-only methods, which GET may call."""
-TYPES = {str: "a string", int: "a whole number", float: "a number", bool: "true or false"}
 STATUSES: dict[type[Exception], int] = {LookupError: 404, ValueError: 400, TimeoutError: 504, RuntimeError: 409}
 
 log = logging.getLogger(__name__)
-
-
-class ApiMethod(NamedTuple):
-    """A method of the test API. `signature` defines its arguments; `call` takes the same arguments, without `self`."""
-
-    signature: Callable[..., Any]
-    call: Callable[..., Any]
 
 
 def _methods(target: object) -> dict[str, ApiMethod]:
@@ -67,38 +62,6 @@ def _methods(target: object) -> dict[str, ApiMethod]:
     else:
         names = [name for name, _ in inspect.getmembers(type(target), inspect.isfunction) if name[0] != "_"]
     return {name: ApiMethod(getattr(target, name), getattr(target, name)) for name in names}
-
-
-def _matches_hint(value: object, hint: Any) -> bool:
-    """Whether a JSON value matches a type hint."""
-    expected_type = get_origin(hint) or hint
-    if expected_type in (Union, UnionType):
-        return any(_matches_hint(value, each) for each in get_args(hint))
-    if expected_type is Any or not isinstance(expected_type, type):
-        return True  # the method validates the value
-    if isinstance(value, bool | int | str):
-        return expected_type is type(value) or (expected_type is float and type(value) is int)
-    return isinstance(value, expected_type)
-
-
-def call_method(method: ApiMethod, arguments: dict[str, Any]) -> Any:
-    """Calls a method. Raises ValueError for an unknown, mistyped or missing argument."""
-    hints = list_arguments(method.signature)
-    known = {
-        name: str if get_origin(hint) is Literal else hint for name, hint in hints.items()
-    }  # each method validates its Literal values
-    for name, value in arguments.items():
-        if name not in known:
-            raise ValueError(f"there is no argument {name!r}; there are: {', '.join(known) or 'none'}")
-        if not _matches_hint(value, known[name]):
-            raise ValueError(f"{name} {value!r}: expected {TYPES.get(known[name], known[name])}")
-    positional: Sequence[Any] = ()
-    for name, parameter in inspect.signature(method.signature).parameters.items():
-        if parameter.kind is parameter.VAR_POSITIONAL:
-            positional = arguments.pop(name, ())
-        elif name in known and name not in arguments and parameter.default is parameter.empty:
-            raise ValueError(f"the argument {name!r} is missing")
-    return method.call(*positional, **arguments)
 
 
 class ApiHandler:
@@ -114,6 +77,7 @@ class ApiHandler:
             name: ApiMethod(method, partial(method.in_loop, cluster))
             for name, method in inspect.getmembers(LocalCluster, lambda member: hasattr(member, "in_loop"))
         }
+        self._methods["advance"] = cluster.control.advance
 
     async def handle(self, request: web.BaseRequest) -> web.Response:
         try:
@@ -166,7 +130,10 @@ class ApiHandler:
             case ["rules", id, name]:
                 methods = _methods(self._rule(id))
             case ["nodes", node, name]:
-                methods = _methods(self._cluster.fleet.node(node))
+                methods = _methods(self._cluster.fleet.node(node)) | {
+                    "fail": ApiMethod(NodeHandle.fail, partial(self._cluster.control.apply, node, "kill")),
+                    "recover": ApiMethod(NodeHandle.recover, partial(self._cluster.control.apply, node, "start")),
+                }
             case ["nodes", node, device, name]:
                 methods = _methods(self._cluster.fleet.node(node).device(device))
             case ["pods", name]:

@@ -328,7 +328,9 @@ def blocking(
     def in_loop(inner: object, *arguments: Any, **options: Any) -> Any:
         return _bind(method, find(inner) if find else inner)(*arguments, **options)
 
-    @functools.wraps(method, updated=())  # without its attributes, or the wrapper of an abstract method would be abstract
+    @functools.wraps(
+        method, updated=()
+    )  # without its attributes, or the wrapper of an abstract method would be abstract
     def call(self: LoopCaller, *arguments: Any, **options: Any) -> Any:
         return self._call(in_loop, self._inner, *arguments, **options)
 

@@ -122,6 +122,16 @@ def test_the_pods_of_a_lost_node_are_replaced(kube: Kube):
     kube("wait", reference="deployment/web", until="Available")
 
 
+def test_the_control_api_and_the_test_api_agree_on_a_failed_node(kube: Kube):
+    def list_stopped() -> dict[str, str]:
+        return send(f"{kube.url}/kvcluster/members", method="GET")[1]["stopped"]
+
+    kube("nodes/node-0/fail")
+    assert list_stopped() == {"node-0": "kill"}
+    kube("nodes/node-0/recover")
+    assert list_stopped() == {}
+
+
 def begin_advance(kube: Kube) -> socket.socket:
     """Advances the clock by a century, which takes hours. Returns the connection once the clock moves."""
     begin_s = kube("now_s")

@@ -14,7 +14,10 @@ from kvcluster.errors import KvClusterError
 from kvcluster.terminal import echo
 
 STOP_S = 30.0
-"""The shutdown timeout. A multi-process cluster needs several seconds."""
+"""The shutdown timeout. A multi-process cluster needs several seconds.
+
+It is Kubernetes' default grace period, which pods on real nodes may use up.
+"""
 
 
 def open_dir(state_dir: Path | None) -> StateDir:

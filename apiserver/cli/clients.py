@@ -20,6 +20,7 @@ from kvcluster.errors import KvClusterError
 log = logging.getLogger(__name__)
 
 RETRY_S = 1.0
+"""The delay before an unreachable server is asked again. A server needs about that long to start."""
 KNOWN_ERRORS = (KvClusterError, StatusError, ServerUnreachableError, KubeconfigError, OSError, TimeoutError)
 
 

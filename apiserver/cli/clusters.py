@@ -25,7 +25,10 @@ from kvcluster.terminal import echo
 KUBECONFIG = Path(".kvcluster/kubeconfig")
 """The default kubeconfig path of `apiserver up`. If it is in use, the next cluster gets kubeconfig-2, and so on."""
 SLOW_COMMAND_S = 0.5
-"""After this time, a command prints the members that are down, because it may be waiting for a failover."""
+"""After this time, a command prints the members that are down, because it may be waiting for a failover.
+
+A healthy cluster responds much sooner, and an election takes about a second.
+"""
 
 
 def find_kubeconfig(explicit: Path | None = None) -> Path:
@@ -35,16 +38,16 @@ def find_kubeconfig(explicit: Path | None = None) -> Path:
     background = open_dir(None).members()
     if any(is_alive(process.pid, process.started) for process in background):
         return Path(find_addresses(None).kubeconfig)
-    found = [path for path in sorted(KUBECONFIG.parent.glob(f"{KUBECONFIG.name}*")) if is_locked(path)]
-    if len(found) > 1:
+    running = [path for path in sorted(KUBECONFIG.parent.glob(f"{KUBECONFIG.name}*")) if is_locked(path)]
+    if len(running) > 1:
         raise ClusterError(
-            f"{len(found)} clusters run in this directory; name one with --kubeconfig: {', '.join(map(str, found))}"
+            f"{len(running)} clusters run in this directory; name one with --kubeconfig: {', '.join(map(str, running))}"
         )
-    if not found and background:
+    if not running and background:
         return Path(find_addresses(None).kubeconfig)  # reports that it has exited
-    if not found:
+    if not running:
         raise ClusterError("no cluster is running here; start one with `apiserver up`, or name one with --kubeconfig")
-    return found[0].absolute()
+    return running[0].absolute()
 
 
 async def wait_for_health(client: Client, url: str, *, needs_store: bool = True) -> Health:

@@ -26,12 +26,12 @@ def to_json(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
     {"objects": 2, "verdict": "not ready", "unknown": 0,
      "findings": [{"problem": "rejected", "object": "pod/web", "file": …, "why": …, "isMistake": true}]}
     """
-    found = [
+    entries = [
         {"problem": problem, "object": manifest.name, "file": manifest.file, "why": message, "isMistake": is_mistake}
         for problem, manifest, message, is_mistake, _ in findings
     ]
     totals = {"objects": len(manifests), "verdict": find_verdict(findings), "unknown": _count_unknown(findings)}
-    return json.dumps({**totals, "findings": found}, indent=2)
+    return json.dumps({**totals, "findings": entries}, indent=2)
 
 
 def to_junit(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
@@ -39,18 +39,18 @@ def to_junit(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
 
     An object whose readiness is unknown is a skipped test case.
     """
-    found: defaultdict[tuple[str, str], list[Finding]] = defaultdict(list)
+    findings_by_case: defaultdict[tuple[str, str], list[Finding]] = defaultdict(list)
     for manifest in manifests:
-        _ = found[manifest.file, manifest.name]
+        _ = findings_by_case[manifest.file, manifest.name]
     for finding in findings:
-        found[finding.manifest.file, finding.manifest.name].append(finding)
+        findings_by_case[finding.manifest.file, finding.manifest.name].append(finding)
     cases = []
-    for (file, name), case_findings in found.items():
-        errors = [each for each in case_findings if each.is_mistake]
-        message = "; ".join(each.message for each in errors)
+    for (file, name), case_findings in findings_by_case.items():
+        errors = [finding for finding in case_findings if finding.is_mistake]
+        message = "; ".join(finding.message for finding in errors)
         failure = Failure(errors[0].problem, message, message) if errors else None
-        warnings = [f"{each.problem}: {each.message}" for each in case_findings if not each.is_mistake]
-        skipped = "" if errors else "; ".join(each.message for each in case_findings if each.is_unknown)
+        warnings = [f"{finding.problem}: {finding.message}" for finding in case_findings if not finding.is_mistake]
+        skipped = "" if errors else "; ".join(finding.message for finding in case_findings if finding.is_unknown)
         cases.append(Case(file, name or file, failure, warnings, skipped))
     return format_suite("apiserver try", cases)
 
@@ -84,7 +84,7 @@ def summarize(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str
         summary = f"{objects}: all are accepted" + ("" if unknown else " and ready")
     if warnings:
         summary += f", {_count(warnings, 'warning')}"
-    if not errors and unknown and all(each.problem == "warning" for each in findings if each.is_unknown):
+    if not errors and unknown and all(finding.problem == "warning" for finding in findings if finding.is_unknown):
         return f"{summary}, and some wait for other controllers"
     return summary + (f"; the readiness of {unknown} is unknown" if unknown else "")
 

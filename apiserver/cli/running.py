@@ -15,6 +15,10 @@ from kvcluster.terminal import log_to_terminal
 
 LEVELS = ("debug", "info", "warning", "error")
 LOCK_TIMEOUT_S = 60.0
+"""How long to wait for another command that holds the lock.
+
+A start takes seconds; then this one goes on without it.
+"""
 LOCK_POLL_S = 0.05
 
 

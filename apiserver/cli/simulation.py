@@ -21,7 +21,7 @@ def _print_placements(console: Console, placements: list[Placement], with_scores
         devices = ["\n".join(placement.devices)] if has_devices else []
         table.add_row(placement.pod, placement.node or "none", *devices, placement.why)
     console.print(table)
-    for placement in [each for each in placements if with_scores and each.scores]:
+    for placement in [placement for placement in placements if with_scores and placement.scores]:
         plugins = [*dict.fromkeys(name for scores in placement.scores.values() for name in scores)]
         table = new_table(f"Scores for {placement.pod}", "PLUGIN", *placement.scores)
         for plugin in sorted(plugins):

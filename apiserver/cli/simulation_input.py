@@ -45,28 +45,28 @@ class SimulationInput:
 
 def load_input(node_files: list[Path], pod_files: list[Path], *, reschedule: bool) -> SimulationInput:
     """Reads the files and expands their workloads. Without `pod_files`, `node_files` have the pods. Raises UsageError."""
-    found = SimulationInput()
-    objects = _select_objects(found, node_files, pod_files)
-    found.nodes = [obj for obj in objects if obj["kind"] == "Node"]
-    found.pods = [obj for obj in objects if obj["kind"] == "Pod"]
-    found.others = [obj for obj in objects if obj["kind"] not in ("Node", "Pod") and not is_workload(obj)]
-    if not found.nodes:
+    loaded = SimulationInput()
+    objects = _select_objects(loaded, node_files, pod_files)
+    loaded.nodes = [obj for obj in objects if obj["kind"] == "Node"]
+    loaded.pods = [obj for obj in objects if obj["kind"] == "Pod"]
+    loaded.others = [obj for obj in objects if obj["kind"] not in ("Node", "Pod") and not is_workload(obj)]
+    if not loaded.nodes:
         raise UsageError(f"there is no node in {', '.join(map(str, node_files))}")
-    _validate(found.nodes, NodeInfo)
-    _validate(found.pods, PodInfo)
-    known = {key_of(obj) for obj in found.others}
+    _validate(loaded.nodes, NodeInfo)
+    _validate(loaded.pods, PodInfo)
+    known = {key_of(obj) for obj in loaded.others}
     replaced: set[int] = set()  # by identity, because the new pods of a StatefulSet have the same names
-    for expansion in expand_workloads(list(filter(is_workload, objects)), found.pods, found.nodes):
-        found.pods += expansion.pods
-        found.others += [claim for claim in expansion.claims if key_of(claim) not in known]
-        found.notes.append(expansion.note)
+    for expansion in expand_workloads(list(filter(is_workload, objects)), loaded.pods, loaded.nodes):
+        loaded.pods += expansion.pods
+        loaded.others += [claim for claim in expansion.claims if key_of(claim) not in known]
+        loaded.notes.append(expansion.note)
         replaced.update(map(id, expansion.replaced))
-    found.pods = [pod for pod in found.pods if id(pod) not in replaced]
-    found.others = [_with_defaults(obj) for obj in found.others]
-    _set_priorities(found)
-    _assume_provisioning(found)
-    _note_unplaced_pods(found, reschedule)
-    return found
+    loaded.pods = [pod for pod in loaded.pods if id(pod) not in replaced]
+    loaded.others = [_with_defaults(obj) for obj in loaded.others]
+    _set_priorities(loaded)
+    _assume_provisioning(loaded)
+    _note_unplaced_pods(loaded, reschedule)
+    return loaded
 
 
 def _read(path: Path, kind: str) -> Objects:
@@ -79,7 +79,7 @@ def _read(path: Path, kind: str) -> Objects:
             objects += [{"kind": item_kind, "metadata": {}, **item} for item in document.get("items", ())]
             if "items" not in document:
                 objects.append({"kind": kind, **({"metadata": {}} if "kind" in document else {}), **document})
-        if not all(isinstance(part, str) for each in objects for part in key_of(each)):
+        if not all(isinstance(part, str) for obj in objects for part in key_of(obj)):
             raise UsageError(f"{path}: the kind, name and namespace of an object must be strings")
         return objects
     except OSError as cause:
@@ -90,7 +90,7 @@ def _read(path: Path, kind: str) -> Objects:
         raise UsageError(f"{path}: this is not a file of Kubernetes objects") from None
 
 
-def _select_objects(found: SimulationInput, node_files: list[Path], pod_files: list[Path]) -> Objects:
+def _select_objects(loaded: SimulationInput, node_files: list[Path], pod_files: list[Path]) -> Objects:
     """Returns the objects of all files, each once. Raises UsageError."""
     objects = [obj for path in node_files for obj in _read(path, "Node")]
     if pod_files:
@@ -101,7 +101,7 @@ def _select_objects(found: SimulationInput, node_files: list[Path], pod_files: l
             raise UsageError(f"{message}, only {contents}" if contents else message)
         keys = set(map(key_of, given))
         ignored = [obj for obj in objects if _has_pods(obj) and key_of(obj) not in keys]
-        found.note("ignored, because their file is given to --nodes but not to --pods", ignored)
+        loaded.note("ignored, because their file is given to --nodes but not to --pods", ignored)
         objects = [*(obj for obj in objects if not _has_pods(obj)), *given]
     unique: dict[tuple[str, Key] | int, Object] = {}
     replaced = []
@@ -111,7 +111,7 @@ def _select_objects(found: SimulationInput, node_files: list[Path], pod_files: l
         if unique.get(key, obj) != obj:
             replaced.append(obj)
         unique[key] = obj
-    found.note("defined more than once, and the last one is used", replaced)
+    loaded.note("defined more than once, and the last one is used", replaced)
     return list(unique.values())
 
 
@@ -136,16 +136,16 @@ def _with_defaults(obj: Object) -> Object:
     return {**obj, "metadata": {"uid": "-".join(key_of(obj)), **namespace, **obj["metadata"]}}
 
 
-def _set_priorities(found: SimulationInput) -> None:
+def _set_priorities(loaded: SimulationInput) -> None:
     """Gives pods the priority of their PriorityClass, as admission does, and removes the classes from `others`."""
-    given = [obj for obj in found.others if obj["kind"] == "PriorityClass"]
-    found.others = [obj for obj in found.others if obj["kind"] != "PriorityClass"]
+    given = [obj for obj in loaded.others if obj["kind"] == "PriorityClass"]
+    loaded.others = [obj for obj in loaded.others if obj["kind"] != "PriorityClass"]
     classes: dict[str, Object] = {name: {"value": value} for name, value in SYSTEM_PRIORITIES.items()}
-    classes |= {each["metadata"]["name"]: each for each in given}
-    defaults = [each for each in given if each.get("globalDefault")]
-    classes[""] = min(defaults, key=lambda each: each.get("value", 0), default={})
+    classes |= {priority_class["metadata"]["name"]: priority_class for priority_class in given}
+    defaults = [priority_class for priority_class in given if priority_class.get("globalDefault")]
+    classes[""] = min(defaults, key=lambda priority_class: priority_class.get("value", 0), default={})
     unknown: dict[str, Objects] = {}
-    for pod in found.pods:
+    for pod in loaded.pods:
         spec = pod.get("spec") or {}
         name = spec.get("priorityClassName") or ""
         if "priority" in spec:
@@ -157,13 +157,13 @@ def _set_priorities(found: SimulationInput) -> None:
         if policy := classes[name].get("preemptionPolicy"):
             spec.setdefault("preemptionPolicy", policy)
     for name, pods in unknown.items():
-        found.note(f'priority 0, because the PriorityClass "{name}" is not in the files', pods)
+        loaded.note(f'priority 0, because the PriorityClass "{name}" is not in the files', pods)
 
 
-def _assume_provisioning(found: SimulationInput) -> None:
+def _assume_provisioning(loaded: SimulationInput) -> None:
     """Removes the volumes of new PVCs from pods, unless the scheduler binds them. No PV controller runs offline."""
-    classes = {obj["metadata"]["name"]: obj for obj in found.others if obj["kind"] == "StorageClass"}
-    claims = {key_of(obj): obj for obj in found.others if obj["kind"] == "PersistentVolumeClaim"}
+    classes = {obj["metadata"]["name"]: obj for obj in loaded.others if obj["kind"] == "StorageClass"}
+    claims = {key_of(obj): obj for obj in loaded.others if obj["kind"] == "PersistentVolumeClaim"}
     assumed = {
         key: claim
         for key, claim in claims.items()
@@ -172,7 +172,7 @@ def _assume_provisioning(found: SimulationInput) -> None:
         and not waits_for_first_consumer(classes.get(storage_class_of(claim)))
     }
     has_all_claims = len(assumed) < len(claims)  # otherwise the files do not describe the cluster's storage
-    for pod in found.pods:
+    for pod in loaded.pods:
         _, namespace, pod_name = key_of(pod)
         for volume in list((pod.get("spec") or {}).get("volumes") or ()):
             name = pvc_name_of(volume, pod_name)
@@ -181,15 +181,15 @@ def _assume_provisioning(found: SimulationInput) -> None:
             if is_missing:
                 assumed[key] = {"kind": key[0], "metadata": {"namespace": namespace, "name": name}}
             if key in assumed:
-                pod["spec"] = {**pod["spec"], "volumes": [each for each in pod["spec"]["volumes"] if each != volume]}
-    found.note("assumed to get a volume on any node", list(assumed.values()))
+                pod["spec"] = {**pod["spec"], "volumes": [other for other in pod["spec"]["volumes"] if other != volume]}
+    loaded.note("assumed to get a volume on any node", list(assumed.values()))
 
 
-def _note_unplaced_pods(found: SimulationInput, reschedule: bool) -> None:
+def _note_unplaced_pods(loaded: SimulationInput, reschedule: bool) -> None:
     """Notes the pods that appear neither among the placements nor in the usage of a node."""
-    found.note("ignored, because they have finished", list(filter(is_finished, found.pods)))
+    loaded.note("ignored, because they have finished", list(filter(is_finished, loaded.pods)))
     if not reschedule:
-        names = {"", *(node["metadata"]["name"] for node in found.nodes)}
-        active = [pod for pod in found.pods if not is_finished(pod)]
+        names = {"", *(node["metadata"]["name"] for node in loaded.nodes)}
+        active = [pod for pod in loaded.pods if not is_finished(pod)]
         elsewhere = [pod for pod in active if ((pod.get("spec") or {}).get("nodeName") or "") not in names]
-        found.note("ignored, because their node is not in the files", elsewhere)
+        loaded.note("ignored, because their node is not in the files", elsewhere)

@@ -31,7 +31,10 @@ API_VERSIONS = {
 }
 """The kinds that are expanded."""
 MAX_PODS = 50_000
-"""The maximum number of pods that all workloads together expand into. More are a usage error."""
+"""The maximum number of pods that all workloads together expand into. More are a usage error.
+
+It is the largest number that benchmarks/ measures the scheduler with.
+"""
 REVISION = "simulated"
 """A placeholder for the hash of the pod template in the labels of pods."""
 
@@ -68,7 +71,7 @@ def expand_workloads(workloads: Objects, pods: Objects, nodes: Objects) -> list[
     """Returns the expansion of each workload, with DaemonSets first. `pods` exist already. Raises UsageError."""
     expander = _Expander(workloads, pods, nodes)
     expansions = []
-    for workload in sorted(workloads, key=lambda each: each["kind"] != "DaemonSet"):
+    for workload in sorted(workloads, key=lambda workload: workload["kind"] != "DaemonSet"):
         try:
             expansions.append(expander.expand(workload))
         except StatusError as cause:
@@ -82,7 +85,7 @@ class _Expander:
 
     def __init__(self, workloads: Objects, pods: Objects, nodes: Objects) -> None:
         self._nodes = nodes
-        self._keys = {key_of(each) for each in workloads}
+        self._keys = {key_of(workload) for workload in workloads}
         self._remaining_pods = MAX_PODS
         self._owned: dict[Key, Objects] = {}
         for obj in [*filter(is_active, pods), *workloads]:
@@ -92,7 +95,7 @@ class _Expander:
     def expand(self, given: Object) -> Expansion:
         workload, warnings = _decode(given)
         owned = self._owned.get(key_of(given), [])
-        existing = [each for each in owned if each["kind"] == "Pod"]
+        existing = [obj for obj in owned if obj["kind"] == "Pod"]
         if reason := self._find_skip_reason(workload, owned):
             return Expansion([], "; ".join([f"{describe(given)}: no new pods, because {reason}", *warnings]))
         replaced = tuple(existing) if _is_rollout(given, existing) else ()

@@ -113,14 +113,18 @@ def _with_omitted_count(table: Table, count: int) -> Group:
 
 async def _find_unready(objects_by_kind: dict[str, Objects], logs: CrashLogs) -> list[Problem]:
     """Returns the objects that are not ready. Only the logs of those that are shown are read."""
-    unready = [each for each in ReadinessExplainer(objects_by_kind).find_unready() if not each.obstacle.is_progressing]
+    unready = [
+        problem for problem in ReadinessExplainer(objects_by_kind).find_unready() if not problem.obstacle.is_progressing
+    ]
     await logs.load(unready[:MAX_UNREADY])
     return logs.annotate(unready)
 
 
 def _draw_unready(unready: list[Problem]) -> list[Text]:
     """Renders a line for each object that is not ready."""
-    lines = [Text(sanitize(str(each)), "red", no_wrap=True, overflow="ellipsis") for each in unready[:MAX_UNREADY]]
+    lines = [
+        Text(sanitize(str(problem)), "red", no_wrap=True, overflow="ellipsis") for problem in unready[:MAX_UNREADY]
+    ]
     return (
         [*lines, Text(f" … and {len(unready) - MAX_UNREADY} more: `apiserver why`", "dim")]
         if unready[MAX_UNREADY:]
@@ -160,7 +164,7 @@ def run_top(kubeconfig: Path | None, namespace: str | None) -> int:
         if "Pod" in rejected:
             raise rejected["Pod"]
         async with InformerFactory(client) as informers:
-            found = {
+            informer_by_kind = {
                 kind: informers.informer(resource, namespace="" if kind == "Node" else namespace or "")
                 for kind, resource in RESOURCES.items()
                 if kind not in rejected
@@ -169,7 +173,7 @@ def run_top(kubeconfig: Path | None, namespace: str | None) -> int:
             logs = CrashLogs(client)
 
             async def draw(health: Health, height: int) -> Group:
-                objects = {kind: each.list() for kind, each in found.items()}
+                objects = {kind: informer.list() for kind, informer in informer_by_kind.items()}
                 return _draw(health, await _find_unready(objects, logs), objects, height)
 
             console = new_console()

@@ -203,8 +203,8 @@ async def _bring_up(
                     echo(f"{name_of(obj)} applied")
             if options.node_count:
                 unready = await wait_workloads(client, applied)
-                for each in unready:
-                    echo(f"{name_of(each.object, each.kind)} is not ready: {each.obstacle}", file=sys.stderr)
+                for problem in unready:
+                    echo(f"{name_of(problem.object, problem.kind)} is not ready: {problem.obstacle}", file=sys.stderr)
             dashboard = await stack.enter_async_context(DashboardServer(client))
             async with _maybe_serve_test_api(cluster, options) as test_url:
                 addresses = Addresses(

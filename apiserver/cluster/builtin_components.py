@@ -24,7 +24,10 @@ if TYPE_CHECKING:
 
 NODES_AGENT = "kubelet/kvcluster"
 COLLECT_AFTER_S = 0.5
-"""The startup delay of the garbage collector controller. Its watches on every resource are half of the startup work."""
+"""The startup delay of the garbage collector controller. Its watches on every resource are half of the startup work.
+
+Most tests end earlier, and never pay for them. A longer delay keeps the dependents of a deleted object for longer.
+"""
 
 
 class ComponentSettings(NamedTuple):

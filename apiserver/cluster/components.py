@@ -20,9 +20,17 @@ from kvcluster.timing.clock import backoff_s
 log = logging.getLogger(__name__)
 
 INITIAL_BACKOFF_S = 1.0
+"""The delay before the first restart; it doubles with each failure. Without it, a component that fails at once would spin."""
 MAX_FAILURES = 5
+"""After this many failures in a row, a component stays down.
+
+The backoff then adds up to some seconds, which outlasts an election in the store but does not hide a bug for long.
+"""
 BACKOFF_RESET_S = 60.0
-"""A run of this length resets the failure count."""
+"""A run of this length resets the failure count.
+
+It is longer than all backoffs together, so only unrelated failures are forgiven.
+"""
 
 
 async def keep_running(name: str, run: Callable[[], Awaitable[None]], clock: TimerClock) -> None:

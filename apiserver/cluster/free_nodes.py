@@ -14,6 +14,7 @@ from kvcluster.cluster import ClusterError
 log = logging.getLogger(__name__)
 
 RETRY_S = 1.0
+"""The delay before an unreachable server is asked again. A server needs about that long to start."""
 
 
 async def find_free_nodes(client: Client, count: int, *, are_real: bool) -> int:

@@ -125,9 +125,9 @@ async def run_container(
                 PortMapping(container_port, host_port, host_ip="127.0.0.1")
                 for host_port, container_port in ports.items()
             ]
-            found = await runtime.pull_image(image)
+            pulled_image = await runtime.pull_image(image)
             sandbox = await runtime.run_sandbox(SandboxConfig(NAME, "default", uuid4().hex, NAME, logs, ports=mappings))
-            config = ContainerConfig(NAME, found, "log", args=command)
+            config = ContainerConfig(NAME, pulled_image, "log", args=command)
             container = await runtime.create_container(sandbox.id, config)
             exited = asyncio.create_task(_wait_exited(runtime, container))
             await runtime.start_container(container)
@@ -144,7 +144,7 @@ async def _wait_exited(runtime: Runtime, container_id: str) -> int:
     runtime.on_change = lambda _: changed.set()
     while True:
         changed.clear()
-        for each in await runtime.list_containers():
-            if each.id == container_id and each.state == "exited":
-                return each.exit_code
+        for container in await runtime.list_containers():
+            if container.id == container_id and container.state == "exited":
+                return container.exit_code
         await changed.wait()

@@ -44,15 +44,26 @@ from kvcluster.process.private_dir import PrivateDir
 from kvcluster.process.tasks import cancel_tasks
 
 GRACE_S = 1.5
+"""The time between SIGTERM and SIGKILL.
+
+The components stop one after the other, so a longer one delays Ctrl-C several times over.
+"""
 READY_S = 120.0
 """The startup timeout of the API server and the store. It matters only for hangs: exits are detected at once."""
 USAGE_EXIT_CODE = 2
 """The exit code of `apiserver serve` for an invalid flag."""
 POLL_S = 0.05
+"""The interval of the checks during startup. It is small beside the start of a Python process, which it prolongs."""
 MEMBER_CHECK_S = 0.5
-"""Interval of the liveness checks of the store's members."""
+"""Interval of the liveness checks of the store's members.
+
+It is half of etcd's default election timeout, so an exit is known before the failover.
+"""
 ALARMS_S = 2.0
-"""Interval of the checks for alarms and full disks."""
+"""Interval of the checks for alarms and full disks.
+
+An alarm lasts until it is disarmed, so a longer interval only logs it later.
+"""
 
 log = logging.getLogger(__name__)
 
@@ -105,10 +116,10 @@ async def _log_alarms(store: ProcessCluster) -> None:
     while True:
         await asyncio.sleep(ALARMS_S)
         rows = await store.status()
-        found = describe_disks(rows) + describe_alarms(rows)
-        if found != logged and any(row.id for row in rows):  # if no member responds, the alarms are unknown
-            log.warning("%s", "; ".join(found) or "the store's alarms have cleared")
-            logged = found
+        alarms = describe_disks(rows) + describe_alarms(rows)
+        if alarms != logged and any(row.id for row in rows):  # if no member responds, the alarms are unknown
+            log.warning("%s", "; ".join(alarms) or "the store's alarms have cleared")
+            logged = alarms
 
 
 class SupervisedCluster:
@@ -232,7 +243,7 @@ class SupervisedCluster:
             if self._nodes:
                 nodes = ["--first", "0", "--count", str(self._nodes), "--runtime", self._runtime]
                 nodes += ["--host="]  # no TCP address: the API server uses the kubelets' Unix sockets
-                nodes += [f"--devices={each}" for each in self._devices]
+                nodes += [f"--devices={source}" for source in self._devices]
                 self._supervise("nodes", *nodes, f"--control-socket={self._socket('nodes')}")
         except BaseException:
             await self.stop()
@@ -324,9 +335,9 @@ class SupervisedCluster:
                 if server.process.returncode is not None:
                     raise ProcessFailed(f"{server.name} exited:\n{server.tail()}")
                 lines = server.log.read_text().splitlines()
-                found = [line.split()[-1] for line in lines if line.startswith("serving on ")]
-                if found and await self._responds():
-                    return found[0]
+                urls = [line.split()[-1] for line in lines if line.startswith("serving on ")]
+                if urls and await self._responds():
+                    return urls[0]
                 await asyncio.sleep(POLL_S)
 
     def _signing_args(self) -> list[str]:
@@ -400,7 +411,7 @@ class SupervisedCluster:
             await child.process.wait()
             return
         names = [member.name for member in self.store.members]
-        remaining = sum(self.store.is_running(each) for each in names if each != name)
+        remaining = sum(self.store.is_running(member) for member in names if member != name)
         if not self._data_dir and remaining <= len(names) // 2:
             raise ValueError(
                 f"without {name} the data of the store, which is in memory, would be lost; pause {name} instead"

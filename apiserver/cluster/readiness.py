@@ -20,7 +20,11 @@ from apiserver.controllers import Controller
 from apiserver.nodes.simulated import DeviceSource
 
 STALL_S = 60.0
-"""How long to wait without progress before giving up. In total, thousands of nodes may take minutes."""
+"""How long to wait without progress before giving up. In total, thousands of nodes may take minutes.
+
+Registering one node takes milliseconds, so a minute without progress is a failure even on a busy host. Then
+TimeoutError is raised.
+"""
 
 
 @asynccontextmanager
@@ -90,10 +94,10 @@ async def wait_devices(client: Client, count: int, devices: DeviceSource) -> Non
         report_progress(len(slices))
         if len(slices) < len(specs):
             return False
-        found = [(each["spec"]["driver"], each["spec"]["pool"]) for each in slices]
-        present = Counter((driver, pool["name"]) for driver, pool in found)
+        published = [(resource_slice["spec"]["driver"], resource_slice["spec"]["pool"]) for resource_slice in slices]
+        present = Counter((driver, pool["name"]) for driver, pool in published)
         complete = {
-            (driver, pool["name"]) for driver, pool in found
+            (driver, pool["name"]) for driver, pool in published
             if present[driver, pool["name"]] == pool["resourceSliceCount"]
         }  # fmt: skip
         return pools <= complete

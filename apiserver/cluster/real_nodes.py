@@ -29,6 +29,7 @@ from kvcluster.process.private_dir import PrivateDir
 log = logging.getLogger(__name__)
 
 CHECK_S = 1.0
+"""The interval of the check that the pod network runs. Its end is fatal, so a longer one only reports it later."""
 RESTART_S = 10.0
 """The delay before a failed kubelet is restarted: RestartSec of kubeadm's systemd unit."""
 SERVICES = ServiceNetwork()

@@ -68,7 +68,7 @@ class ClusterSnapshots:
         # Custom controllers may hold arbitrary state, and real nodes have processes and files.
         settings = components.settings
         self._is_tracked = settings.runtime == "simulated" and all(
-            isinstance(each, str) for each in settings.controllers or ()
+            isinstance(controller, str) for controller in settings.controllers or ()
         )
 
     def mark_changed(self) -> None:

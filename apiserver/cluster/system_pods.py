@@ -26,7 +26,10 @@ log = logging.getLogger(__name__)
 
 NAMESPACE = "kube-system"
 CHECK_S = 5.0
-"""The interval at which the pods are reconciled with the components."""
+"""The interval at which the pods are reconciled with the components.
+
+Each check queries all members of the store, so a shorter one makes an idle cluster use more CPU.
+"""
 MIRROR_VALUE = "kvcluster"
 """The value of the mirror pod annotation that distinguishes these pods from the mirror pods of kubelets."""
 HEALTHY_ROLES = ("leader", "follower", "learner")
@@ -45,12 +48,12 @@ class SystemPod(NamedTuple):
 async def find_system_pods(client: Client, node: str) -> list[SystemPod]:
     """Returns a desired pod for each current component. Raises StatusError."""
     state = await client.raw("/kvcluster/members")
-    found = [(f"etcd-{each['name']}", "etcd", each["role"] in HEALTHY_ROLES) for each in state["members"]]
+    states = [(f"etcd-{member['name']}", "etcd", member["role"] in HEALTHY_ROLES) for member in state["members"]]
     components = {"kube-apiserver": "", "kube-controller-manager": "controllers", "kube-scheduler": "scheduler"}
-    found += [(f"{name}-{node}", name, component not in state["stopped"]) for name, component in components.items()]
+    states += [(f"{name}-{node}", name, component not in state["stopped"]) for name, component in components.items()]
     pods = [
         SystemPod(name, component, {"component": component, "tier": "control-plane"}, is_healthy)
-        for name, component, is_healthy in found
+        for name, component, is_healthy in states
     ]
     with ignoring("NotFound"):
         service = await client.get("services", DNS, NAMESPACE)
@@ -95,18 +98,18 @@ async def update_system_pods(client: Client) -> None:
         return  # the garbage collector deletes the pods with their node
     desired = await find_system_pods(client, node["metadata"]["name"])
     for name, old in existing.items():
-        if is_deleting(old) or name not in [each.name for each in desired]:
+        if is_deleting(old) or name not in [wanted.name for wanted in desired]:
             with ignoring("NotFound"):
                 await client.delete("pods", name, NAMESPACE, grace_period_s=0)
-    for each in desired:
-        pod = existing.get(each.name)
+    for system_pod in desired:
+        pod = existing.get(system_pod.name)
         if pod is None or is_deleting(pod):
-            pod = await client.create("pods", _build(each, node))
+            pod = await client.create("pods", _build(system_pod, node))
         before = pod.get("status") or {}
-        status = _build_status(each, pod, node)
+        status = _build_status(system_pod, pod, node)
         preserve_timestamps(status, before)
         if any(before.get(field) != value for field, value in status.items()):
-            await client.patch_status("pods", each.name, {"status": status}, NAMESPACE, patch_type="merge")
+            await client.patch_status("pods", system_pod.name, {"status": status}, NAMESPACE, patch_type="merge")
 
 
 async def _find_node(client: Client, present: set[str]) -> Object | None:
@@ -117,17 +120,21 @@ async def _find_node(client: Client, present: set[str]) -> Object | None:
     nodes, _ = await client.list_all("nodes")
     # Skip external nodes, because a kubelet deletes mirror pods that it has not created.
     nodes = [node for node in nodes if not is_external_node(node)]
-    return min(nodes, key=lambda each: (len(each["metadata"]["name"]), each["metadata"]["name"]), default=None)
+    return min(nodes, key=lambda node: (len(node["metadata"]["name"]), node["metadata"]["name"]), default=None)
 
 
-def _build(each: SystemPod, node: Object) -> Object:
+def _build(system_pod: SystemPod, node: Object) -> Object:
     owner = {"apiVersion": "v1", "kind": "Node", "name": node["metadata"]["name"], "uid": node["metadata"]["uid"]}
-    container = {"name": each.component, "image": MIRROR_VALUE, "resources": {"requests": {"cpu": "0", "memory": "0"}}}
+    container = {
+        "name": system_pod.component,
+        "image": MIRROR_VALUE,
+        "resources": {"requests": {"cpu": "0", "memory": "0"}},
+    }
     return {
         "metadata": {
-            "name": each.name,
+            "name": system_pod.name,
             "namespace": NAMESPACE,
-            "labels": each.labels,
+            "labels": system_pod.labels,
             "annotations": {MIRROR: MIRROR_VALUE},
             "ownerReferences": [{**owner, "controller": True}],
         },
@@ -141,20 +148,22 @@ def _build(each: SystemPod, node: Object) -> Object:
     }
 
 
-def _build_status(each: SystemPod, pod: Object, node: Object) -> Object:
+def _build_status(system_pod: SystemPod, pod: Object, node: Object) -> Object:
     created = pod["metadata"]["creationTimestamp"]
     stopped = {"waiting": {"reason": "Stopped", "message": "`apiserver start` starts it again"}}
     container = {
-        "name": each.component,
+        "name": system_pod.component,
         "image": MIRROR_VALUE,
         "imageID": "",
-        "ready": each.is_ready,
-        "started": each.is_ready,
+        "ready": system_pod.is_ready,
+        "started": system_pod.is_ready,
         "restartCount": 0,
-        "state": {"running": {"startedAt": created}} if each.is_ready else stopped,
+        "state": {"running": {"startedAt": created}} if system_pod.is_ready else stopped,
     }
-    unready = () if each.is_ready else (each.component,)
-    addresses = [each["address"] for each in node["status"].get("addresses") or () if each["type"] == "InternalIP"]
+    unready = () if system_pod.is_ready else (system_pod.component,)
+    addresses = [
+        address["address"] for address in node["status"].get("addresses") or () if address["type"] == "InternalIP"
+    ]
     ip_fields = {"hostIP": addresses[0], "podIP": addresses[0], "podIPs": [{"ip": addresses[0]}]} if addresses else {}
     now = format_time(time.time())
     conditions = build_pod_conditions(pod, "Running", now, has_sandbox=True, uninitialized=(), unready=unready)

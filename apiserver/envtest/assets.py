@@ -24,6 +24,7 @@ from apiserver.envtest import placeholder
 from kvcluster.process.user_files import read_file
 
 HASH_DIGITS = 12
+"""48 bits, as in a short image ID. A collision among the few directories of one user is out of reach."""
 
 SERVER_SCRIPT = """\
 #!/bin/sh

@@ -38,6 +38,7 @@ MAX_DATA_DIR_BYTES = 90
 """The maximum length of the data directory's path. The path of a Unix socket may have only 103 bytes on macOS."""
 CHUNK_BYTES = 65536
 PARENT_POLL_S = 1.0
+"""An orphan outlives envtest by at most this time. envtest gives its binaries no pipe, so they must poll."""
 MEMBER_COMMAND = "serve"
 """The first argument of a process that has replaced a placeholder. It must still exit with envtest."""
 

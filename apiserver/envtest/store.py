@@ -22,6 +22,7 @@ from kvcluster.raft import chunks_of
 from kvcluster.timing.virtual_clock import Time
 
 PROBE_TIMEOUT_S = 10.0
+"""Half of envtest's default start timeout. Without a response by then, the server treats the address as a real etcd."""
 MEMBER_SEED = 0
 """The seed of the member's ID. It is fixed, because the saved state contains that ID."""
 
@@ -43,10 +44,10 @@ async def claim_data_dir(etcd_servers: Sequence[str]) -> Path | None:
             writer.close()
     except (OSError, EOFError, ValueError, OverflowError):
         return None  # the store's client reports the error
-    found = re.search(DATA_DIR_HEADER + rb": ([0-9a-f]+)", head)
-    if found is None:
+    match = re.search(DATA_DIR_HEADER + rb": ([0-9a-f]+)", head)
+    if match is None:
         return None
-    data_dir = Path(os.fsdecode(bytes.fromhex(found[1].decode())))
+    data_dir = Path(os.fsdecode(bytes.fromhex(match[1].decode())))
     return None if try_lock(data_dir) is None else data_dir
 
 

@@ -41,8 +41,8 @@ class _Values(NamedTuple):
     fixed: Counter[str]
     varying: int | None
 
-    def accepts(self, found: Counter[str]) -> bool:
-        return found >= self.fixed and self.varying in (None, found.total() - self.fixed.total())
+    def accepts(self, actual: Counter[str]) -> bool:
+        return actual >= self.fixed and self.varying in (None, actual.total() - self.fixed.total())
 
 
 class _Group(NamedTuple):
@@ -72,10 +72,10 @@ class ExpectedState:
         self._masks = masks or Masks()
         self._patterns = learn_patterns(references)
         self._references = [FlatState(state, self._patterns, self._masks) for state in references]
-        self._written: set[ObjectName] = set().union(*(each.written for each in self._references))
+        self._written: set[ObjectName] = set().union(*(reference.written for reference in self._references))
         self._groups: dict[ObjectName, _Group] = {}
         for name in sorted(self._written):
-            counts = [len(each.groups.get(name, ())) for each in self._references]
+            counts = [len(reference.groups.get(name, ())) for reference in self._references]
             if len(set(counts)) > 1:
                 raise ReferencesDisagreeError(
                     f"the reference runs disagree: they end with {', '.join(map(str, counts))} of {name}; "
@@ -88,10 +88,10 @@ class ExpectedState:
         run = FlatState(state, self._patterns, self._masks)
         lines = [str(copy) for copy in self._copies if copy.is_broken(run)]
         for name in sorted(self._written | run.written, key=_sort_key):
-            expected, found = (len(each.groups.get(name, ())) for each in (self._references[0], run))
-            if expected != found:
-                lines.append(self._describe_count(name, run, expected, found))
-            elif found:
+            expected, actual = (len(flat_state.groups.get(name, ())) for flat_state in (self._references[0], run))
+            if expected != actual:
+                lines.append(self._describe_count(name, run, expected, actual))
+            elif actual:
                 lines += self._compare_fields(name, run)
         return lines
 
@@ -104,24 +104,24 @@ class ExpectedState:
         run = FlatState(state, self._patterns, self._masks)
         lines = []
         for name in sorted(run.written, key=_sort_key):
-            for verb, found, usual in (
-                ("deleted", run.deletes[name], {each.deletes[name] for each in self._references}),
-                ("created", run.creates[name], {each.creates[name] for each in self._references}),
+            for verb, actual, usual in (
+                ("deleted", run.deletes[name], {reference.deletes[name] for reference in self._references}),
+                ("created", run.creates[name], {reference.creates[name] for reference in self._references}),
             ):
-                if len(usual) == 1 and found > (expected := usual.pop()):
+                if len(usual) == 1 and actual > (expected := usual.pop()):
                     how = (
-                        f" {_format_count(found)} instead of {_format_count(expected)}"
+                        f" {_format_count(actual)} instead of {_format_count(expected)}"
                         if expected
                         else ", but should not have been"
                     )
                     lines.append(f"{name} was {verb}{how}")
         return lines
 
-    def _describe_count(self, name: ObjectName, run: FlatState, expected: int, found: int) -> str:
-        if not found:
+    def _describe_count(self, name: ObjectName, run: FlatState, expected: int, actual: int) -> str:
+        if not actual:
             return f"{name} is missing"
         if expected:
-            return f"{name} exists {_format_count(found)} instead of {_format_count(expected)}"
+            return f"{name} exists {_format_count(actual)} instead of {_format_count(expected)}"
         metadata = run.groups[name][0]["metadata"]
         if "deletionTimestamp" in metadata and metadata.get("finalizers"):
             return f"{name} remains: its deletion waits for the finalizer {', '.join(metadata['finalizers'])}"
@@ -130,7 +130,7 @@ class ExpectedState:
     def _expected_group(self, name: ObjectName) -> _Group:
         """Returns the fields common to all references. They are computed on demand, because most objects are never written."""
         if name not in self._groups:
-            runs = [each.fields(name) for each in self._references]
+            runs = [reference.fields(name) for reference in self._references]
             paths = {path for run in runs for path in run}
             values = {path: self._expect_values([run.get(path, []) for run in runs]) for path in paths}
             self._groups[name] = _Group(values, _find_open_paths(runs))
@@ -140,7 +140,7 @@ class ExpectedState:
         fixed = reduce(and_, map(_count_values, runs))
         del fixed[OUTDATED]  # the operator does not maintain this observedGeneration
         for field in runs[0]:
-            if all(field.original in each.state.versions for each in self._references):
+            if all(field.original in reference.state.versions for reference in self._references):
                 del fixed[field.value]  # a copy of a resourceVersion, on which the references agree by chance
         varying = {len(fields) - fixed.total() for fields in runs}
         return _Values(fixed, varying.pop() if len(varying) == 1 else None)
@@ -150,21 +150,21 @@ class ExpectedState:
         usual = {path for path, values in group.values.items() if values.fixed or values.varying}
         lines = []
         for path in sorted({*group.values, *fields}):
-            found = _count_values(fields.get(path, ()))
+            actual = _count_values(fields.get(path, ()))
             is_open = not group.open_paths.isdisjoint(_prefixes(path))
             expected = group.values.get(path, _Values(Counter(), None if is_open else 0))
-            if expected.accepts(found):
+            if expected.accepts(actual):
                 continue
             if path == DELETION:
-                lines.append(f"{name} is {'still' if found else 'not'} being deleted")
-            elif not found:
+                lines.append(f"{name} is {'still' if actual else 'not'} being deleted")
+            elif not actual:
                 lines.append(f"{name}: {_outermost_absent(path, fields)} is missing")
             elif path not in usual and (added := _outermost_absent(path, usual)) != path and added.endswith("]"):
                 lines.append(f"{name}: {added} is set, but should not be")
             elif self._is_secret(name, path, run):
                 lines.append(f"{name}: {path} {'has another value' if path in usual else 'is set, but should not be'}")
             else:
-                lines.append(f"{name}: {path.removesuffix('[]')} {_describe_values(expected, found)}")
+                lines.append(f"{name}: {path.removesuffix('[]')} {_describe_values(expected, actual)}")
         return list(dict.fromkeys(lines))
 
     def _is_secret(self, name: ObjectName, path: str, run: FlatState) -> bool:
@@ -172,11 +172,11 @@ class ExpectedState:
         if is_secret(run.groups[name][0]) and path.startswith(("data", "metadata.annotations")):
             return True
         values = [
-            (each, str(field.original))
-            for each in (run, *self._references)
-            for field in each.fields(name).get(path, ())
+            (flat_state, str(field.original))
+            for flat_state in (run, *self._references)
+            for field in flat_state.fields(name).get(path, ())
         ]
-        return any(each.state.redact(value) != value for each, value in values)
+        return any(flat_state.state.redact(value) != value for flat_state, value in values)
 
 
 def _sort_key(name: ObjectName) -> tuple[bool, ObjectName]:
@@ -199,27 +199,29 @@ def _prefixes(path: str) -> list[str]:
 
 def _outermost_absent(path: str, paths: Iterable[str]) -> str:
     """Returns the shortest prefix of a path under which none of `paths` lies."""
-    present = {prefix for each in paths for prefix in _prefixes(each)}
+    present = {prefix for other_path in paths for prefix in _prefixes(other_path)}
     return next((prefix for prefix in _prefixes(path) if prefix not in present), path)
 
 
 def _find_open_paths(runs: Sequence[Collection[str]]) -> set[str]:
     """Returns the maps and lists in which each reference has a key that the others lack."""
-    found = []
+    open_paths = []
     for run in runs:
         others = {prefix for other in runs if other is not run for path in other for prefix in _prefixes(path)}
         shared = ([prefix for prefix in _prefixes(path) if prefix in others] for path in run if path not in others)
-        found.append({prefixes[-1] for prefixes in shared if prefixes})
-    return set.intersection(*found)
+        open_paths.append({prefixes[-1] for prefixes in shared if prefixes})
+    return set.intersection(*open_paths)
 
 
-def _describe_values(expected: _Values, found: Counter[str]) -> str:
+def _describe_values(expected: _Values, actual: Counter[str]) -> str:
     """Describes how the values at a path are wrong, such as "is 2 instead of 3"."""
-    missing, extra = (truncate(", ".join(sorted(each))) for each in (expected.fixed - found, found - expected.fixed))
+    missing, extra = (
+        truncate(", ".join(sorted(values))) for values in (expected.fixed - actual, actual - expected.fixed)
+    )
     if missing:
         return f"is {extra} instead of {missing}" if extra else f"lacks {missing}"
     if expected.varying:
-        return f"has {found.total()} values instead of {expected.fixed.total() + expected.varying}"
+        return f"has {actual.total()} values instead of {expected.fixed.total() + expected.varying}"
     return f"also has {extra}" if expected.fixed else f"is {extra}, but should not be set"
 
 

@@ -52,9 +52,9 @@ class Copy(NamedTuple):
 def find_copies(references: Sequence[FlatState], names: Iterable[ObjectName]) -> list[Copy]:
     """Returns the copies among the fields of these objects. Each field has at most one source; Secrets are preferred."""
     random = {}
-    for name in sorted(names, key=lambda each: (each.kind != "Secret", each)):
+    for name in sorted(names, key=lambda candidate: (candidate.kind != "Secret", candidate)):
         for path in references[0].fields(name):
-            values = [Location(name, path).read(each) for each in references]
+            values = [Location(name, path).read(reference) for reference in references]
             if all(values) and len(set(values)) == len(values) > 1:
                 random[Location(name, path)] = values
     copies: dict[Location, Copy] = {}
@@ -69,5 +69,7 @@ def find_copies(references: Sequence[FlatState], names: Iterable[ObjectName]) ->
 
 def _contains(copy: str, value: str) -> bool:
     data = value.encode(errors="replace")
-    checksums = (hashlib.new(each, data, usedforsecurity=False).hexdigest()[:MIN_RANDOM_CHARS] for each in CHECKSUMS)
+    checksums = (
+        hashlib.new(algorithm, data, usedforsecurity=False).hexdigest()[:MIN_RANDOM_CHARS] for algorithm in CHECKSUMS
+    )
     return any(form in copy for form in (value, base64.b64encode(data).decode(), *checksums))

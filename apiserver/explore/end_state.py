@@ -77,7 +77,7 @@ class EndState:
         A value that is also the name of an object, as the name of a database often is, is not treated as a secret.
         """
         names = {name.name for name, _ in self.all_objects()}
-        for secret in sorted((each for each in self.secrets - names if each in text), key=len, reverse=True):
+        for secret in sorted((secret for secret in self.secrets - names if secret in text), key=len, reverse=True):
             pattern = re.escape(secret)
             text = re.sub(pattern if len(secret) >= LONG_SECRET_CHARS else rf"(?<!\w){pattern}(?!\w)", REDACTED, text)
         return text
@@ -100,8 +100,8 @@ class StateRecorder:
     async def __aenter__(self) -> StateRecorder:
         initial = await self._store.range(b"\0", b"\0")
         for kv in initial.kvs:
-            if found := _decode(kv.value):
-                self._put(*found, kv.mod_revision)
+            if decoded := _decode(kv.value):
+                self._put(*decoded, kv.mod_revision)
         self._revision = initial.revision
         self._watcher = await self._store.watch(b"\0", b"\0", start_revision=initial.revision + 1, prev_kv=True)
         self._following = asyncio.create_task(self._follow(self._watcher))
@@ -139,15 +139,15 @@ class StateRecorder:
 
     def _record(self, event: Event) -> None:
         kv = event.prev_kv if event.is_delete else event.kv
-        found = None if kv is None else _decode(kv.value)
-        if found is None:
+        decoded = None if kv is None else _decode(kv.value)
+        if decoded is None:
             return
-        name, obj = found
+        name, obj = decoded
         state = self._state
         state.written.add(name)
         if event.is_delete:
             state.objects.pop(name, None)
-            state.deleted.append(found)
+            state.deleted.append(decoded)
             return
         if event.kv.version == 1:
             state.creates[name] += 1

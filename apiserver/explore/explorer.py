@@ -32,8 +32,15 @@ from apiserver.testing.sync import LocalCluster
 from kvcluster.security.pki import make_kubeconfig_key
 
 REFERENCES = 3
+"""The number of runs without a fault.
+
+Two could agree on a varying value by chance, which would cause a false alarm; each further one costs a run.
+"""
 SUSPECT_S = 5.0
-"""Once a run has waited this long, its confirmation run starts in parallel, so that their `patience` timeouts overlap."""
+"""Once a run has waited this long, its confirmation run starts in parallel, so that their `patience` timeouts overlap.
+
+It is twice BRIEF_S. An earlier start wastes runs on operators that recover after a short backoff.
+"""
 PORT_NOTE = (
     "The operator listens on a fixed port, so runs had to wait sequentially. "
     "Write {port} in its command to let them wait in parallel."
@@ -63,15 +70,15 @@ def explore(
     with show_progress() as on_progress, ClusterPool(kube, jobs) as pool:
         references = _run_references(pool, subject)
         try:
-            expected = ExpectedState([each.state for each in references], checked_masks)
+            expected = ExpectedState([reference.state for reference in references], checked_masks)
         except ReferencesDisagreeError as error:
             raise ExplorationError(str(error)) from None
-        plan = plan_faults([each.trace for each in references], FAULT_KINDS if ids else kinds)
+        plan = plan_faults([reference.trace for reference in references], FAULT_KINDS if ids else kinds)
         plan = select_faults(plan, ids) if ids else plan
-        profile = OperatorProfile.merge([each.profile for each in references])
+        profile = OperatorProfile.merge([reference.profile for reference in references])
         schedule = _Schedule(pool, lambda fault: FaultRun(pool.find_cluster(), subject, fault, expected, profile), jobs)
         runs = schedule.run(plan, on_progress)
-    exploration = Exploration([each.run for each in references], runs, monotonic() - began_s, schedule.notes)
+    exploration = Exploration([reference.run for reference in references], runs, monotonic() - began_s, schedule.notes)
     if check and exploration.alarms:
         raise AssertionError(f"the operator fails under faults\n\n{format_report(exploration)}")
     return exploration
@@ -98,7 +105,7 @@ def _check_subject(
 
 def _check_kinds(faults: Collection[FaultKind] | None) -> list[str]:
     kinds = _as_list(FAULT_KINDS if faults is None else faults)
-    unknown = [each for each in kinds if each not in FAULT_KINDS]
+    unknown = [kind for kind in kinds if kind not in FAULT_KINDS]
     if unknown or not kinds:
         given = unknown[0] if unknown else faults
         raise ValueError(f"faults {given!r}: expected one or more of {', '.join(map(repr, FAULT_KINDS))}")
@@ -108,10 +115,10 @@ def _check_kinds(faults: Collection[FaultKind] | None) -> list[str]:
 def _check_ids(only: str | Sequence[str]) -> list[str]:
     """Rejects malformed run ids. The others can be validated only after the reference runs."""
     ids = _as_list(only)
-    for each in ids:
-        kind, _, place = each.partition(":")
+    for run_id in ids:
+        kind, _, place = run_id.partition(":")
         if kind not in FAULT_KINDS or not place:
-            raise ValueError(f"only {each!r}: expected the id of a run, such as kill:create:secrets:blog:1")
+            raise ValueError(f"only {run_id!r}: expected the id of a run, such as kill:create:secrets:blog:1")
     return ids
 
 
@@ -123,7 +130,7 @@ def _run_references(pool: ClusterPool, subject: Subject) -> list[Reference]:
             pool.start(ReferenceRun(pool.find_cluster(), subject))
             started += 1
         references += [future.result() for _, future in pool.collect()]
-    if not any(is_write(request) for each in references for request in each.run.requests):
+    if not any(is_write(request) for reference in references for request in reference.run.requests):
         raise ExplorationError(
             "the operator wrote nothing in the reference runs; the scenario must change objects that it manages, "
             "through the cluster that it receives as its argument"
@@ -142,7 +149,7 @@ class _Case:
     @property
     def outcome(self) -> Run | None:
         """The final result; None while a run is still needed."""
-        failures = [each for each in self.results if each.verdict in FAILURES]
+        failures = [run for run in self.results if run.verdict in FAILURES]
         if len(failures) == len(self.results):
             return failures[0] if len(failures) > 1 else None
         return failures[0]._replace(verdict="unconfirmed") if failures else self.results[0]
@@ -197,7 +204,7 @@ class _Schedule:
         return next((case for case in self._begun if case.needs_run), None)
 
     def _record(self, run: BaseRun, future: Future[Run]) -> None:
-        case = next(each for each in self._begun if run in each.running)
+        case = next(case for case in self._begun if run in case.running)
         case.running.remove(run)
         try:
             case.results.append(future.result())

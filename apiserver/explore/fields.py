@@ -57,7 +57,11 @@ class FlatState:
         self._fields: dict[ObjectName, dict[str, list[Field]]] = {}
         self._names = StableNames(state, patterns)
         stable = {name: self._names.translate(name) for name, _ in state.all_objects()}
-        kept = {name: each for name, each in stable.items() if not (masks.covers(name) or masks.covers(each))}
+        kept = {
+            name: stable_name
+            for name, stable_name in stable.items()
+            if not (masks.covers(name) or masks.covers(stable_name))
+        }
         self.written = {kept[name] for name in state.written if name in kept}
         self.creates = Counter(kept[name] for name in state.creates.elements() if name in kept)
         self.deletes = Counter(kept[name] for name, _ in state.deleted if name in kept)
@@ -79,7 +83,7 @@ class FlatState:
         return self._fields[name]
 
     def _read_fields(self, name: ObjectName) -> dict[str, list[Field]]:
-        found = defaultdict(list)
+        fields_by_path = defaultdict(list)
         for obj in self.groups.get(name, ()):
             if is_secret(obj):
                 obj = {**obj, "data": {key: decode_secret(value) for key, value in (obj.get("data") or {}).items()}}
@@ -90,20 +94,20 @@ class FlatState:
                     value = CURRENT if original == obj["metadata"].get("generation") else OUTDATED
                 else:
                     value = self._format(original)
-                found[path].append(Field(value, original))
-        return dict(found)
+                fields_by_path[path].append(Field(value, original))
+        return dict(fields_by_path)
 
     def _flatten(self, value: Any, path: str) -> Iterator[tuple[str, Any]]:
         """Yields the path and the value of each scalar. Null counts as absent."""
         if is_ignored(path):
             return
         if isinstance(value, dict):
-            for key, each in value.items():
-                yield from self._flatten(each, join_path(path, self._mask(key)))
+            for key, member in value.items():
+                yield from self._flatten(member, join_path(path, self._mask(key)))
         elif isinstance(value, list):
             for item in value:
                 keys = (item.get(key) for key in LIST_KEYS) if isinstance(item, dict) else ()
-                key = next((each for each in keys if isinstance(each, str)), "")
+                key = next((candidate for candidate in keys if isinstance(candidate, str)), "")
                 yield from self._flatten(item, f"{path}[{self._mask(key)}]")
         elif value is not None:
             yield path, value
@@ -117,8 +121,8 @@ class FlatState:
         text = mask_credentials(text)
         if self._nodes is not None:
             text = self._nodes.sub("<node>", text)
-        text = UID.sub(lambda found: self._describe("uid", found[0]), text)
-        text = ADDRESS.sub(lambda found: self._describe("address", found[0]), text)
+        text = UID.sub(lambda match: self._describe("uid", match[0]), text)
+        text = ADDRESS.sub(lambda match: self._describe("address", match[0]), text)
         return self._names.replace_in(mask_times(text))
 
     def _describe(self, what: str, value: str) -> str:
@@ -132,7 +136,7 @@ def _addresses(obj: Object) -> list[str]:
         return []
     spec, status = obj.get("spec") or {}, obj.get("status") or {}
     if obj["kind"] == "Pod" and status.get("phase") == "Running" and not spec.get("hostNetwork"):
-        return [each["ip"] for each in status.get("podIPs") or ()]
+        return [pod_ip["ip"] for pod_ip in status.get("podIPs") or ()]
     return spec.get("clusterIPs") or [] if obj["kind"] == "Service" else []
 
 

@@ -48,7 +48,10 @@ _LONG_NUMBER = re.compile(r"(?<![0-9A-Za-z.])\d{8,19}(?:\.\d+)?(?![0-9A-Za-z])")
 _UNITS_PER_S = (1 / 60, 1, 1e3, 1e6, 1e9)
 """The units in which times since the epoch are written. The names of a CronJob's Jobs have minutes."""
 _NEAR_S = 400 * 86_400
-"""A number is treated as a timestamp if it is this close to the present. Scenarios can advance the clock."""
+"""A number is treated as a timestamp if it is this close to the present. Scenarios can advance the clock.
+
+It covers a certificate or token that expires in a year. A time further away is compared like any number.
+"""
 _PEM = re.compile(r"-----BEGIN ([A-Z ]+)-----[^-]+-----END \1-----")
 _TOKEN_VOLUME = re.compile(r"(?<=kube-api-access-)\w{5}")
 _MASK = re.compile(r"(?:(?P<kind>[\w*-]+)(?:/(?P<name>[^\s:/]+)(?::|$)|:))?(?P<field>(?:[\w*-]+|\.|\[[^\]]*\])*)")
@@ -63,16 +66,16 @@ def is_ignored(path: str) -> bool:
 def mask_times(text: str, placeholder: str = "<time>") -> str:
     """Replaces timestamps, and numbers that are a time since the epoch."""
 
-    def mask_number(found: re.Match[str]) -> str:
-        is_time = any(abs(float(found[0]) / units - time.time()) < _NEAR_S for units in _UNITS_PER_S)
-        return placeholder if is_time else found[0]
+    def mask_number(match: re.Match[str]) -> str:
+        is_time = any(abs(float(match[0]) / units - time.time()) < _NEAR_S for units in _UNITS_PER_S)
+        return placeholder if is_time else match[0]
 
     return _LONG_NUMBER.sub(mask_number, _TIME.sub(placeholder, text))
 
 
 def mask_credentials(text: str) -> str:
     """Replaces certificates and keys, which differ between clusters, and the random name of a pod's token volume."""
-    return _TOKEN_VOLUME.sub("*", _PEM.sub(lambda found: f"<{found[1].lower()}>", text))
+    return _TOKEN_VOLUME.sub("*", _PEM.sub(lambda match: f"<{match[1].lower()}>", text))
 
 
 class _Mask(NamedTuple):
@@ -107,13 +110,13 @@ class Masks:
 
 
 def _parse(mask: str) -> _Mask:
-    found = _MASK.fullmatch(mask) if isinstance(mask, str) else None
-    if found is None or not (found["name"] or found["field"].strip(".")):
+    match = _MASK.fullmatch(mask) if isinstance(mask, str) else None
+    if match is None or not (match["name"] or match["field"].strip(".")):
         raise ValueError(
             f'the mask {mask!r} is invalid: expected KIND/NAME, KIND/NAME:FIELD or FIELD, such as "site/*:status.attempts"'
         )
-    field = re.compile(rf"{_to_regex(found['field'].lstrip('.'))}([.\[].*)?") if found["field"] else None
-    kind, name = (found["kind"] or "*").lower(), found["name"] or "*"
+    field = re.compile(rf"{_to_regex(match['field'].lstrip('.'))}([.\[].*)?") if match["field"] else None
+    kind, name = (match["kind"] or "*").lower(), match["name"] or "*"
     return _Mask(re.compile(_to_regex(kind)), re.compile(_to_regex(name)), field)
 
 

@@ -38,7 +38,9 @@ class NamePatterns(NamedTuple):
         """Returns the pattern that a random name matches; None if the name is not random."""
         if (kind, name) in self.fixed:
             return None
-        return next((each for of_kind, each in self.patterns if of_kind == kind and _matches(each, name)), None)
+        return next(
+            (pattern for of_kind, pattern in self.patterns if of_kind == kind and _matches(pattern, name)), None
+        )
 
 
 def learn_patterns(references: Sequence[EndState]) -> NamePatterns:
@@ -54,7 +56,7 @@ def learn_patterns(references: Sequence[EndState]) -> NamePatterns:
             merged = [_merge(name, partner) for of_kind, partner in other - one if of_kind == kind]
             if best := min(filter(None, merged), key=_specificity, default=None):
                 patterns.add((kind, best))
-    return NamePatterns(fixed, sorted(patterns, key=lambda each: _specificity(each[1])))
+    return NamePatterns(fixed, sorted(patterns, key=lambda entry: _specificity(entry[1])))
 
 
 def _specificity(pattern: str) -> tuple[int, str]:
@@ -67,7 +69,7 @@ def _merge(name: str, other: str) -> str | None:
     words, others = _SEPARATOR.split(name), _SEPARATOR.split(other)
     if words[1::2] != others[1::2]:
         return None
-    return "".join(word if word == each else "*" for word, each in zip(words, others, strict=True))
+    return "".join(word if word == other_word else "*" for word, other_word in zip(words, others, strict=True))
 
 
 def _matches(pattern: str, name: str) -> bool:
@@ -126,4 +128,4 @@ class _Replacer:
         self._pattern = re.compile(rf"(?<![a-z0-9])(?:{choices})(?![a-z0-9])" if whole_words else choices)
 
     def __call__(self, text: str) -> str:
-        return self._pattern.sub(lambda found: self._replacements[found[0]], text) if self._replacements else text
+        return self._pattern.sub(lambda match: self._replacements[match[0]], text) if self._replacements else text

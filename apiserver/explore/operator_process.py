@@ -18,7 +18,10 @@ from kvcluster.process.listening import listen_tcp
 from kvcluster.process.private_dir import write_private_file
 
 LOG_BYTES = 16 * 1024
-"""The number of bytes that are read from the end of the operator's output."""
+"""The number of bytes that are read from the end of the operator's output.
+
+It holds a long traceback. An earlier message about a port in use is missed.
+"""
 
 
 class OperatorProcess:
@@ -48,7 +51,7 @@ class OperatorProcess:
             def fill(value: str) -> str:
                 return re.sub(r"\{port\}", choose_port, value).replace("{kubeconfig}", str(path))
 
-            arguments = [fill(each) for each in command]
+            arguments = [fill(argument) for argument in command]
             variables = {
                 **{name: value for name, value in os.environ.items() if name not in IN_CLUSTER_VARIABLES},
                 "KUBECONFIG": str(path),

@@ -73,12 +73,12 @@ def select_faults(faults: Sequence[PlannedFault], ids: Iterable[str]) -> list[Pl
     planned = {fault.id: fault for fault in faults}
     selected = []
     for wanted in ids:
-        variants = (each for fault in faults for each in _occurrence_variants(fault, wanted))
-        found = planned.get(wanted) or next((each for each in variants if each.id == wanted), None)
-        if found is None:
-            hint = "".join(f"; did you mean {each}?" for each in get_close_matches(wanted, planned, n=1))
+        variants = (variant for fault in faults for variant in _occurrence_variants(fault, wanted))
+        chosen = planned.get(wanted) or next((variant for variant in variants if variant.id == wanted), None)
+        if chosen is None:
+            hint = "".join(f"; did you mean {similar}?" for similar in get_close_matches(wanted, planned, n=1))
             raise ExplorationError(f"this scenario has no run with the id {wanted}{hint}")
-        selected.append(found)
+        selected.append(chosen)
     return selected
 
 
@@ -91,7 +91,7 @@ def _occurrence_variants(fault: PlannedFault, wanted: str) -> Iterator[PlannedFa
     """Yields the faults at other occurrences of the same write that an id could name."""
     fields = wanted.split(":")
     if isinstance(fault.at, Point):
-        for occurrence in (int(each) for each in fields[-2:] if each.isdecimal() and int(each)):
+        for occurrence in (int(field) for field in fields[-2:] if field.isdecimal() and int(field)):
             at = fault.at._replace(occurrence=occurrence)
             yield fault._replace(at=at, held=fields[-1] if fault.held else "")
 
@@ -99,13 +99,13 @@ def _occurrence_variants(fault: PlannedFault, wanted: str) -> Iterator[PlannedFa
 def _generalize_names(traces: Sequence[Trace]) -> Callable[[LoggedRequest], str]:
     """Returns a function that names the object of a request by a pattern that also holds in other runs."""
     prefixes = {
-        each.name: prefix
+        request.name: prefix
         for trace in traces
-        for each in trace.requests
-        if each.has_generated_name and (prefix := each.written.get("generateName"))
-        if each.name.startswith(prefix)
+        for request in trace.requests
+        if request.has_generated_name and (prefix := request.written.get("generateName"))
+        if request.name.startswith(prefix)
     }
-    stable = set.intersection(*({each.name for each in trace.requests} for trace in traces)) - {""}
+    stable = set.intersection(*({request.name for request in trace.requests} for trace in traces)) - {""}
 
     def name_of(request: LoggedRequest) -> str:
         name = request.name
@@ -133,8 +133,8 @@ def find_points(traces: Sequence[Trace]) -> dict[LoggedRequest, Point]:
 
 def _plan_writes(trace: Trace, points: Mapping[LoggedRequest, Point]) -> Iterator[PlannedFault]:
     own = list(filter(trace.is_operator, trace.requests))
-    watched = {each.resource for each in own if each.verb == "watch"}
-    accepts_stale_reads = any(each.query.get("resourceVersion") == "0" for each in own)
+    watched = {request.resource for request in own if request.verb == "watch"}
+    accepts_stale_reads = any(request.query.get("resourceVersion") == "0" for request in own)
     is_change = ChangeFilter()
     ineffective: set[tuple[str, str, str]] = set()
     latest = None
@@ -167,13 +167,15 @@ def _has_precondition(request: LoggedRequest) -> bool:
     except (LookupError, ValueError):
         return False
     if isinstance(body, list):  # a failed "test" has status 422
-        return any(each.get("path") == "/metadata/resourceVersion" and each.get("op") != "test" for each in body)
+        return any(
+            operation.get("path") == "/metadata/resourceVersion" and operation.get("op") != "test" for operation in body
+        )
     conditions = isinstance(body, dict) and body.get("metadata" if request.verb == "patch" else "preconditions")
     return isinstance(conditions, dict) and bool(conditions.get("resourceVersion"))
 
 
 def _plan_steps(trace: Trace) -> Iterator[PlannedFault]:
-    has_watches = any(each.verb == "watch" and trace.is_operator(each) for each in trace.requests)
+    has_watches = any(request.verb == "watch" and trace.is_operator(request) for request in trace.requests)
     for step in trace.steps:
         yield PlannedFault("down", step)
         if has_watches:

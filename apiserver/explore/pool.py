@@ -10,9 +10,15 @@ from apiserver.explore.runs import BaseRun
 from apiserver.testing.sync import LocalCluster
 
 MAX_WAITING = 24
-"""How many runs may wait for a timer at once, each with a cluster and an operator. Further runs start later."""
+"""How many runs may wait for a timer at once, each with a cluster and an operator. Further runs start later.
+
+It bounds the memory: an operator in Python or Go takes tens of megabytes.
+"""
 CHECK_S = 0.1
-"""How often the pool checks whether a run has begun to wait."""
+"""How often the pool checks whether a run has begun to wait.
+
+It is small beside BRIEF_S, after which a run counts as waiting. A finished run is noticed at once.
+"""
 
 
 class ClusterPool:

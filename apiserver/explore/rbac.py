@@ -25,7 +25,7 @@ Permission = tuple[str, str, str]
 
 def format_roles(exploration: Exploration) -> str:
     """Returns the roles for the requests of all runs, as YAML documents."""
-    requests = (each for run in (*exploration.references, *exploration.runs) for each in run.requests)
+    requests = (request for run in (*exploration.references, *exploration.runs) for request in run.requests)
     return b"---\n".join(map(encode_yaml, build_roles(requests))).decode()
 
 

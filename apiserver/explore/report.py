@@ -12,6 +12,7 @@ from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from kvcluster.terminal import sanitize
 
 MAX_DIFFERENCES = 10
+"""This limit and the next three keep an alarm on one screen. The result and the JSON output have everything."""
 MAX_OTHER_RUNS = 8
 MAX_LOG_CHARS = 200
 REQUESTS_BEFORE, REQUESTS_AFTER = 3, 6
@@ -43,7 +44,7 @@ def format_alarm(alarm: Alarm, replay: str) -> str:
     """Returns the symptom, the details of the first run that shows it, and the faults of the other runs."""
     first, *others = alarm.runs
     assert first.fault is not None
-    differences = [line for each in alarm.differences for line in each.splitlines()]
+    differences = [line for difference in alarm.differences for line in difference.splitlines()]
     lines = [*_limit(differences, MAX_DIFFERENCES), "", f"Fault:  {first.fault}"]
     lines.append(f"Replay: {replay.format(id=first.fault.id)}")
     log = [line if len(line) <= MAX_LOG_CHARS else f"{line[:MAX_LOG_CHARS]}…" for line in first.log]
@@ -60,7 +61,7 @@ def format_alarm(alarm: Alarm, replay: str) -> str:
 def summarize(exploration: Exploration) -> str:
     """Returns one line, such as "24 runs in 12 s: 21 passed, 3 failed; 1 alarm"."""
     counts = Counter("failed" if run.verdict in FAILURES else run.verdict for run in exploration.runs)
-    verdicts = ", ".join(f"{counts[each]} {each}" for each in ("passed", "failed", *NOTES) if counts[each])
+    verdicts = ", ".join(f"{counts[verdict]} {verdict}" for verdict in ("passed", "failed", *NOTES) if counts[verdict])
     alarms = _pluralize(len(exploration.alarms), "alarm") if exploration.alarms else "no alarms"
     runs = f"{_pluralize(len(exploration.runs), 'run')} with a fault in {exploration.duration_s:.0f} s"
     return f"{runs}: {verdicts}; {alarms}" if verdicts else runs
@@ -69,13 +70,13 @@ def summarize(exploration: Exploration) -> str:
 def format_requests(run: Run) -> list[str]:
     """Returns a table of the requests around the fault, or else of the last ones. It omits the bodies."""
     focus = _find_focus(run)
-    requests = [each for each in run.requests if each is focus or _is_informative(each)]
+    requests = [request for request in run.requests if request is focus or _is_informative(request)]
     if focus is None:
         start = max(0, len(requests) - REQUESTS_BEFORE - REQUESTS_AFTER - 1)
     else:
         start = max(0, requests.index(focus) - REQUESTS_BEFORE)
     end = start + REQUESTS_BEFORE + REQUESTS_AFTER + 1
-    rows = [(">" if each is focus else " ", each.cells[0], *each.cells[2:]) for each in requests[start:end]]
+    rows = [(">" if request is focus else " ", request.cells[0], *request.cells[2:]) for request in requests[start:end]]
     lines = _align(rows)
     return [*lines, f"   … and {len(requests) - end} more"] if len(requests) > end else lines
 
@@ -87,9 +88,9 @@ def _find_focus(run: Run) -> LoggedRequest | None:
         return None
     verb, resource, name, occurrence = fault.at
     matching = [
-        each
-        for each in run.requests
-        if each.verb == verb and each.resource_path == resource and fnmatchcase(each.name, name)
+        request
+        for request in run.requests
+        if request.verb == verb and request.resource_path == resource and fnmatchcase(request.name, name)
     ]
     return matching[occurrence - 1] if len(matching) >= occurrence else None
 

@@ -32,25 +32,53 @@ from kvcluster.process.loop_thread import Effect
 from kvcluster.security.pki import PrivateKey
 
 POLL_S = 0.02
+"""The polling interval of a run. It is less than a tenth of QUIET_S, so that it adds little to each wait."""
 SLOW_POLL_S = 0.2
-"""The polling interval of a run that waits for a retry timer."""
+"""The polling interval of a run that waits for a retry timer.
+
+Up to MAX_WAITING runs wait at once; at POLL_S, they would take CPU time from the active ones.
+"""
 QUIET_S = 0.25
-"""The operator is idle after this time without activity. client-go checks every 0.1 s whether its caches are filled."""
+"""The operator is idle after this time without activity. client-go checks every 0.1 s whether its caches are filled.
+
+Every run waits this long at least once. An operator that pauses for longer between two writes is judged by the expected
+state.
+"""
 SETTLED_S = 1.0
-"""The idle threshold of a reference run, which has no expected state to wait for."""
+"""The idle threshold of a reference run, which has no expected state to wait for.
+
+So it is four times QUIET_S. A write that comes later is missing from the expected state.
+"""
 BRIEF_S = 2.5
-"""A run in which nothing has changed for this long, besides the pauses of the references, is waiting for a timer."""
+"""A run in which nothing has changed for this long, besides the pauses of the references, is waiting for a timer.
+
+It exceeds REACTION_S and REQUEUE_S, which a healthy run may spend idle. The run then frees its job, and passes only as
+"recovered late".
+"""
 REACTION_S = 2.0
-"""How long the operator gets to react to a lost response. The state may be right until it retries."""
+"""How long the operator gets to react to a lost response. The state may be right until it retries.
+
+It covers a first backoff of one second, twice. A later retry is not seen if the state is already right.
+"""
 REQUEUE_S = 1.2
 """How long a cache stays stale after the last change. Many operators reconcile again after a second, without an event."""
 START_S = 30.0
-"""How long an operator may take until its first request. If it is still waiting for a CPU, `patience` is added."""
+"""How long an operator may take until its first request. If it is still waiting for a CPU, `patience` is added.
+
+Operators start within seconds, but `go run` compiles first. Then the exploration fails.
+"""
 UNWATCHED_S = 10.0
-"""How long an operator without watches may sleep between polls."""
+"""How long an operator without watches may sleep between polls.
+
+Each run of such an operator waits this long at its end. One that sleeps for longer is taken for idle.
+"""
 LOG_LINES = 15
+"""The lines of the operator's output that a run keeps: a short traceback, with room for the report on one screen."""
 HOT_REQUESTS = 500
-"""A run is in a hot loop once its request count exceeds ten times that of a reference run by this number."""
+"""A run is in a hot loop once its request count exceeds ten times that of a reference run by this number.
+
+Restarts and retries with a backoff stay far below it, and a loop without one reaches it within seconds.
+"""
 
 
 class Subject(NamedTuple):
@@ -185,8 +213,8 @@ class BaseRun:
 
     def _find_frequent_request(self) -> str:
         """Returns the request that the operator has sent most often, such as "update sites/status"."""
-        requests = (each for each in self._operator.own_requests if each.resource not in ROUTINE_RESOURCES)
-        counts = Counter(f"{each.verb} {each.resource_path or each.path}" for each in requests)
+        requests = (request for request in self._operator.own_requests if request.resource not in ROUTINE_RESOURCES)
+        counts = Counter(f"{request.verb} {request.resource_path or request.path}" for request in requests)
         return max(counts, key=counts.__getitem__, default="none")
 
     def _finish(self, state: EndState, verdict: Verdict, differences: Sequence[str] = ()) -> Run:
@@ -328,7 +356,9 @@ class FaultRun(BaseRun):
             return False
         if self._profile.is_polling:
             return operator.is_repeating or await self._is_quiet(SETTLED_S + self._profile.pause_s)
-        may_retry = self._fault.kind == "lost-response" and any(each.faults for each in operator.own_requests[-1:])
+        may_retry = self._fault.kind == "lost-response" and any(
+            request.faults for request in operator.own_requests[-1:]
+        )
         return await operator.idle_s() >= (REACTION_S if may_retry else QUIET_S)
 
     async def _is_done(self) -> bool:

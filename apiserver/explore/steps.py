@@ -88,7 +88,7 @@ def _run_steps(calls: Sequence[Call], kube: LocalCluster) -> None:
 
 
 def _parse_step(step: Any, directory: Path) -> Call:
-    method = next((each for each in KEYS if isinstance(step, dict) and each in step), None)
+    method = next((name for name in KEYS if isinstance(step, dict) and name in step), None)
     if method is None:
         raise ValueError(f"expected a map with one of the keys {', '.join(KEYS)}")
     types = {**KEYS[method], "namespace": _STRING}
@@ -127,7 +127,7 @@ class _HasFields:
 def _contains(actual: Any, expected: Any) -> bool:
     """Returns whether a value has the expected fields and list items. An expected null matches an absent field."""
     if isinstance(expected, dict):
-        return isinstance(actual, dict) and all(_contains(actual.get(key), each) for key, each in expected.items())
+        return isinstance(actual, dict) and all(_contains(actual.get(key), field) for key, field in expected.items())
     if isinstance(expected, list) and expected:
-        return isinstance(actual, list) and all(any(_contains(item, each) for item in actual) for each in expected)
+        return isinstance(actual, list) and all(any(_contains(item, wanted) for item in actual) for wanted in expected)
     return bool(actual == expected)

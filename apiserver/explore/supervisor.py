@@ -24,15 +24,30 @@ if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
 
 MAX_BACKOFF_S = 5.0
-"""The longest delay before an operator that keeps exiting is restarted."""
+"""The longest delay before an operator that keeps exiting is restarted.
+
+A kubelet's limit of five minutes would outlast `patience`.
+"""
 MAX_PORT_RETRIES = 3
-"""How often an operator with `{port}` is restarted because another process has taken its port."""
+"""How often an operator with `{port}` is restarted because another process has taken its port.
+
+Such a race is rare, so more conflicts mean that it has a fixed port too; they raise PortConflictError.
+"""
 MAX_COMPUTING_S = 5.0
-"""An operator that uses the CPU for this long without a request counts as idle. It may be waiting in a busy loop."""
+"""An operator that uses the CPU for this long without a request counts as idle. It may be waiting in a busy loop.
+
+A reconcile that really computes for longer is taken for finished.
+"""
 POLLING_ROUNDS = 3
-"""An operator that has repeated a request this often without changing anything has nothing left to do."""
+"""An operator that has repeated a request this often without changing anything has nothing left to do.
+
+Two can be a retry; each further round makes every run of a polling operator longer.
+"""
 LOOP_RATE = 2.0
-"""The requests per second of a hot loop on a busy host, where the gaps between them look like idleness."""
+"""The requests per second of a hot loop on a busy host, where the gaps between them look like idleness.
+
+It is twice the rate of an operator that requeues every second, which is not a hot loop.
+"""
 PORT_IN_USE = re.compile(
     r"(address|port( \d+)?) (is )?(already )?in use|EADDRINUSE|(cannot|failed to) bind", re.IGNORECASE
 )
@@ -147,7 +162,7 @@ class Supervisor:
         if (code := self._process.exit_code) is None:
             return
         if conflict := next(filter(PORT_IN_USE.search, self.read_log()), None):
-            chooses_ports = any("{port}" in each for each in (*self._command, *self._env.values()))
+            chooses_ports = any("{port}" in argument for argument in (*self._command, *self._env.values()))
             if not chooses_ports or self.exits >= MAX_PORT_RETRIES:
                 raise PortConflictError(
                     "a port of the operator is in use; write {port} in its command to give each process a free one, "

@@ -44,6 +44,7 @@ from apiserver.testing.webhooks import WebhookEndpoint, prepare_webhooks
 from kvcluster.terminal import sanitize
 
 WAIT_S = 30.0
+"""The default timeout of waits, which is that of `kubectl wait`. Then they raise TimeoutError."""
 Patch = Object | list[Object]
 SERVER_SET_METADATA = ("managedFields", "uid", "resourceVersion", "generation", "creationTimestamp")
 """Server-set metadata. `dump` omits it, so that its output can be applied again."""
@@ -96,10 +97,12 @@ class ObjectCommands:
         """Returns the resource of an object. Raises ManifestError unless its kind is served in its version."""
         api_version, kind = str(obj["apiVersion"]), str(obj["kind"])
         group = api_version.rpartition("/")[0]
-        found = await self._find(lambda each: each.find_kind(group, kind) if each.serves(api_version, kind) else None)
-        if found is None:
+        resource = await self._find(
+            lambda discovery: discovery.find_kind(group, kind) if discovery.serves(api_version, kind) else None
+        )
+        if resource is None:
             raise ManifestError(await explain_unserved_kind(self._client, self._discovery, api_version, kind))
-        return found
+        return resource
 
     def _all_namespaces(self) -> Sequence[str | None]:
         """Returns the namespaces to read if the caller names none. On a real cluster, these are the test's namespaces."""
@@ -107,10 +110,10 @@ class ObjectCommands:
 
     async def _list(self, resource: ServedResource, namespace: str | None, label_selector: str = "") -> list[Object]:
         namespaces = [namespace] if namespace else self._all_namespaces()
-        found = []
-        for each in namespaces if resource.namespaced else [None]:
-            found += (await self._client.list_all(resource.name, each, label_selector=label_selector))[0]
-        return found
+        objects = []
+        for scope in namespaces if resource.namespaced else [None]:
+            objects += (await self._client.list_all(resource.name, scope, label_selector=label_selector))[0]
+        return objects
 
     async def reference(self, text: str, namespace: str) -> Reference:
         """Resolves a string of the form "resource/name".
@@ -126,8 +129,8 @@ class ObjectCommands:
             ValueError: The string is malformed, or the resource is unknown.
         """
         resource, name = split_reference(text)
-        found = await self._resource(resource)
-        return Reference(found, name, namespace if found.namespaced else None)
+        served = await self._resource(resource)
+        return Reference(served, name, namespace if served.namespaced else None)
 
     async def apply(self, manifests: Manifests, *, namespace: str = "default") -> list[Object]:
         """Creates or updates objects with server-side apply, like `kubectl apply --server-side --force-conflicts`.
@@ -337,10 +340,10 @@ class ObjectCommands:
         if reference:
             resource, name, scope = await self.reference(reference, namespace or "default")
             selector = f"involvedObject.kind={resource.kind},involvedObject.name={name}"
-            found, _ = await self._client.list_all("events", scope, field_selector=selector)
+            events, _ = await self._client.list_all("events", scope, field_selector=selector)
         else:
-            found = await self.list("events", namespace=namespace)
-        return sorted(found, key=lambda event: (time_of_event(event), int(event["metadata"]["resourceVersion"])))
+            events = await self.list("events", namespace=namespace)
+        return sorted(events, key=lambda event: (time_of_event(event), int(event["metadata"]["resourceVersion"])))
 
     async def delete(
         self, reference: str, *, namespace: str = "default", wait: bool = True, timeout_s: float = WAIT_S
@@ -421,10 +424,10 @@ class ObjectCommands:
             if label_selector is not None:
                 return await self._wait_selected(reference, until, label_selector, count, namespace, timeout_s)
             target = await self.reference(reference, namespace)
-            found = await self.get(reference, namespace=namespace)
-            if is_in_state(target.resource.kind, found, until):
-                return found or {}
-            return await self._watch_until(reference, target, found, until, timeout_s)
+            obj = await self.get(reference, namespace=namespace)
+            if is_in_state(target.resource.kind, obj, until):
+                return obj or {}
+            return await self._watch_until(reference, target, obj, until, timeout_s)
 
     async def _watch_until(
         self, reference: str, target: Reference, first: Object | None, until: Until, timeout_s: float
@@ -432,9 +435,9 @@ class ObjectCommands:
         """Runs the watch for `wait` and `delete`. `first` is the object's state before the watch."""
         (resource, name, scope), last = target, first
 
-        def is_done(found: Collection[Object]) -> bool:
+        def is_done(matches: Collection[Object]) -> bool:
             nonlocal last
-            last = next(iter(found), None)
+            last = next(iter(matches), None)
             if until == "deleted" and first and last and last["metadata"].get("uid") != first["metadata"].get("uid"):
                 last = None
             return is_in_state(resource.kind, last, until)
@@ -459,11 +462,11 @@ class ObjectCommands:
         last = await self._list(resource, scope, label_selector)
 
         def find_pending() -> Object | None:
-            return next((each for each in last if not is_in_state(resource.kind, each, until)), None)
+            return next((obj for obj in last if not is_in_state(resource.kind, obj, until)), None)
 
-        def is_done(found: Collection[Object]) -> bool:
+        def is_done(matches: Collection[Object]) -> bool:
             nonlocal last
-            last = [*found]
+            last = [*matches]
             return (until == "deleted" or len(last) >= count) and find_pending() is None
 
         if is_done(last):
@@ -565,14 +568,14 @@ class ObjectCommands:
         else:
             self._discovery = await discover(self._client)
             selected = [
-                found for found in self._discovery.resources
-                if {"list", "create"} <= found.verbs and found.name.plural not in ("nodes", "events", "leases")
+                resource for resource in self._discovery.resources
+                if {"list", "create"} <= resource.verbs and resource.name.plural not in ("nodes", "events", "leases")
             ]  # fmt: skip
         objects = []
-        for found in sorted(selected, key=lambda each: each.kind not in PREREQUISITES):
-            items = await self._list(found, namespace)
+        for resource in sorted(selected, key=lambda served: served.kind not in PREREQUISITES):
+            items = await self._list(resource, namespace)
             objects += [
-                {"apiVersion": found.api_version, "kind": found.kind, **_without_server_set_metadata(item)}
+                {"apiVersion": resource.api_version, "kind": resource.kind, **_without_server_set_metadata(item)}
                 for item in items
             ]
         return b"---\n".join(map(encode_yaml, objects)).decode()

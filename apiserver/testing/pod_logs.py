@@ -29,7 +29,7 @@ async def read_log(client: Client, pod: Object, container: str, *, previous: boo
     """Returns the log of a container; "" stands for the default container. Raises StatusError."""
     metadata = pod["metadata"]
     if not container:
-        names = [each["name"] for each in pod["spec"]["containers"]]
+        names = [spec["name"] for spec in pod["spec"]["containers"]]
         default = (metadata.get("annotations") or {}).get(DEFAULT_CONTAINER, "")
         container = default if default in names else names[0]
     lines = client.logs(metadata["name"], metadata["namespace"], container=container, previous=previous)

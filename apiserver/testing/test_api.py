@@ -46,8 +46,12 @@ from kvcluster.configuration.arguments import list_arguments
 from kvcluster.process.listening import BACKLOG
 
 SHUTDOWN_S = 0.2
+"""How long running calls may continue at shutdown. Then they are cancelled, since a `wait` could take minutes."""
 MAX_SNAPSHOTS = 100
-"""The number of snapshots that are retained. The oldest is evicted first."""
+"""The number of snapshots that are retained. The oldest is evicted first.
+
+Each holds a copy of the store, and a suite cannot free them, so one for each test would exhaust the memory.
+"""
 READ_ONLY = (["filter"], ["count"])
 """The read-only methods, which GET may call."""
 STATUSES: dict[type[Exception], int] = {LookupError: 404, ValueError: 400, TimeoutError: 504, RuntimeError: 409}
@@ -180,13 +184,13 @@ class ApiHandler:
         if isinstance(result, LoggedRequest):
             return _describe_request(result)
         if type(result) is list:  # not a subclass: a History is returned as a string
-            return [self._encode(each) for each in result]
+            return [self._encode(element) for element in result]
         return result if result is None or isinstance(result, dict | str | int | float) else str(result)
 
 
 def _describe_rule(id: str, rule: FaultRule | PodRule) -> dict[str, Any]:
-    found: dict[str, Any] = {"id": id, "is_over": rule.is_over}
-    return {**found, "hits": rule.hits} if isinstance(rule, FaultRule) else found
+    description: dict[str, Any] = {"id": id, "is_over": rule.is_over}
+    return {**description, "hits": rule.hits} if isinstance(rule, FaultRule) else description
 
 
 def _describe_request(request: LoggedRequest) -> dict[str, Any]:

@@ -24,7 +24,10 @@ from apiserver.diagnosis.readiness import SCALED, describe_unready_state
 from apiserver.diagnosis.verdicts import Problem, Severity
 
 SETTLED_S = 3.0
-"""How long `wait_workloads` continues while no pod is starting. An unscheduled pod may be waiting for a volume."""
+"""How long `wait_workloads` continues while no pod is starting. An unscheduled pod may be waiting for a volume.
+
+Binding one takes a few writes. A longer time delays `up` whenever a pod cannot be scheduled.
+"""
 
 
 async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Problem]:
@@ -40,10 +43,10 @@ async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Prob
         ready: Counter[str] = Counter()
 
         def are_ready(kind: str, objects: Iterable[Object]) -> bool:
-            waited = [each for each in objects if each["metadata"]["uid"] in uids_by_kind[kind]]
+            waited = [workload for workload in objects if workload["metadata"]["uid"] in uids_by_kind[kind]]
             ready[kind] = sum(map(_count_ready, waited))
             report_progress(ready.total())
-            return not any(describe_unready_state(kind, each) for each in waited)
+            return not any(describe_unready_state(kind, workload) for workload in waited)
 
         with suppress(TimeoutError):
             async with stall_timeout() as report_progress:
@@ -60,17 +63,17 @@ async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Prob
             except TimeoutError:
                 return
 
-    waiting = [asyncio.ensure_future(each) for each in (until_ready(), until_settled())]
+    waiting = [asyncio.ensure_future(coroutine) for coroutine in (until_ready(), until_settled())]
     done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-    for each in waiting:
-        each.cancel()
+    for task in waiting:
+        task.cancel()
     await asyncio.wait(waiting)
-    for each in done:
-        each.result()  # propagates its exception
+    for task in done:
+        task.result()  # propagates its exception
     diagnosis = await diagnose(client, uids=set().union(*uids_by_kind.values()))
     unready = diagnosis.without_progress().select(Severity.PROBLEM)
     # A cloud provider may need minutes for a load balancer, or there may be no provider.
-    return [each for each in unready if each.obstacle.state != NO_BALANCER]
+    return [problem for problem in unready if problem.obstacle.state != NO_BALANCER]
 
 
 def _count_ready(workload: Object) -> int:
@@ -81,10 +84,10 @@ def _count_ready(workload: Object) -> int:
 
 def _are_settled(pods: Collection[Object]) -> bool:
     """Whether no pod is starting, and some will never be ready because they have terminated or are unschedulable."""
-    found = False
+    has_stuck_pod = False
     for pod in reversed(pods):  # type: ignore[call-overload]  # the values of a dict; the newest is the last to start
         if not is_ready(pod):
             if not is_finished(pod) and (find_condition(pod, "PodScheduled") or {}).get("status") != "False":
                 return False
-            found = True
-    return found
+            has_stuck_pod = True
+    return has_stuck_pod

@@ -24,7 +24,10 @@ from contextlib import suppress
 import kvcluster
 
 GRACE_S = 5.0
-"""The grace period after SIGTERM."""
+"""The grace period after SIGTERM.
+
+A member needs it only to flush its WAL and close its connections. One that hangs exits with 1 afterwards.
+"""
 
 
 def child_command(module: str, *arguments: str) -> list[str]:

@@ -348,5 +348,5 @@ def effect_of(function: Callable[..., object]) -> Effect:
 def _bind(method: Callable[..., Any], target: object) -> Callable[..., Any]:
     """Looks a method up on the object, which finds overrides. A plain function gets the object as its first argument."""
     name = method.__name__
-    is_method = any(vars(each).get(name) is method for each in type(target).__mro__)
+    is_method = any(vars(base).get(name) is method for base in type(target).__mro__)
     return getattr(target, name) if is_method else functools.partial(method, target)

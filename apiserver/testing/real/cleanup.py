@@ -12,11 +12,22 @@ from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.testing.real.transport import NAMESPACES, Created
 
 CLEANUP_S = 120.0
-"""How long to wait until the objects are gone. Those that remain are named in an error."""
+"""How long to wait until the objects are gone. Those that remain are named in an error.
+
+It is four times the default grace period of a pod, which the deletion of a namespace waits for.
+"""
 FINALIZER_GRACE_S = 3.0
-"""How long an operator has to remove its finalizers from the custom resources of a test."""
+"""How long an operator has to remove its finalizers from the custom resources of a test.
+
+A running operator needs one reconcile. If it has stopped, each such test pays this time before the finalizers are
+removed.
+"""
 POLL_S = 0.1
-"""The first delay between two checks. It doubles up to MAX_POLL_S."""
+"""The first delay between two checks. It doubles up to MAX_POLL_S.
+
+A cluster-scoped object is usually gone by then; a namespace takes seconds, and frequent checks would load a shared
+cluster.
+"""
 MAX_POLL_S = 1.0
 CRDS = ResourceName("apiextensions.k8s.io", "v1", "customresourcedefinitions")
 
@@ -37,25 +48,25 @@ async def delete_created(
     Raises:
         TimeoutError: Objects remain after CLEANUP_S. The message names them.
     """
-    namespaces = {each.name for each in objects if each.resource == NAMESPACES}
-    remaining = {each: "" for each in reversed(list(objects)) if each.namespace not in namespaces}
-    for each in set(objects) - set(remaining):
-        del inventory[each.uid]
+    namespaces = {obj.name for obj in objects if obj.resource == NAMESPACES}
+    remaining = {obj: "" for obj in reversed(list(objects)) if obj.namespace not in namespaces}
+    for obj in set(objects) - set(remaining):
+        del inventory[obj.uid]
     start_s, delay_s = time.monotonic(), POLL_S
     while remaining:
-        for each in list(remaining):
+        for obj in list(remaining):
             try:
-                if await _delete(client, each):
-                    del remaining[each], inventory[each.uid]
-                elif (each.resource, each.name) == (NAMESPACES, in_background):
-                    del remaining[each]
+                if await _delete(client, obj):
+                    del remaining[obj], inventory[obj.uid]
+                elif (obj.resource, obj.name) == (NAMESPACES, in_background):
+                    del remaining[obj]
                 else:
-                    remaining[each] = "it is still terminating"
+                    remaining[obj] = "it is still terminating"
             except (StatusError, ServerUnreachableError) as error:
-                remaining[each] = str(error)
+                remaining[obj] = str(error)
         elapsed_s = time.monotonic() - start_s
         if remaining and elapsed_s > CLEANUP_S:
-            reasons = "".join(f"\n  {each}: {reason}" for each, reason in remaining.items())
+            reasons = "".join(f"\n  {obj}: {reason}" for obj, reason in remaining.items())
             raise TimeoutError(f"these objects remain in the real cluster after {CLEANUP_S:g} s:{reasons}")
         if remaining:
             if elapsed_s > FINALIZER_GRACE_S:
@@ -67,13 +78,13 @@ async def delete_created(
 async def _delete(client: Client, obj: Created) -> bool:
     """Starts the deletion of an object, unless it is terminating. Returns whether it is gone."""
     with ignoring("NotFound"):
-        found = await client.get(obj.resource, obj.name, obj.namespace)
-        if found["metadata"]["uid"] == obj.uid:  # otherwise, another client has reused the name
-            if not is_deleting(found):
-                found = await client.delete(
+        current = await client.get(obj.resource, obj.name, obj.namespace)
+        if current["metadata"]["uid"] == obj.uid:  # otherwise, another client has reused the name
+            if not is_deleting(current):
+                current = await client.delete(
                     obj.resource, obj.name, obj.namespace, uid=obj.uid, propagation_policy="Background"
                 )
-            return found.get("kind") == "Status"
+            return current.get("kind") == "Status"
     return True
 
 
@@ -83,14 +94,14 @@ async def _remove_finalizers(client: Client, created: Collection[Created]) -> No
     Their operator has usually stopped with the test. All other finalizers stay, because the controllers of the cluster
     may have to release something, such as a volume or a load balancer.
     """
-    uids = {each.uid for each in created}
-    namespaces = {each.name for each in created if each.resource == NAMESPACES}
-    for crd in (each for each in created if each.resource == CRDS):
+    uids = {entry.uid for entry in created}
+    namespaces = {entry.name for entry in created if entry.resource == NAMESPACES}
+    for crd in (entry for entry in created if entry.resource == CRDS):
         with suppress(StatusError, ServerUnreachableError):  # the next check tries again
-            found = await client.get(CRDS, crd.name)
-            spec = found["spec"]
-            version = next((each["name"] for each in spec["versions"] if each["served"]), None)
-            if found["metadata"]["uid"] != crd.uid or version is None:
+            stored_crd = await client.get(CRDS, crd.name)
+            spec = stored_crd["spec"]
+            version = next((entry["name"] for entry in spec["versions"] if entry["served"]), None)
+            if stored_crd["metadata"]["uid"] != crd.uid or version is None:
                 continue
             resource = ResourceName(spec["group"], version, spec["names"]["plural"])
             for obj in filter(is_deleting, (await client.list_all(resource))[0]):

@@ -24,7 +24,10 @@ USER_AGENT = "kvcluster-pytest"
 LABELS = {"app.kubernetes.io/managed-by": "kvcluster"}
 """The labels of a test's namespace, which let users find namespaces left over from a killed run."""
 SERVICE_ACCOUNT_S = 10.0
-"""How long to wait for the ServiceAccount "default" of a new namespace, without which pods are rejected."""
+"""How long to wait for the ServiceAccount "default" of a new namespace, without which pods are rejected.
+
+A controller creates it at once. On a cluster without controllers, each test waits this long and then goes on.
+"""
 
 
 def format_skip_reason(need: str) -> str:

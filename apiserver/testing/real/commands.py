@@ -15,6 +15,7 @@ from apiserver.testing.webhooks import CRD, KINDS, list_webhooks
 DISCOVERY_ATTEMPTS = 10
 """How often discovery is read before a resource counts as unknown. It lists a new CRD a moment after it is established."""
 DISCOVERY_DELAY_S = 0.1
+"""The delay between attempts. All together take about a second, which a misspelt name costs before its error."""
 
 
 class ScopedCommands(ObjectCommands):
@@ -26,8 +27,8 @@ class ScopedCommands(ObjectCommands):
 
     async def _find(self, find: Callable[[Discovery], ServedResource | None]) -> ServedResource | None:
         for _ in range(DISCOVERY_ATTEMPTS - 1):
-            if found := await super()._find(find):
-                return found
+            if resource := await super()._find(find):
+                return resource
             await asyncio.sleep(DISCOVERY_DELAY_S)
         return await super()._find(find)
 
@@ -47,14 +48,14 @@ class ScopedCommands(ObjectCommands):
         """Skips the test if an object with this name exists, unless the tests have created it."""
         if name := (obj.get("metadata") or {}).get("name"):
             reference = f"{(await self._resource_of(obj)).name.plural}/{name}"
-            found = await self.get(reference)
-            if found and found["metadata"]["uid"] not in self._scope.inventory:
+            existing = await self.get(reference)
+            if existing and existing["metadata"]["uid"] not in self._scope.inventory:
                 self._scope.skip(f"would overwrite the webhooks of {reference}, which the real cluster already has")
 
     async def _exclude_other_namespaces(self, configuration: Object) -> Object:
         """Returns a copy of a webhook configuration that ignores the namespaces that the tests have not created."""
-        namespaces = [each["metadata"] for each in (await self._client.list_all(NAMESPACES))[0]]
-        others = [each["name"] for each in namespaces if each["uid"] not in self._scope.inventory]
+        namespaces = [namespace["metadata"] for namespace in (await self._client.list_all(NAMESPACES))[0]]
+        others = [metadata["name"] for metadata in namespaces if metadata["uid"] not in self._scope.inventory]
         exclusion = {"key": "kubernetes.io/metadata.name", "operator": "NotIn", "values": others}
         configuration = copy.deepcopy(configuration)
         for webhook in list_webhooks(configuration):

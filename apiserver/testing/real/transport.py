@@ -64,11 +64,11 @@ class Scope(NamedTuple):
     skip: Skip
 
     def list_created(self) -> list[Created]:
-        return [each for each in list(self.inventory.values()) if each.owner == self.namespace]
+        return [created for created in list(self.inventory.values()) if created.owner == self.namespace]
 
     def list_namespaces(self) -> list[str]:
         """Returns its own namespace, and the others that it has created."""
-        return [each.name for each in self.list_created() if each.resource == NAMESPACES]
+        return [created.name for created in self.list_created() if created.resource == NAMESPACES]
 
 
 @contextmanager
@@ -174,19 +174,21 @@ class ScopedTransport(KubeconfigTransport):
         if method == "POST" and target["subresource"] not in _CHANGING_POSTS:
             return None
         inventory = self._scope.inventory.copy()
-        if any(each.resource == NAMESPACES and each.name == target["namespace"] for each in inventory.values()):
+        if any(
+            created.resource == NAMESPACES and created.name == target["namespace"] for created in inventory.values()
+        ):
             return None
-        found = await super().request("GET", target["object"])
-        if found.status != HTTPStatus.OK:
-            return None if found.status == HTTPStatus.NOT_FOUND else found
-        if orjson.loads(found.body)["metadata"].get("uid") in inventory:
+        current = await super().request("GET", target["object"])
+        if current.status != HTTPStatus.OK:
+            return None if current.status == HTTPStatus.NOT_FOUND else current
+        if orjson.loads(current.body)["metadata"].get("uid") in inventory:
             return None
         if not target["subresource"]:
             check = await super().request(method, path, query=[*query, ("dryRun", "All")], headers=headers, body=body)
             if check.status >= HTTPStatus.BAD_REQUEST:
                 return check
-            if _read_content(check) == _read_content(found):
-                return found
+            if _read_content(check) == _read_content(current):
+                return current
         reason = f"the test changes {target['object']}, which it has not created; this needs the fake cluster"
         return self._scope.skip(reason)
 
@@ -207,11 +209,11 @@ class ScopedTransport(KubeconfigTransport):
         """Deletes anything in the scope's namespaces; elsewhere, only an object with a UID that it has created."""
         target = _OBJECT_OR_COLLECTION.fullmatch(path)
         if target is None or target["namespace"] not in self._scope.list_namespaces():
-            found = await super().request("GET", path)
-            if found.status != HTTPStatus.OK:
-                return found
-            uid = orjson.loads(found.body)["metadata"].get("uid")
-            if not any(each.uid == uid for each in self._scope.list_created()):
+            current = await super().request("GET", path)
+            if current.status != HTTPStatus.OK:
+                return current
+            uid = orjson.loads(current.body)["metadata"].get("uid")
+            if not any(created.uid == uid for created in self._scope.list_created()):
                 self._scope.skip(f"the test deletes {path}, which it has not created; this needs the fake cluster")
             options = orjson.loads(body or b"{}")
             options.setdefault("preconditions", {}).setdefault("uid", uid)

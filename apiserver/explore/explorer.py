@@ -67,12 +67,14 @@ def explore(
     kinds, ids, checked_masks = _check_kinds(faults), _check_ids(only), Masks(masks)
     if not isinstance(jobs, int) or jobs < 1:
         raise ValueError(f"jobs {jobs!r}: it must be a whole number, at least 1")
+    # All arguments are checked by now: the reference runs take seconds, and a typo should not cost them.
     with show_progress() as on_progress, ClusterPool(kube, jobs) as pool:
         references = _run_references(pool, subject)
         try:
             expected = ExpectedState([reference.state for reference in references], checked_masks)
         except ReferencesDisagreeError as error:
             raise ExplorationError(str(error)) from None
+        # An id may name a fault of any kind, so `only` selects from the whole plan.
         plan = plan_faults([reference.trace for reference in references], FAULT_KINDS if ids else kinds)
         plan = select_faults(plan, ids) if ids else plan
         profile = OperatorProfile.merge([reference.profile for reference in references])

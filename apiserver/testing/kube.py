@@ -187,6 +187,7 @@ class KubeCluster(SyncFacade[Backend], ABC):
                 file = Path(directory.name) / "kubeconfig"
                 write_private_file(file, content)
             path = str(file)
+            # Some clients try the in-cluster configuration first, and would never read KUBECONFIG.
             for name in IN_CLUSTER_VARIABLES:
                 changes.enter_context(_override(os.environ, name, None))
             changes.enter_context(_override(os.environ, "KUBECONFIG", path))

@@ -6,6 +6,7 @@ process they start inherits that. A Go binary then ignores the SIGINT with which
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 from collections.abc import Generator
@@ -30,6 +31,10 @@ ignore_local_constants()
 st.register_type_strategy(str, st.text(st.characters(exclude_categories=["Cs"])))
 
 raise_open_files_limit()  # for the clients that attack a server
+
+# A worker holds all tests and client libraries, so a full collection takes 0.5 s. With the default threshold of 700, the
+# collector took 9 of the 32 s that collecting the tests takes.
+gc.set_threshold(50_000)
 
 # Go binaries collect no garbage until they use this much memory. kubectl exits earlier, and takes up to a quarter less
 # CPU time.

@@ -45,7 +45,8 @@ async def test_a_server_with_a_data_directory_changes_no_setting_of_its_process(
         return sys.getswitchinterval(), gc.get_threshold(), gc.get_freeze_count()
 
     before = read()
-    server = Server(ServerConfig(listen_client_urls=("http://127.0.0.1:0",), data_dir=str(tmp_path)))
+    any_port = ("http://127.0.0.1:0",)
+    server = Server(ServerConfig(listen_client_urls=any_port, listen_peer_urls=any_port, data_dir=str(tmp_path)))
     await server.start()
     try:
         assert read() == before

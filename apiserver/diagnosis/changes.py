@@ -24,6 +24,7 @@ from apiserver.client import Client, InformerFactory, Object, Objects, key_of
 from apiserver.diagnosis.authors import API_SERVER, ETCD_CLIENT, author_name, find_author
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import parse_time
+from kvcluster.timing.timeouts import response_timeout
 
 BATCH_S = 0.05
 QUIET_S = 0.1
@@ -234,7 +235,7 @@ async def _read_recent(
         try:
             events = aiter(stream)
             while True:
-                async with asyncio.timeout(QUIET_S if seen >= newest or newest <= int(after) else REPLAY_TIMEOUT_S):
+                async with response_timeout(QUIET_S if seen >= newest or newest <= int(after) else REPLAY_TIMEOUT_S):
                     event = await anext(events)
                 seen = _revision_of(event.object)
                 yield event

@@ -72,7 +72,7 @@ async def fetch_health(client: Client) -> Health:
 async def confirm_health(client: Client, health: Health, grace_s: float) -> Health:
     """Checks again until the state is certain. A suspicion that lasts for `grace_s` becomes the outage."""
     with suppress(TimeoutError):
-        async with asyncio.timeout(grace_s):
+        async with response_timeout(grace_s):
             while health.suspicion:
                 await asyncio.sleep(RETRY_S)
                 health = await check_health(client, grace_s)

@@ -19,6 +19,7 @@ from apiserver.diagnosis.targets import load_targets
 from apiserver.diagnosis.verdicts import Diagnosis, Problem
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.scheduler import Simulation
+from kvcluster.timing.timeouts import response_timeout
 
 DEVICE_OBJECTS = ("resourceslices", "deviceclasses", "devicetaintrules", "resourceclaims")
 POD_SCOPED_KINDS = ("PodCertificateRequest", "ResourceClaim")
@@ -67,7 +68,7 @@ async def load_other_objects(client: Client, namespace: str | None) -> OtherObje
         has_status = has_readiness(resource.name.group, resource.kind)
         is_checked = has_status or resource.kind in CHECKED_KINDS
         try:
-            async with slots, asyncio.timeout(LIST_TIMEOUT_S):
+            async with slots, response_timeout(LIST_TIMEOUT_S):
                 items, _ = await client.list_all(resource.name, namespace, metadata_only=not is_checked)
             objects.extend(item | type_meta for item in items)
         except (StatusError, TimeoutError) as error:

@@ -16,6 +16,7 @@ from apiserver.cli.manifest_check import SERVER
 from apiserver.client import load_manifests
 from apiserver.dashboard.events import stream_events
 from apiserver.diagnosis.manifest_check import Finding, Manifest, check_manifests, read_manifests
+from kvcluster.timing.virtual_clock import VirtualClock
 from tests.builders import deployment
 from tests.waiting import WAIT_S
 
@@ -23,6 +24,11 @@ DATA = Path(__file__).parent / "testdata"
 EXAMPLES = Path(__file__).parents[3] / "examples"
 FILES = (DATA / "mistakes.yaml", DATA / "dangling.yaml")
 EXPECTED = [line for file in FILES for line in re.findall(r"^# ((?:\w+: )?\w+/\S+.*: .*)$", file.read_text(), re.M)]
+START_S = 1_800_000_100
+"""100 s after a run of the CronJobs. At the system time, a run may coincide with the setup and prolong it by seconds.
+
+The check would then end while a pod retries its pull, and shows ErrImagePull instead of ImagePullBackOff.
+"""
 DETAILS = {
     "deployment/crash": ("CrashLoopBackOff", "exit code 7", 2),
     "deployment/misspelt": ("ImagePullBackOff", 'image "web:no-such-version" not found', 1),
@@ -50,6 +56,12 @@ async def prepare(cluster: AsyncLocalCluster, manifests: list[Manifest]) -> None
     await cluster.clock.advance(5)
 
 
+async def prepare_and_check(cluster: AsyncLocalCluster, manifests: list[Manifest]) -> list[Finding]:
+    """Runs both in one call. Between two calls, the clock would skip short waits for as long as the host lets it."""
+    await prepare(cluster, manifests)
+    return await check_manifests(cluster, manifests)
+
+
 def format_finding(finding: Finding) -> str:
     label = "" if finding.problem == "not ready" else f"{finding.problem}: "
     return f"{label}{finding.manifest.name}: {finding.message}"
@@ -72,9 +84,8 @@ async def read_dashboard(cluster: AsyncLocalCluster) -> list[dict]:
 def test_each_mistake_has_the_same_reason_everywhere(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("apiserver.dashboard.problems.MAX_ROWS", 2 * len(EXPECTED))
     manifests = [Manifest(file.name, obj) for file in FILES for obj in load_manifests(file)]
-    with LocalCluster(nodes=2, time="manual", seed=1, server=SERVER) as kube:
-        kube._call(prepare, kube._inner, manifests)
-        findings = kube._call(check_manifests, kube._inner, manifests)
+    with LocalCluster(nodes=2, time=VirtualClock("manual", START_S), seed=1, server=SERVER) as kube:
+        findings = kube._call(prepare_and_check, kube._inner, manifests)
         lines = kube.why().splitlines()
         rows = kube._call(read_dashboard, kube._inner)
         for finding in findings:

@@ -25,7 +25,7 @@ from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
 from apiserver.client import Client, is_ready
-from apiserver.testing.waiting import wait_for, watch_objects
+from apiserver.client.watching import wait_for, watch_objects
 from benchmarks.control_planes import ControlPlane, kubernetes, up
 from benchmarks.memory_up import NAMESPACE, build_deployment
 from benchmarks.servers import stop

@@ -25,16 +25,20 @@ from click.testing import CliRunner
 import kvcluster
 from apiserver.cli.app import app
 from apiserver.cli.envtest import run_envtest
+from apiserver.cli.serve_flags import ComponentOptions
 from benchmarks.envtest_binaries import Environment
 from kvcluster.security.pki import issue_serving, make_ca
 from kvcluster.security.trust import load_certificate
 from tests.apiserver.cli.processes import ROOT
+from tests.builders import pod
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="the binaries are shell scripts")
 
-each_etcd = pytest.mark.parametrize("etcd_flags", [(), ("--log-level=warn",)], ids=["placeholder", "member"])
+each_etcd = pytest.mark.parametrize(
+    "etcd_flags", [(), pytest.param(("--log-level=warn",), marks=pytest.mark.slow)], ids=["placeholder", "member"]
+)
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 
@@ -126,7 +130,6 @@ def test_the_binaries_start_with_envtests_flags_and_call_a_webhook(directory: Pa
         assert [path.name for path in secrets if path.stat().st_mode & 0o077] == []
 
 
-@pytest.mark.slow
 @each_etcd
 async def test_objects_survive_restarts_and_etcd_clients_see_them(directory: Path, etcd_flags: tuple[str, ...]):
     with new_environment(directory) as environment:
@@ -155,42 +158,91 @@ async def test_etcd_works_without_an_api_server(directory: Path):
             assert (await store.get(b"/registry/namespaces/default")).kv is not None
 
 
-@pytest.mark.slow
-def test_controllers_of_the_command_and_of_the_suite_add_up(directory: Path):
-    with new_environment(directory, "--controllers=garbage-collector") as environment:
+OPTIONS = ("--controllers=garbage-collector", "--nodes=2", "--test-api", "--time=manual")
+
+
+@pytest.fixture(scope="module")
+def extended() -> Iterator[Environment]:
+    """A running environment with all options of the command, a flag of `apiserver serve`, and a flag of the suite."""
+    options = (*OPTIONS, "--service-node-port-range=7000-7000")
+    with tempfile.TemporaryDirectory() as path, new_environment(Path(path), *options) as environment:
         environment.start_etcd()
         environment.start_api_server("--controllers=namespace")
-        owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "1"}
-        _, orphan = call(environment, "POST", CONFIG_MAPS, {"metadata": {"name": "a", "ownerReferences": [owner]}})
-        since = f"resourceVersion={orphan['metadata']['resourceVersion']}"
-        wait_for_event(environment, CONFIG_MAPS, since, "DELETED")
-        call(environment, "POST", "/api/v1/namespaces", {"metadata": {"name": "a"}})
-        call(environment, "DELETE", "/api/v1/namespaces/a")
-        wait_for_event(environment, "/api/v1/namespaces", since, "DELETED")
-        assert "metrics.k8s.io" not in [group["name"] for group in call(environment, "GET", "/apis")[1]["groups"]]
+        yield environment
+        assert environment.stop("kube-apiserver") == 0
+        assert not (environment.cert_dir / "test-api-url").exists()
+
+
+def call_test_api(environment: Environment, method: str, **arguments: object) -> Any:
+    url = f"{(environment.cert_dir / 'test-api-url').read_text()}/{method}"
+    request = urllib.request.Request(url, json.dumps(arguments).encode(), {"Content-Type": "application/json"})
+    with urllib.request.urlopen(request) as response:
+        return json.load(response)
+
+
+def test_these_tests_use_every_option():
+    assert [option[2:].partition("=")[0].replace("-", "_") for option in OPTIONS] == [*ComponentOptions._fields]
+
+
+def test_controllers_of_the_command_and_of_the_suite_add_up(extended: Environment):
+    owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "1"}
+    call(extended, "POST", CONFIG_MAPS, {"metadata": {"name": "orphan", "ownerReferences": [owner]}})
+    call(extended, "POST", "/api/v1/namespaces", {"metadata": {"name": "old"}})
+    call(extended, "DELETE", "/api/v1/namespaces/old")
+    call_test_api(extended, "advance", seconds=10)
+    assert call(extended, "GET", f"{CONFIG_MAPS}/orphan")[0] == 404
+    assert call(extended, "GET", "/api/v1/namespaces/old")[0] == 404
+    assert call(extended, "GET", f"{CONFIG_MAPS}/kube-root-ca.crt")[0] == 404, "another controller runs, too"
+
+
+def test_pods_are_scheduled_and_run_on_the_nodes(extended: Environment):
+    assert len(call(extended, "GET", "/api/v1/nodes")[1]["items"]) == 2
+    call_test_api(extended, "apply", manifests=pod("web"))
+    call_test_api(extended, "advance", seconds=10)
+    assert call(extended, "GET", "/api/v1/namespaces/default/pods/web")[1]["status"]["phase"] == "Running"
+
+
+def test_the_test_api_injects_faults_and_resets_the_cluster(extended: Environment):
+    assert (extended.cert_dir / "test-api-url").stat().st_mode & 0o077 == 0
+    call_test_api(extended, "fail", verb="create", resource="configmaps", status=503, times=1)
+    assert [call(extended, "POST", CONFIG_MAPS, {"metadata": {"name": "a"}})[0] for _ in range(2)] == [503, 201]
+    call_test_api(extended, "reset")
+    assert call(extended, "GET", f"{CONFIG_MAPS}/a")[0] == 404
+
+
+def test_manual_time_moves_only_when_a_test_advances_it(extended: Environment):
+    before_s = call_test_api(extended, "now_s")
+    call_test_api(extended, "advance", seconds=5)
+    assert call_test_api(extended, "now_s") == pytest.approx(before_s + 5, rel=0, abs=1e-5)
+
+
+def test_flags_of_serve_are_passed_on(extended: Environment):
+    service = {"metadata": {"name": "web"}, "spec": {"type": "NodePort", "ports": [{"port": 80}]}}
+    _, created = call(extended, "POST", "/api/v1/namespaces/default/services", service)
+    assert created["spec"]["ports"][0]["nodePort"] == 7000
 
 
 @pytest.mark.slow
-def test_pods_run_on_nodes_and_the_test_api_injects_faults(directory: Path):
+def test_all_controllers_run_a_deployment(directory: Path):
     with new_environment(directory, "--controllers=all", "--nodes=3", "--test-api", "--time=manual") as environment:
         environment.start_etcd()
         environment.start_api_server()
-        url_file = environment.cert_dir / "test-api-url"
-        assert url_file.stat().st_mode & 0o077 == 0
-
-        def call_test_api(method: str, **arguments: object) -> None:
-            url, body = f"{url_file.read_text()}/{method}", json.dumps(arguments).encode()
-            urllib.request.urlopen(urllib.request.Request(url, body, {"Content-Type": "application/json"})).close()
-
-        call_test_api("apply", manifests=str(ROOT / "examples" / "web.yaml"))
-        call_test_api("wait", reference="deployment/web", until="Available")
-        call_test_api("fail", verb="create", resource="configmaps", status=503, times=1)
-        assert call(environment, "POST", CONFIG_MAPS, {"metadata": {"name": "a"}})[0] == 503
-        call_test_api("advance", hours=1)
-        call_test_api("reset")
+        call_test_api(environment, "apply", manifests=str(ROOT / "examples" / "web.yaml"))
+        call_test_api(environment, "wait", reference="deployment/web", until="Available")
+        call_test_api(environment, "advance", hours=1)
+        call_test_api(environment, "reset")
         assert call(environment, "GET", "/apis/apps/v1/namespaces/default/deployments/web")[0] == 404
-        assert environment.stop("kube-apiserver") == 0
-        assert not url_file.exists()
+
+
+@pytest.mark.slow
+def test_controllers_run_without_nodes_and_in_real_time(directory: Path):
+    with new_environment(directory, "--controllers=garbage-collector") as environment:
+        environment.start_etcd()
+        environment.start_api_server()
+        owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "1"}
+        _, orphan = call(environment, "POST", CONFIG_MAPS, {"metadata": {"name": "a", "ownerReferences": [owner]}})
+        wait_for_event(environment, CONFIG_MAPS, f"resourceVersion={orphan['metadata']['resourceVersion']}", "DELETED")
+        assert "metrics.k8s.io" not in [group["name"] for group in call(environment, "GET", "/apis")[1]["groups"]]
 
 
 SUITE = """
@@ -208,7 +260,6 @@ input()
 """
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="it waits with pidfd_open")
 @each_etcd
 def test_the_binaries_exit_when_the_suite_is_killed(directory: Path, etcd_flags: tuple[str, ...]):
@@ -219,6 +270,25 @@ def test_the_binaries_exit_when_the_suite_is_killed(directory: Path, etcd_flags:
     for process in (etcd, api_server):
         assert select.select([process], [], [], WAIT_S)[0]
         os.close(process)
+
+
+async def test_etcd_with_a_flag_of_its_own_is_a_full_member(directory: Path):
+    with new_environment(directory) as environment:
+        environment.start_etcd("--name=mine")
+        with urllib.request.urlopen(f"{environment.store_url}/health") as response:  # noqa: ASYNC210 - nothing else runs
+            assert "X-Kvcluster-Data-Dir" not in response.headers
+        async with await kvcluster.connect([environment.store_url]) as store:
+            assert [member.name for member in await store.members()] == ["mine"]
+
+
+def test_the_default_directory_is_in_the_cache_and_has_kubectl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    (kubectl := tmp_path / "kubectl").write_text('#!/bin/sh\necho "kubectl $1"')
+    kubectl.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    run_envtest([], None)
+    (assets,) = (tmp_path / "kvcluster" / "envtest").iterdir()
+    assert subprocess.check_output([assets / "kubectl", "version"]) == b"kubectl version\n"
 
 
 def test_each_set_of_options_has_its_own_directory(tmp_path: Path):

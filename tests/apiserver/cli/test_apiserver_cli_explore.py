@@ -23,7 +23,7 @@ from apiserver.explore.progress import show_progress
 from apiserver.explore.rbac import build_roles
 from apiserver.explore.results import Exploration, PlannedFault, Point, Run, Step
 from apiserver.explore.steps import read_scenario
-from kvcluster.cli.running import UsageError
+from apiserver.features import RELEASES
 from tests.apiserver.cli.processes import ROOT, start
 from tests.builders import config_map, deployment
 
@@ -59,6 +59,38 @@ async def run(directory: Path, *arguments: str) -> tuple[int | None, str, str]:
     return process.returncode, out.decode(), error.decode()
 
 
+CHECKED_STEPS = f"""
+- wait: configmap/settings
+- wait: node/node-1
+  until: {{status: {{nodeInfo: {{kubeletVersion: v{RELEASES["1.34"]}}}}}}}
+- {{wait: configmap/kube-root-ca.crt, until: deleted}}
+{STEPS}"""
+"""Steps that finish only with a ConfigMap from --setup, two nodes of 1.34, and without the controller that publishes the CA."""
+
+
+async def test_a_replay_with_every_flag(tmp_path: Path):
+    """The operator would retry within the default patience. Until then two Secrets are missing, and one is masked."""
+    write_steps(tmp_path, CHECKED_STEPS)
+    (tmp_path / "settings.json").write_text(json.dumps(config_map("settings")))
+    cluster = ("--setup=settings.json", "--nodes=2", "--controllers=*,-root-ca-certificate-publisher-controller")
+    replay = ("--only=500:create:secrets:blog-b:1", "--patience=0.5", "--mask=secret/blog-b", "--jobs=2")
+    operator = ("sh", "-c", 'cat "$COPY" >> kubeconfigs; echo >> kubeconfigs; exec "$@"', "sh", *MIRROR)
+    process = await start(
+        tmp_path, "explore", "--steps=steps.yaml", *cluster, *replay, "--env=COPY={kubeconfig}", "--rbac=role.yaml",
+        "--kubernetes-version=1.34", "--output=json", "--", *operator, "slow-retry=60", "port={port}", "suffixes=abc",
+    )  # fmt: skip
+    out, error = await process.communicate()
+    assert (process.returncode, error) == (1, b"")
+    [alarm] = json.loads(out)["alarms"]
+    assert (alarm["runs"], alarm["differences"]) == (["500:create:secrets:blog-b:1"], ["secret/blog-c is missing"])
+    first, second, *_ = map(json.loads, (tmp_path / "kubeconfigs").read_text().splitlines())
+    assert first["clusters"] != second["clusters"], "the two jobs do not have a cluster each"
+    assert yaml.safe_load((tmp_path / "role.yaml").read_text())["rules"] == [
+        {"apiGroups": [""], "resources": ["configmaps"], "verbs": ["watch"]},
+        {"apiGroups": [""], "resources": ["secrets"], "verbs": ["create", "get"]},
+    ]
+
+
 @pytest.mark.slow
 async def test_a_bug_is_found_and_its_fix_is_replayed(tmp_path: Path):
     flags = ("--faults", "kill", "--patience", "15")
@@ -74,12 +106,16 @@ async def test_a_bug_is_found_and_its_fix_is_replayed(tmp_path: Path):
     assert (code, [each["verdict"] for each in json.loads(out)["runs"]]) == (0, ["passed"])
 
 
+async def test_an_unknown_kind_of_fault_is_rejected(tmp_path: Path):
+    code, out, error = await run(tmp_path, "--faults", "kill,flood", "--", "true")
+    assert (code, out) == (2, "") and "faults 'flood': expected one or more of" in error
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
         ("--setup nowhere -- true", "nowhere"),
-        ("--faults flood -- true", "expected one or more of"),
         ("--mask site/ -- true", "the mask 'site/' is invalid"),
         ("--env A -- true", "--env: expected NAME=VALUE"),
         ("--rbac nowhere/role.yaml -- true", "expected a file in an existing directory"),
@@ -129,7 +165,7 @@ def test_steps_call_the_methods_of_the_cluster(kube: LocalCluster, tmp_path: Pat
     ],
 )
 def test_invalid_steps_are_rejected(tmp_path: Path, steps: str, message: str):
-    with pytest.raises(UsageError, match=message):
+    with pytest.raises(ValueError, match=message):
         read_scenario(write_steps(tmp_path, steps))
 
 

@@ -3,10 +3,10 @@
 It uses only the standard library, so that it starts fast. Each argument plants a bug, or changes its habits:
 
     all-or-nothing  it takes the first Secret as proof that both exist
-    slow-retry      it waits for eight seconds after an error
-    hot-loop        after an error, it reads the ConfigMap in an endless loop
+    slow-retry=N    it waits for N seconds after an error
     exit-on-error   it exits after an error, and relies on its restart
     poll            it lists the ConfigMaps twice a second, and does not watch
+    suffixes=abc    it creates a Secret for each of these letters, instead of a and b
     port=N          it listens on this port
 """
 
@@ -42,7 +42,7 @@ def send(method: str, path: str, body: dict | None = None) -> http.client.HTTPRe
 
 
 def reconcile(name: str) -> None:
-    for suffix in ("a", "b"):
+    for suffix in FLAGS.get("suffixes", "ab"):
         if send("GET", f"secrets/{name}-{suffix}").status == 404:
             send("POST", "secrets", {"metadata": {"name": f"{name}-{suffix}"}})
         elif "all-or-nothing" in FLAGS:
@@ -51,7 +51,8 @@ def reconcile(name: str) -> None:
 
 
 def watch() -> None:
-    for line in send("GET", "configmaps?watch=true&labelSelector=mirror"):
+    events = send("GET", "configmaps?watch=true&labelSelector=mirror")  # stays open while an error is handled
+    for line in events:
         event = json.loads(line)
         if event["type"] == "ADDED":
             reconcile(event["object"]["metadata"]["name"])
@@ -71,6 +72,4 @@ if __name__ == "__main__":
         except OSError:
             if "exit-on-error" in FLAGS:
                 raise
-            while "hot-loop" in FLAGS:
-                send("GET", "configmaps/blog")
-            time.sleep(8 if "slow-retry" in FLAGS else 0)
+            time.sleep(int(FLAGS.get("slow-retry", 0)))

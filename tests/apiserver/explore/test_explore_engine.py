@@ -17,7 +17,6 @@ from tests.waiting import WAIT_S
 slow = pytest.mark.slow
 BLOG = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "blog", "labels": {"mirror": "yes"}}}
 AFTER_FIRST = "kill:create:secrets:blog-a:1"
-ERROR_FOR_FIRST = "500:create:secrets:blog-a:1"
 
 
 @pytest.fixture(scope="module")
@@ -58,19 +57,6 @@ def test_a_correct_operator_passes_with_each_fault_that_can_happen(kube: LocalCl
 
 
 @slow
-@pytest.mark.parametrize(
-    ("flag", "fault", "verdict"),
-    [
-        ("slow-retry", ERROR_FOR_FIRST, "recovered late"),
-        ("hot-loop", "500:create:secrets:blog-b:1", "never idle"),
-        ("all-or-nothing", "kill:create:secrets:blog-a:2", "not reached"),
-    ],
-)
-def test_verdicts(kube: LocalCluster, flag: str, fault: str, verdict: str):
-    assert verdicts(kube.explore(scenario, operator=mirror(flag), only=fault, check=False)) == {fault: verdict}
-
-
-@slow
 @pytest.mark.parametrize(("flags", "verdict"), [((), "passed"), (("all-or-nothing",), "wrong end state")], ids=str)
 def test_an_operator_that_polls_is_not_taken_for_a_hot_loop(kube: LocalCluster, flags: tuple[str, ...], verdict: str):
     result = kube.explore(scenario, operator=mirror("poll", *flags), only=AFTER_FIRST, patience=2, check=False)
@@ -90,20 +76,9 @@ def test_a_wait_that_never_ends_fails_the_scenario(kube: LocalCluster):
 
 
 @slow
-def test_a_failure_that_does_not_repeat_is_no_alarm(kube: LocalCluster):
-    outcomes = iter([True, True, True, False, True])
-
-    def flaky(kube: LocalCluster) -> None:
-        scenario(kube)
-        assert next(outcomes)
-
-    assert verdicts(kube.explore(flaky, operator=mirror(), only="down:step:1")) == {"down:step:1": "unconfirmed"}
-
-
-@slow
 def test_a_fixed_port_is_an_error_with_several_jobs_and_a_note_with_one(kube: LocalCluster):
     with socket.create_server(("127.0.0.1", 0)) as free:
-        operator = mirror("slow-retry", f"port={free.getsockname()[1]}")
+        operator = mirror("slow-retry=8", f"port={free.getsockname()[1]}")
     with pytest.raises(ExplorationError, match="a port of the operator is in use"):
         kube.explore(scenario, operator=operator, jobs=2)
     result = kube.explore(scenario, operator=operator, faults=["500"])

@@ -1,0 +1,82 @@
+"""Each kind of fault reaches the operator as documented, and each verdict is given. One exploration has all the runs."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import get_args
+
+import pytest
+
+from apiserver import Exploration, LocalCluster
+from apiserver.explore.results import FAULT_KINDS, Run, Verdict
+from tests.waiting import WAIT_S
+
+STALE = "misses its own update"
+BEGINNING = ["starts", "lists nothing"]
+LOGS = {
+    "kill": ("create:secrets:retry:1", ["has 0 secrets", "starts", "lists new blog", "has 1 secrets"]),
+    "lost-response": ("create:secrets:retry:1", ["has 0 secrets", "no response", "has 1 secrets"]),
+    "500": ("create:secrets:retry:1", ["has 0 secrets", "status 500", "has 0 secrets"]),
+    "429": ("create:secrets:retry:1", ["has 0 secrets", "status 429, retry after 1 s", "has 0 secrets"]),
+    "409": ("update:configmaps:blog:1", ["has 0 secrets", "status 409", "has 7 secrets"]),
+    "stale-cache": ("update:configmaps:blog:1:configmaps", ["has 0 secrets", STALE]),
+    "down": ("step:1", ["starts", "lists new blog", "has 0 secrets"]),
+    "expired": ("step:1", ["lists new blog", "has 0 secrets"]),
+    "stale-restart": ("update:configmaps:blog:1", ["has 0 secrets", "starts", "lists new blog"]),
+}
+"""For each kind of fault: where it is injected, and what the operator logs after BEGINNING."""
+VERDICTS = {
+    "recovered late": ("500:create:secrets:retry-late:1", []),
+    "passed": ("500:create:secrets:retry:1", []),
+    "not reached": ("500:create:secrets:retry:2", []),
+    "unconfirmed": ("500:create:secrets:skip-once:1", ["secret/skip-once is missing"]),
+    "wrong end state": ("500:create:secrets:skip:1", ["secret/skip is missing"]),
+    "extra creates or deletes": (
+        "500:create:secrets:probe:1",
+        ["secret/scratch was deleted, but should not have been"],
+    ),
+    "never idle": ("500:create:secrets:loop:1", ["the operator keeps sending: get configmaps"]),
+    "scenario failed": ("500:create:secrets:skip-required:1", ["AssertionError: a Secret is required"]),
+}
+"""For each verdict: a run that gets it, and its first difference. The slowest run is first, so that the others overlap it."""
+
+
+def scenario(kube: LocalCluster) -> None:
+    kube.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "blog"}})
+    kube.wait("configmap/blog", lambda blog: "data" in blog, timeout_s=WAIT_S)
+    assert kube.get("secret/skip-required"), "a Secret is required"
+
+
+@pytest.fixture(scope="module")
+def exploration(tmp_path_factory: pytest.TempPathFactory) -> Exploration:
+    ids = [*(run_id for run_id, _ in VERDICTS.values()), *(f"{kind}:{place}" for kind, (place, _) in LOGS.items())]
+    operator = [sys.executable, "-S", Path(__file__).with_name("witness_operator.py")]
+    env = {"ONCE": str(tmp_path_factory.mktemp("explore") / "once")}
+    with LocalCluster(nodes=0, controllers=None, scheduler=None) as kube:
+        return kube.explore(scenario, operator=operator, env=env, only=ids, jobs=3, patience=1, check=False)
+
+
+def find_run(exploration: Exploration, run_id: str) -> Run:
+    return next(run for run in exploration.runs if run.fault and run.fault.id == run_id)
+
+
+@pytest.mark.parametrize("kind", FAULT_KINDS)
+def test_the_operator_experiences_each_kind_of_fault(exploration: Exploration, kind: str):
+    place, expected = LOGS[kind]
+    run = find_run(exploration, f"{kind}:{place}")
+    log = [line for line in run.log if line != STALE or STALE in expected]  # a busy host delays events, too
+    assert log == [*BEGINNING, *expected]
+    assert run.verdict in ("passed", "recovered late")
+
+
+@pytest.mark.parametrize("verdict", get_args(Verdict))
+def test_each_verdict_is_given(exploration: Exploration, verdict: str):
+    run_id, differences = VERDICTS[verdict]
+    run = find_run(exploration, run_id)
+    assert (run.verdict, run.differences[:1]) == (verdict, differences)
+
+
+def test_only_confirmed_failures_are_alarms(exploration: Exploration):
+    alarms = [alarm.verdict for alarm in exploration.alarms]
+    assert alarms == ["wrong end state", "extra creates or deletes", "never idle", "scenario failed"]

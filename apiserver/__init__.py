@@ -35,7 +35,37 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.testing.sync import AwaitableLocalCluster, LocalCluster
     from apiserver.testing.webhooks import WebhookEndpoint
 else:
-    __getattr__ = lazy_getattr(__name__)
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "apiserver.client": ["Client"],
+            "apiserver.cluster": ["ClusterSnapshot"],
+            "apiserver.config": ["AccessConfig", "ApiServerConfig", "AuditConfig", "KubeletConfig"],
+            "apiserver.diagnosis.history": ["History"],
+            "apiserver.errors": ["StatusError"],
+            "apiserver.explore.results": [
+                "Alarm",
+                "Exploration",
+                "ExplorationError",
+                "PlannedFault",
+                "Point",
+                "Run",
+                "Step",
+            ],
+            "apiserver.nodes.runtimes.cri": ["ArchiveError", "BuildError", "add_bare_image", "build_image"],
+            "apiserver.server": ["Credentials", "User"],
+            "apiserver.server.fault_injection": ["LoggedRequest"],
+            "apiserver.server.fault_injection.matching": ["Match"],
+            "apiserver.server.fault_injection.rules": ["FaultMatch"],
+            "apiserver.server.fault_injection.watches": ["WatchMatch"],
+            "apiserver.testing.aio": ["AsyncLocalCluster"],
+            "apiserver.testing.handles": ["Device", "Fault", "Node", "Pods", "Requests", "Rule"],
+            "apiserver.testing.kube": ["AwaitableKubeCluster", "KubeCluster"],
+            "apiserver.testing.objects": ["ObjectCommands"],
+            "apiserver.testing.sync": ["AwaitableLocalCluster", "LocalCluster"],
+            "apiserver.testing.webhooks": ["WebhookEndpoint"],
+        },
+    )
 
 __all__ = [
     "AccessConfig",

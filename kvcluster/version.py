@@ -7,5 +7,5 @@ from kvcluster import __version__
 
 def build_version() -> str:
     """Returns "kvcluster VERSION", followed by " compiled" in the compiled build (docs/fast.md)."""
-    build = "" if __file__.endswith(".py") else " compiled"  # setup.py compiles this module, too
+    build = "" if __file__.endswith((".py", ".pyc")) else " compiled"  # setup.py compiles this module, too
     return f"kvcluster {__version__}{build}"

@@ -53,7 +53,7 @@ from kvcluster.timing.timers import LoopClock, TimerClock, TimerHandle
 if TYPE_CHECKING:
     from apiserver.client.http_transport import HttpTransport
 else:  # imports aiohttp, which is slow to load
-    __getattr__ = lazy_getattr(__name__)
+    __getattr__ = lazy_getattr(__name__, {"apiserver.client.http_transport": ["HttpTransport"]})
 
 __all__ = [
     "Client",

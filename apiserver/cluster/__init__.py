@@ -24,4 +24,21 @@ if TYPE_CHECKING:
     from apiserver.cluster.snapshots import ClusterSnapshot
     from apiserver.cluster.system_pods import keep_system_pods
 else:
-    __getattr__ = lazy_getattr(__name__)
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "apiserver.cluster.control": ["NodeControl", "StoreControl", "forward_request", "serve_control"],
+            "apiserver.cluster.data_version": ["choose_version"],
+            "apiserver.cluster.free_nodes": ["find_free_nodes"],
+            "apiserver.cluster.in_process": ["InProcessCluster"],
+            "apiserver.cluster.kubeconfig": ["build_kubeconfig", "find_free_kubeconfig", "write_kubeconfig"],
+            "apiserver.cluster.node_host": ["run_container"],
+            "apiserver.cluster.processes": ["ProcessFailed", "SupervisedCluster"],
+            "apiserver.cluster.readiness": ["STALL_S", "wait_devices", "wait_nodes"],
+            "apiserver.cluster.real_nodes": ["RealNodes"],
+            "apiserver.cluster.records": ["Records"],
+            "apiserver.cluster.runtimes": ["access_control_for", "check_cloud", "check_runtime", "runtime_name"],
+            "apiserver.cluster.snapshots": ["ClusterSnapshot"],
+            "apiserver.cluster.system_pods": ["keep_system_pods"],
+        },
+    )

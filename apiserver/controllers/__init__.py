@@ -65,7 +65,26 @@ if TYPE_CHECKING:
         choose_controllers,
     )
 else:
-    __getattr__ = lazy_getattr(__name__)
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "apiserver.controllers.controller": [
+                "Controller",
+                "ControllerContext",
+                "ObjectController",
+                "delete_object",
+                "set_finalizer",
+            ],
+            "apiserver.controllers.local_volumes": ["LocalVolumeController"],
+            "apiserver.controllers.manager": [
+                "CONTROLLERS",
+                "EXTERNAL_NODE_CONTROLLERS",
+                "SIMULATED_VOLUMES",
+                "ControllerManager",
+                "choose_controllers",
+            ],
+        },
+    )
 
 __all__ = [
     "CONTROLLERS",

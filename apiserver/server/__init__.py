@@ -23,4 +23,10 @@ if TYPE_CHECKING:
     from apiserver.server.assembly import ApiServer, Credentials, InProcessTransport
     from apiserver.server.auth import User
 else:
-    __getattr__ = lazy_getattr(__name__)
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "apiserver.server.assembly": ["ApiServer", "Credentials", "InProcessTransport"],
+            "apiserver.server.auth": ["User"],
+        },
+    )

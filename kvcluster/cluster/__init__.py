@@ -43,4 +43,27 @@ if TYPE_CHECKING:
     from kvcluster.cluster.timeline import Timeline, TimelineEvent
     from kvcluster.raft import Snapshot
 else:
-    __getattr__ = lazy_getattr(__name__)
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "kvcluster.cluster.aio": ["AsyncCluster"],
+            "kvcluster.cluster.compactor": ["build_compactor", "run_compactor"],
+            "kvcluster.cluster.endpoints": ["endpoint_status"],
+            "kvcluster.cluster.logs": ["LogReader"],
+            "kvcluster.cluster.member_specs": ["RESERVED_FLAGS"],
+            "kvcluster.cluster.processes": ["BASE_PORT", "ProcessCluster"],
+            "kvcluster.cluster.roles": ["ROLES", "resolve_roles"],
+            "kvcluster.cluster.status": [
+                "MemberStatus",
+                "cluster_status",
+                "describe_alarms",
+                "describe_disks",
+                "describe_down_members",
+                "describe_lost_quorum",
+                "may_be_slow",
+            ],
+            "kvcluster.cluster.sync": ["Cluster"],
+            "kvcluster.cluster.timeline": ["Timeline", "TimelineEvent"],
+            "kvcluster.raft": ["Snapshot"],
+        },
+    )

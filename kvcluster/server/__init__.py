@@ -27,4 +27,15 @@ if TYPE_CHECKING:
     from kvcluster.server.restoring import extract_database, restore_snapshot
     from kvcluster.server.server import Server, build_member_config
 else:
-    __getattr__ = lazy_getattr(__name__)
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "kvcluster.member": ["describe_backup"],
+            "kvcluster.rpc": ["SERVER_VERSION"],
+            "kvcluster.server.data_dir": ["find_peer_url"],
+            "kvcluster.server.driver": ["Driver"],
+            "kvcluster.server.listener": ["ClientListener"],
+            "kvcluster.server.restoring": ["extract_database", "restore_snapshot"],
+            "kvcluster.server.server": ["Server", "build_member_config"],
+        },
+    )

@@ -49,4 +49,38 @@ if TYPE_CHECKING:
         resolve_beneath,
     )
 else:
-    __getattr__ = lazy_getattr(__name__)
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "apiserver.nodes.runtimes.host": ["architecture", "read_resolver"],
+            "apiserver.nodes.runtimes.interface": [
+                "AttachedStreams",
+                "Container",
+                "ContainerConfig",
+                "DeviceNode",
+                "DnsConfig",
+                "Image",
+                "Limits",
+                "Mount",
+                "PortMapping",
+                "PullSecret",
+                "ResourceUsage",
+                "Runtime",
+                "RuntimeFailure",
+                "Sandbox",
+                "SandboxConfig",
+                "Security",
+                "SecurityProfile",
+                "full_name",
+                "short_name",
+            ],
+            "apiserver.nodes.runtimes.requirements": ["can_protect_files", "missing_packages"],
+            "apiserver.nodes.runtimes.sandbox.safe_open": [
+                "make_dir",
+                "open_beneath",
+                "path_of",
+                "read_beneath",
+                "resolve_beneath",
+            ],
+        },
+    )

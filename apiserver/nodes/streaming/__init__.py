@@ -25,4 +25,11 @@ if TYPE_CHECKING:
     from apiserver.nodes.streaming.kubelet_server import KubeletServer, send_text
     from apiserver.nodes.streaming.ports import serve_ports
 else:
-    __getattr__ = lazy_getattr(__name__)
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "apiserver.nodes.streaming.commands": ["serve_attached", "serve_command"],
+            "apiserver.nodes.streaming.kubelet_server": ["KubeletServer", "send_text"],
+            "apiserver.nodes.streaming.ports": ["serve_ports"],
+        },
+    )

@@ -46,4 +46,40 @@ if TYPE_CHECKING:
     from apiserver.objects.kinds.schemas import find_type, types
     from apiserver.objects.kinds.strategy import restore
 else:
-    __getattr__ = lazy_getattr(__name__)
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "apiserver.objects.kinds.builtin": ["BUILTIN", "catalog", "catalog_of"],
+            "apiserver.objects.kinds.catalogs": ["GROUPS", "Catalog"],
+            "apiserver.objects.kinds.decoding": [
+                "FIELD_VALIDATIONS",
+                "WARN",
+                "check_type_meta",
+                "decode_body",
+                "decode_body_of",
+                "decode_object",
+                "decode_options",
+            ],
+            "apiserver.objects.kinds.documents.discovery": [
+                "AGGREGATED_MEDIA_TYPE",
+                "aggregated_discovery",
+                "api_group_list",
+                "api_versions",
+                "find_api_group",
+                "find_api_resource_list",
+            ],
+            "apiserver.objects.kinds.documents.openapi": [
+                "OpenApiDocument",
+                "openapi_document",
+                "openapi_index",
+                "openapi_v2_document",
+            ],
+            "apiserver.objects.kinds.documents.openapi_paths": ["subresource_schema"],
+            "apiserver.objects.kinds.metadata": ["Validator", "validate_annotations", "validate_labels"],
+            "apiserver.objects.kinds.metrics": ["METRICS"],
+            "apiserver.objects.kinds.resource": ["Resource", "Subresource"],
+            "apiserver.objects.kinds.scaling": ["apply_scale", "scale_of", "scale_table", "validate_scale"],
+            "apiserver.objects.kinds.schemas": ["find_type", "types"],
+            "apiserver.objects.kinds.strategy": ["restore"],
+        },
+    )

@@ -17,4 +17,12 @@ if TYPE_CHECKING:
     from apiserver.server.assembly.in_process import InProcessTransport
     from apiserver.server.assembly.server import ApiServer, build_catalog
 else:
-    __getattr__ = lazy_getattr(__name__)
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "apiserver.server.assembly.cert_dir": ["CertDir"],
+            "apiserver.server.assembly.identity": ["Credentials"],
+            "apiserver.server.assembly.in_process": ["InProcessTransport"],
+            "apiserver.server.assembly.server": ["ApiServer", "build_catalog"],
+        },
+    )

@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
-from pathlib import Path
+from importlib.resources import files
 from typing import Any
 
 from apiserver.features import is_enabled
@@ -21,7 +21,7 @@ from apiserver.server.auth.rbac import GROUP, PolicyRule
 
 API_VERSION = f"{GROUP}/v1"
 AUTOUPDATE = "rbac.authorization.kubernetes.io/autoupdate"
-_TABLE = Path(__file__).with_name("bootstrap_policy.json")
+_TABLE = files("apiserver.server.auth") / "bootstrap_policy.json"
 _CONDITION = re.compile(r" (?P<keyword>if|unless) (?P<feature>\w+)$")
 
 _READ = ["get", "list", "watch"]

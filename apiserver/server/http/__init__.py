@@ -72,4 +72,10 @@ if TYPE_CHECKING:
     from apiserver.server.http.connections import HttpServer
     from apiserver.server.http.reverse_proxy import ProxiedBody, forward
 else:  # these modules import aiohttp, which is the slowest import
-    __getattr__ = lazy_getattr(__name__)
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "apiserver.server.http.connections": ["HttpServer"],
+            "apiserver.server.http.reverse_proxy": ["ProxiedBody", "forward"],
+        },
+    )

@@ -1,0 +1,48 @@
+"""Lazy exports are what type checkers see, and the packages need no files on disk."""
+
+from __future__ import annotations
+
+import ast
+import os
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from tests.waiting import WAIT_S
+
+ROOT = Path(__file__).resolve().parents[2]
+PACKAGES = (ROOT / "kvcluster", ROOT / "apiserver")
+LAZY = sorted(
+    path for package in PACKAGES for path in package.rglob("__init__.py") if "lazy_getattr" in path.read_text()
+)
+
+USE_BOTH_PACKAGES = """
+import apiserver, kvcluster
+
+assert ".zip" in apiserver.__file__ and ".zip" in kvcluster.__file__
+with apiserver.LocalCluster(nodes=0, authorization="RBAC") as kube:
+    kube.apply("{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}}")
+    assert kube.get("clusterrole/cluster-admin")
+"""
+
+
+@pytest.mark.parametrize("path", LAZY, ids=lambda path: str(path.parent.relative_to(ROOT)))
+def test_type_checkers_see_exactly_the_lazy_exports(path: Path):
+    (branch,) = (node for node in ast.parse(path.read_text()).body if isinstance(node, ast.If))
+    declared = {(statement.module, alias.name) for statement in branch.body for alias in statement.names}
+    exports = ast.literal_eval(branch.orelse[0].value.args[1])
+    assert {(module, name) for module, names in exports.items() for name in names} == declared
+
+
+def test_a_cluster_runs_from_a_zip_file(tmp_path: Path):
+    with zipfile.PyZipFile(tmp_path / "packages.zip", "w") as archive:
+        for package in PACKAGES:
+            archive.writepy(package)  # the cached bytecode, so that the test compiles nothing
+            for path in package.rglob("*"):
+                if path.is_file() and path.suffix not in (".py", ".pyc"):
+                    archive.write(path, path.relative_to(ROOT))
+    environment = {**os.environ, "PYTHONPATH": archive.filename}
+    subprocess.run([sys.executable, "-c", USE_BOTH_PACKAGES], cwd=tmp_path, env=environment, check=True, timeout=WAIT_S)

@@ -13,7 +13,7 @@ from uuid import uuid4
 from apiserver.cli.running import run_command, usage_errors
 from apiserver.client import Client, KubeconfigError, LeaderElector, ServerUnreachableError, load_kubeconfig
 from apiserver.errors import StatusError
-from apiserver.features import CURRENT_FEATURES, DEFAULT_VERSION, find_features, nearest_version, parse_gates
+from apiserver.features import DEFAULT_VERSION, FeatureSet, find_features, nearest_version, parse_gates
 from kvcluster.configuration.settings import split_list
 from kvcluster.errors import KvClusterError
 
@@ -45,8 +45,8 @@ def run_client(
     return run_command(command, log_level, *KNOWN_ERRORS, *errors)
 
 
-async def adopt_server_version(client: Client, feature_gates: str) -> None:
-    """Makes the current task, and the tasks that it creates, behave like the API server's version of Kubernetes.
+async def read_server_features(client: Client, feature_gates: str) -> FeatureSet:
+    """Returns the features of the API server's version of Kubernetes.
 
     Waits for a server that is still starting. If the client may not read the version, the default version applies.
     `feature_gates` is the value of --feature-gates. Raises UsageError if it is invalid.
@@ -55,7 +55,7 @@ async def adopt_server_version(client: Client, feature_gates: str) -> None:
         gates = parse_gates(split_list(feature_gates))
     version = await _find_version(client)
     with usage_errors():
-        CURRENT_FEATURES.set(find_features(version, gates))
+        return find_features(version, gates)
 
 
 async def _find_version(client: Client) -> str:
@@ -68,7 +68,10 @@ async def _find_version(client: Client) -> str:
                 return DEFAULT_VERSION
             await asyncio.sleep(RETRY_S)
         else:
-            return nearest_version(info)
+            if version := nearest_version(info):
+                return version
+            log.warning("/version has no minor version; assuming Kubernetes %s", DEFAULT_VERSION)
+            return DEFAULT_VERSION
 
 
 class LostLeadershipError(Exception):

@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from apiserver.cli.clients import LostLeadershipError, adopt_server_version, run_client, run_with_leader_election
+from apiserver.cli.clients import LostLeadershipError, read_server_features, run_client, run_with_leader_election
 from apiserver.client import Client, load_kubeconfig
 from apiserver.cluster import check_cloud
 from apiserver.controllers import ControllerManager, choose_controllers
@@ -72,10 +72,10 @@ def run_controllers(
             choose_controllers(split_list(names))
         except ValueError as cause:
             raise UsageError(f"--controllers: {cause}") from cause
-        await adopt_server_version(client, feature_gates)
+        features = await read_server_features(client, feature_gates)
         manager = ControllerManager(
             client, names=split_list(names), root_ca=root_ca, signing=signing, sign_account_token=sign_account_token,
-            others=cloud_controllers,
+            others=cloud_controllers, version=features.version, feature_gates=features.overrides,
         )  # fmt: skip
         await run_with_leader_election(client, "kube-controller-manager", leader_elect, manager.run)
 

@@ -10,7 +10,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
-from apiserver.cli.clients import adopt_server_version, run_client
+from apiserver.cli.clients import read_server_features, run_client
 from apiserver.cli.running import fail, lock_names
 from apiserver.client import Client, is_ready, wait_for
 from apiserver.cluster import NodeControl, check_runtime, find_free_nodes, serve_control
@@ -58,7 +58,7 @@ def run_nodes(
             is_simulated = check_runtime(runtime) == "simulated"
         except ValueError as cause:
             raise UsageError(str(cause)) from cause
-        await adopt_server_version(client, feature_gates)
+        features = await read_server_features(client, feature_gates)
         with ExitStack() as name_lock:
             first = (
                 await _choose_first_node(client, count, name_lock, are_real=not is_simulated)
@@ -70,7 +70,14 @@ def run_nodes(
                 echo(_NO_METRICS, flush=True)
             registered: Coroutine[Any, Any, object]
             if is_simulated:
-                fleet = Fleet(client, count, first=first, devices=source)
+                fleet = Fleet(
+                    client,
+                    count,
+                    first=first,
+                    devices=source,
+                    version=features.version,
+                    feature_gates=features.overrides,
+                )
                 if rules is not None:
                     try:
                         add_rules(rules, fleet.pods)
@@ -82,7 +89,14 @@ def run_nodes(
             else:
                 from apiserver.cluster import RealNodes  # noqa: PLC0415 - real nodes are an extra
 
-                nodes = RealNodes(client, count, runtime=runtime, first=first, host=LOOPBACK if host is None else host)
+                nodes = RealNodes(
+                    client,
+                    count,
+                    runtime=runtime,
+                    features=features,
+                    first=first,
+                    host=LOOPBACK if host is None else host,
+                )
                 control = NodeControl(nodes)
                 running = nodes.run()
                 registered = _wait_ready(client, f"node-{first}")

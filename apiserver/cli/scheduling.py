@@ -7,17 +7,18 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from apiserver.cli.clients import LostLeadershipError, adopt_server_version, run_client, run_with_leader_election
+from apiserver.cli.clients import LostLeadershipError, read_server_features, run_client, run_with_leader_election
 from apiserver.cli.options import SchedulerOptions
 from apiserver.cli.running import fail
 from apiserver.client import Client
+from apiserver.features import DEFAULT_VERSION, RELEASES, KubernetesVersion, find_features, using_features
 from apiserver.objects.meta import load_config_file
 from apiserver.scheduler import PluginError, Scheduler, SchedulerConfig, check_config, parse_config
 from kvcluster.cli.running import UsageError
 from kvcluster.process.user_files import read_file
 
 
-def load_scheduler_config(options: SchedulerOptions) -> SchedulerConfig:
+def load_scheduler_config(options: SchedulerOptions, version: KubernetesVersion) -> SchedulerConfig:
     """Reads the configuration file, if any, and adds plugins from the command line. Raises UsageError.
 
     Plugins in the working directory are found too, as with `python -m`.
@@ -27,9 +28,9 @@ def load_scheduler_config(options: SchedulerOptions) -> SchedulerConfig:
     try:
         config = SchedulerConfig()
         if options.file is not None:
-            config = parse_config(_read_config_file(options.file))
+            config = parse_config(_read_config_file(options.file), version=version)
         config = config._replace(plugins=options.plugins)
-        check_config(config)
+        check_config(config, version=version)
         return config
     except (ValueError, OSError) as cause:
         raise UsageError(str(cause)) from cause
@@ -47,9 +48,11 @@ def run_scheduler(
     kubeconfig: Path, options: SchedulerOptions, log_level: str, *, leader_elect: bool = False, feature_gates: str = ""
 ) -> int:
     async def start(client: Client) -> None:
-        config = load_scheduler_config(options)
-        await adopt_server_version(client, feature_gates)
-        scheduler = Scheduler(client, config)
+        # Mistakes are reported without waiting for the server. The oldest version rejects the least, and the scheduler
+        # validates the plugins' arguments again for the server's version.
+        config = load_scheduler_config(options, min(RELEASES))
+        features = await read_server_features(client, feature_gates)
+        scheduler = Scheduler(client, config, version=features.version, feature_gates=features.overrides)
         await run_with_leader_election(client, "kube-scheduler", leader_elect, scheduler.run)
 
     return run_client(kubeconfig, log_level, "kube-scheduler/kvcluster", start, PluginError, LostLeadershipError)
@@ -61,7 +64,8 @@ def run_simulate(
     from apiserver.cli.simulation import run_simulation  # noqa: PLC0415 - rich is slow to load
 
     try:
-        loaded = load_scheduler_config(options)
-        return run_simulation(nodes, pods, loaded, reschedule=reschedule, with_scores=with_scores)
+        loaded = load_scheduler_config(options, DEFAULT_VERSION)
+        with using_features(find_features(DEFAULT_VERSION)):  # there is no server to ask; the manifests are decoded too
+            return run_simulation(nodes, pods, loaded, reschedule=reschedule, with_scores=with_scores)
     except UsageError as cause:
         return fail(str(cause), 2)

@@ -98,7 +98,7 @@ def _build_cluster(
             "--service-cluster-ip-range: only for simulated nodes; others have their DNS server at 10.96.0.10"
         )
     access = access_control_for(server.access, runtime)
-    config = load_scheduler_config(options.scheduler)
+    config = load_scheduler_config(options.scheduler, server.version)
     port = _choose_port(options)
     if not options.has_processes:
         return AsyncLocalCluster(

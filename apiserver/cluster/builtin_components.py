@@ -90,6 +90,7 @@ class BuiltinComponents:
         from apiserver.controllers import ControllerManager
         from apiserver.controllers.clouds import simulated_cloud
 
+        features = self.server.registry.features
         self._manager = ControllerManager(
             self._connect("controllers", "kube-controller-manager/kvcluster"),
             self.clock,
@@ -99,15 +100,19 @@ class BuiltinComponents:
             sign_account_token=self.server.sign_account_token,
             collect_after_s=0.0 if self.fault_injector is None else COLLECT_AFTER_S,
             others=simulated_cloud() if self.settings.has_cloud else {},
+            version=features.version,
+            feature_gates=features.overrides,
         )
         return self._manager
 
     def _build_scheduler(self, config: SchedulerConfig) -> Scheduler:
         if self.settings.seed is not None:
             config = config._replace(seed=self.settings.seed)
-        return Scheduler(self._connect("scheduler", "kube-scheduler/kvcluster"), config, clock=self.clock)
+        client, features = self._connect("scheduler", "kube-scheduler/kvcluster"), self.server.registry.features
+        return Scheduler(client, config, clock=self.clock, version=features.version, feature_gates=features.overrides)
 
     def _build_fleet(self, node_specs: Sequence[NodeSpec] | None) -> Fleet:
+        features = self.server.registry.features
         self.fleet = Fleet(
             self._connect("nodes", NODES_AGENT),
             self.settings.nodes,
@@ -117,6 +122,8 @@ class BuiltinComponents:
             socket=self.kubelet_socket,
             node_specs=node_specs,
             renew_leases=self._renew_leases,
+            version=features.version,
+            feature_gates=features.overrides,
         )
         return self.fleet
 
@@ -130,5 +137,11 @@ class BuiltinComponents:
         from apiserver.cluster.real_nodes import RealNodes
 
         client = self._connect("nodes", NODES_AGENT)
-        self.real_nodes = RealNodes(client, self.settings.nodes, self.clock, runtime=self.settings.runtime)
+        self.real_nodes = RealNodes(
+            client,
+            self.settings.nodes,
+            self.clock,
+            runtime=self.settings.runtime,
+            features=self.server.registry.features,
+        )
         return self.real_nodes

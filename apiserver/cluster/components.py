@@ -13,7 +13,6 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 
 from apiserver.client import TimerClock
-from apiserver.features import FeatureSet, using_features
 from kvcluster.process.tasks import cancel_tasks
 from kvcluster.timing.clock import backoff_s
 
@@ -62,12 +61,10 @@ class Components:
 
     Args:
         clock: Times the restart backoff.
-        features: The feature set that the components run with.
         on_fail: Called with the error of a component that has failed permanently.
     """
 
-    def __init__(self, clock: TimerClock, features: FeatureSet, on_fail: Callable[[Exception], None]) -> None:
-        self._features = features
+    def __init__(self, clock: TimerClock, on_fail: Callable[[Exception], None]) -> None:
         self._clock = clock
         self._on_fail = on_fail
         self._builders: Mapping[str, Callable[[], Component]] = {}
@@ -81,9 +78,8 @@ class Components:
         """Builds and runs the components, by name. All are built first, so that an invalid setting starts none."""
         self._builders = builders
         self.are_uninterrupted = True
-        with using_features(self._features):
-            for name, component in {name: build() for name, build in builders.items()}.items():
-                self._run(name, component)
+        for name, component in {name: build() for name, build in builders.items()}.items():
+            self._run(name, component)
 
     async def stop(self) -> None:
         """Stops all components."""
@@ -112,8 +108,7 @@ class Components:
             return
         if name in self._tasks or name not in self._builders:
             raise ValueError(f"{name} is running" if name in self._tasks else f"the cluster has no {name}")
-        with using_features(self._features):
-            self._run(name, self._builders[name]())
+        self._run(name, self._builders[name]())
 
     def _run(self, name: str, component: Component) -> None:
         self.running[name].set()

@@ -7,7 +7,6 @@ So a data directory records its version, which can only increase.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import cast
 
 from apiserver.features import DEFAULT_VERSION, RELEASES, KubernetesVersion
 from kvcluster.errors import ConfigError
@@ -37,7 +36,7 @@ def choose_version(data_dir: Path, requested: KubernetesVersion | None) -> Kuber
             f"{data_dir} has the data of Kubernetes {recorded}, and {requested} could drop fields from it: "
             "leave out --kubernetes-version, or choose a different directory"
         )
-    return requested or cast("KubernetesVersion", recorded)
+    return requested or recorded
 
 
 def record_version(data_dir: Path, version: KubernetesVersion) -> None:

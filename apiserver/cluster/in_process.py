@@ -27,7 +27,6 @@ from apiserver.cluster.snapshots import ClusterSnapshot, ClusterSnapshots
 from apiserver.cluster.store_access import StoreAccess
 from apiserver.config import (
     ApiServerConfig,
-    features_of,
 )
 from apiserver.nodes.simulated import Fleet, dry_run_devices
 from apiserver.server import Credentials
@@ -76,7 +75,7 @@ class InProcessCluster:
         self._server: ApiServer | None = None
         self._virtual_clock = find_clock(time)
         self._clock: TimerClock = self._virtual_clock or LoopClock()
-        self.components = Components(self._clock, features_of(self._server_config), self._component_failed)
+        self.components = Components(self._clock, self._component_failed)
         self._builtin: BuiltinComponents | None = None
         self._control: LocalControl | None = None
         self._dashboard: DashboardServer | None = None

@@ -21,6 +21,7 @@ from apiserver.client import Client, LoopClock, TimerClock
 from apiserver.cluster.node_host import NodeHost, open_node_host
 from apiserver.controllers import ControllerManager, LocalVolumeController
 from apiserver.controllers.clouds import UNINITIALIZED, LocalCloud, LocalInstanceController, cloud_controllers
+from apiserver.features import FeatureSet, using_features
 from apiserver.nodes.kubelet import ClusterDns, Kubelet, NodeIdentity
 from apiserver.nodes.proxy import ServiceNetwork, ServiceProxy
 from apiserver.nodes.runtimes.node_network import NodeNamespace
@@ -56,12 +57,14 @@ class RealNodes:
         clock: TimerClock | None = None,
         *,
         runtime: str,
+        features: FeatureSet,
         first: int = 0,
         host: str = "",
         open_node_host: Callable[[str, TimerClock], AbstractAsyncContextManager[NodeHost]] = open_node_host,
     ) -> None:
         self._open_node_host = open_node_host
         self._runtime = runtime
+        self._features = features
         self._client = client
         self._host = host
         self._indexes = range(first, first + count)
@@ -77,7 +80,7 @@ class RealNodes:
 
     async def run(self) -> None:
         """Registers the nodes and runs their pods until cancelled."""
-        with PrivateDir() as private:
+        with using_features(self._features), PrivateDir() as private:
             async with self._open_node_host(self._runtime, self._clock) as node_host:
                 self.limitations = node_host.network.limitations
                 if self.limitations:
@@ -107,7 +110,14 @@ class RealNodes:
                 LocalInstanceController, instances=self._tasks, start=start, stop=self._remove
             ),
         }
-        manager = ControllerManager(self._client.with_user_agent(CLOUD_AGENT), self._clock, (), others=others)
+        manager = ControllerManager(
+            self._client.with_user_agent(CLOUD_AGENT),
+            self._clock,
+            (),
+            others=others,
+            version=self._features.version,
+            feature_gates=self._features.overrides,
+        )
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(manager.run())

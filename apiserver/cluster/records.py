@@ -15,6 +15,7 @@ from typing import Any
 from apiserver.client import Client, discover, split_reference
 from apiserver.diagnosis.history import History, build_history, read_events
 from apiserver.errors import bad_request, method_not_allowed
+from apiserver.features import using_features
 from apiserver.objects.meta import encode
 from apiserver.server.http import Extension, Request, Response, Serve
 from apiserver.server.registry import Registry
@@ -49,9 +50,9 @@ class Records:
             served = registry.catalog.find(*resource.name)
             assert served is not None
             storage_key = "/".join(filter(None, (served.storage_prefix, scope, name))).encode()
-        return build_history(
-            await read_events(self._store, self._begin, storage_key), registry.writers, registry.catalog, storage_key
-        )
+        events = await read_events(self._store, self._begin, storage_key)
+        with using_features(registry.features):
+            return build_history(events, registry.writers, registry.catalog, storage_key)
 
     def authors(self, after: int) -> dict[str, Any]:
         writers = self._registry.writers

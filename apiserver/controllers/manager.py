@@ -67,6 +67,7 @@ from apiserver.controllers.volume_protection import (
     VacProtectionController,
 )
 from apiserver.errors import StatusError
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 
 log = logging.getLogger(__name__)
 
@@ -136,10 +137,13 @@ class ControllerManager:
         sign_account_token: Returns a token for a service account and the name of a Secret.
         collect_after_s: Seconds until the garbage collector starts to watch every resource.
         others: Factories of additional controllers by name. Use it to pass extra arguments, such as a cloud provider.
+        version: The Kubernetes version to behave like, which should be that of the API server.
+        feature_gates: The feature gates that differ from the defaults of that version.
 
     Raises:
         ValueError: A controller name is unknown.
         TypeError: An entry of `names` is neither a string nor a subclass of `Controller`.
+        ConfigError: The version or a feature gate is unknown.
 
     Example:
 
@@ -160,11 +164,14 @@ class ControllerManager:
         sign_account_token: Callable[[Object, str], str] | None = None,
         collect_after_s: float = 0.0,
         others: Mapping[str, Callable[[ControllerContext], Controller]] = {},
+        version: KubernetesVersion = DEFAULT_VERSION,
+        feature_gates: Mapping[str, bool] = {},
     ) -> None:
         clock = clock if clock is not None else LoopClock()
         self._informers = InformerFactory(client, clock)
         self._client = client
         self._clock = clock
+        self._features = find_features(version, feature_gates)
         self.recorders: list[EventRecorder] = []
         context = ControllerContext(
             client, self._informers, clock, self._recorder, root_ca, signing, sign_account_token, collect_after_s
@@ -172,13 +179,18 @@ class ControllerManager:
         chosen = {**choose_controllers(names), **others}
         # As upstream, each controller's user agent is the manager's, followed by the controller's name.
         agent = client.user_agent
-        self.controllers = {
-            name: build(context.with_user_agent(f"{agent}/{name}") if agent else context)
-            for name, build in chosen.items()
-        }
+        with using_features(self._features):
+            self.controllers = {
+                name: build(context.with_user_agent(f"{agent}/{name}") if agent else context)
+                for name, build in chosen.items()
+            }
 
     async def run(self) -> None:
         """Reconciles until cancelled."""
+        with using_features(self._features):
+            await self._run()
+
+    async def _run(self) -> None:
         async with self._informers:
             await self._informers.synced()
             try:

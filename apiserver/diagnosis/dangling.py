@@ -14,6 +14,7 @@ from apiserver.client import Object, controller_of, is_deleting, is_finished, is
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects, builtin_kinds, is_custom
 from apiserver.diagnosis.readiness import describe_unready_state
 from apiserver.diagnosis.verdicts import Obstacle, Severity
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.meta import is_condition_true
 from apiserver.objects.placement import (
     PROVISIONED_BY,
@@ -147,12 +148,15 @@ def _may_be_absent(known: KnownObjects, kind: str, obj: Object, reference: Refer
 def _list_bootstrap_objects() -> frozenset[tuple[str, str, str]]:
     """Returns (kind, namespace, name) of the default roles, and of the ServiceAccounts that they are bound to.
 
-    Every cluster with RBAC has the roles, but a cluster with AlwaysAllow does not create them.
+    Every cluster with RBAC has the roles, but a cluster with AlwaysAllow does not create them. The server's version
+    is not known here, so these are the roles of the newest one: a role too many only costs a warning.
     """
     from apiserver.server.auth import build_bootstrap_policy  # noqa: PLC0415 - the server is slow to load
 
     found = set()
-    for obj in build_bootstrap_policy():
+    with using_features(find_features(DEFAULT_VERSION)):
+        policy = list(build_bootstrap_policy())
+    for obj in policy:
         found.add((obj["kind"], obj["metadata"].get("namespace", ""), obj["metadata"]["name"]))
         found.update((each.kind, each.namespace, each.name) for each in find_references(obj["kind"], obj))
     return frozenset(found)

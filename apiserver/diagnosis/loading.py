@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from apiserver.client import Client, Object, ServedResource, discover, is_deleting, resource_name
@@ -18,6 +19,7 @@ from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.targets import load_targets
 from apiserver.diagnosis.verdicts import Diagnosis, Problem
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
+from apiserver.features import DEFAULT_VERSION, nearest_version
 from apiserver.scheduler import Simulation
 from kvcluster.timing.timeouts import response_timeout
 
@@ -145,6 +147,9 @@ async def _explain_devices(client: Client, pod: Object) -> str:
                 others += (await client.list_all(f"resource.k8s.io/v1/{name}"))[0]
     except (StatusError, ServerUnreachableError):
         return ""
-    (placement,) = Simulation(nodes, [pod], others=others).run()
+    version = None
+    with suppress(StatusError, ServerUnreachableError):
+        version = nearest_version(await client.raw("/version"))
+    (placement,) = Simulation(nodes, [pod], others=others, version=version or DEFAULT_VERSION).run()
     message, *details = placement.why.split("\n")
     return "" if placement.node else "; ".join(details or [message])

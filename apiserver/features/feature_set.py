@@ -1,7 +1,8 @@
 """`FeatureSet`: the Kubernetes version of a cluster, and the features that are enabled in it.
 
 Clusters of different versions can share a process, so the feature set is a context variable. The API server sets it for
-each request, and a cluster for the tasks of its components. A cache whose results depend on a feature must have
+each request, and each component for its own tasks. It has no default: code that has lost its context, for example in a
+new thread, must fail instead of behaving like another version. A cache whose results depend on a feature must have
 `current_features()` in its key.
 
 Upstream: component-base/featuregate.
@@ -14,7 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import cache
-from typing import Literal
+from typing import Literal, cast
 
 from apiserver.features.changes import CHANGES
 from apiserver.features.gates import GATES
@@ -24,7 +25,7 @@ from kvcluster.errors import ConfigError
 KubernetesVersion = Literal["1.34", "1.35", "1.36", "1.37"]
 """A Kubernetes version that a cluster can serve."""
 DEFAULT_VERSION: KubernetesVersion = "1.37"
-RELEASES: Mapping[str, str] = {"1.34": "1.34.3", "1.35": "1.35.0", "1.36": "1.36.2", "1.37": "1.37.1"}
+RELEASES: Mapping[KubernetesVersion, str] = {"1.34": "1.34.3", "1.35": "1.35.0", "1.36": "1.36.2", "1.37": "1.37.1"}
 """Maps each version to the patch release that /version reports."""
 _GROUPS = {"AllAlpha": "A", "AllBeta": "B"}
 """Maps the names that set all gates of a stage to that stage."""
@@ -38,13 +39,14 @@ class FeatureSet:
         minor: The minor version, such as 34.
         release: The patch release, such as "1.34.3".
         states: The state of each gate that exists in this version; see `Gate.states`.
+        overrides: The values of --feature-gates.
         enabled: Whether each feature gate and each ungated change is enabled.
         allows_privileged: Whether containers may be privileged (--allow-privileged).
     """
 
-    __slots__ = ("_overrides", "allows_privileged", "enabled", "minor", "release", "states", "version")
+    __slots__ = ("allows_privileged", "enabled", "minor", "overrides", "release", "states", "version")
 
-    def __init__(self, version: str, overrides: Mapping[str, bool], allows_privileged: bool) -> None:
+    def __init__(self, version: KubernetesVersion, overrides: Mapping[str, bool], allows_privileged: bool) -> None:
         self.version = version
         self.allows_privileged = allows_privileged
         self.minor = int(version.partition(".")[2])
@@ -54,7 +56,7 @@ class FeatureSet:
         self.states = {name: state for name, state in states.items() if not state.startswith(".")}
         self.enabled = {name: "+" in state for name, state in states.items()}
         self.enabled |= {name: self.minor >= since for name, since in CHANGES.items()}
-        self._overrides = overrides
+        self.overrides = overrides
         self._override(overrides)
         self._check_dependencies()
 
@@ -66,7 +68,7 @@ class FeatureSet:
         gate, is_on = GATES[name], self.enabled[name]
         is_changed = is_on != ("+" in self.states[name])
         if gate.is_missing:
-            return is_on and (is_changed or name in self._overrides)
+            return is_on and (is_changed or name in self.overrides)
         return is_changed and not (gate.can_be_enabled if is_on else gate.can_be_disabled)
 
     def _override(self, overrides: Mapping[str, bool]) -> None:
@@ -94,22 +96,20 @@ class FeatureSet:
                 raise ConfigError(f"{name} is enabled, but depends on features that are disabled: [{disabled}]")
 
 
-def find_features(
-    version: str = DEFAULT_VERSION, gates: Mapping[str, bool] = {}, *, allows_privileged: bool = True
-) -> FeatureSet:
+def find_features(version: str, gates: Mapping[str, bool] = {}, *, allows_privileged: bool = True) -> FeatureSet:
     """Returns the features of a version, with the values of --feature-gates. Raises ConfigError."""
     if not isinstance(version, str):
         raise ConfigError(f'the Kubernetes version must be a string such as "{DEFAULT_VERSION}", not {version!r}')
     if version not in RELEASES:
         raise ConfigError(f"Kubernetes version {version!r} is not served; choose one of {', '.join(RELEASES)}")
-    return _build_features(version, frozenset(gates.items()), allows_privileged)
+    return _build_features(cast(KubernetesVersion, version), frozenset(gates.items()), allows_privileged)
 
 
-def nearest_version(info: Mapping[str, object]) -> str:
-    """Returns the served version that is nearest to the one in a server's response to /version."""
+def nearest_version(info: Mapping[str, object]) -> KubernetesVersion | None:
+    """Returns the served version that is nearest to the one in a server's response to /version; None if it has none."""
     minor = re.match(r"\d+", str(info.get("emulationMinor") or info.get("minor")))  # some providers report "34+"
     if minor is None:
-        return DEFAULT_VERSION
+        return None
     return min(RELEASES, key=lambda version: abs(int(version.partition(".")[2]) - int(minor[0])))
 
 
@@ -128,18 +128,29 @@ def parse_gates(settings: Iterable[str]) -> dict[str, bool]:
 
 
 @cache
-def _build_features(version: str, gates: frozenset[tuple[str, bool]], allows_privileged: bool) -> FeatureSet:
+def _build_features(
+    version: KubernetesVersion, gates: frozenset[tuple[str, bool]], allows_privileged: bool
+) -> FeatureSet:
     return FeatureSet(version, dict(gates), allows_privileged)
 
 
-CURRENT_FEATURES = ContextVar("features", default=find_features())  # noqa: B039 - a FeatureSet is never modified
-current_features = CURRENT_FEATURES.get
-"""Returns the features of the cluster that the current task belongs to."""
+CURRENT_FEATURES: ContextVar[FeatureSet] = ContextVar("features")
+
+
+def current_features() -> FeatureSet:
+    """Returns the features of the cluster that the current task belongs to. Raises RuntimeError if none are set."""
+    features = CURRENT_FEATURES.get(None)
+    if features is None:  # not the variable's own LookupError, which callers would take for a missing object
+        raise RuntimeError("no Kubernetes version is set in this task or thread; choose one with using_features")
+    return features
 
 
 def is_enabled(feature: str) -> bool:
-    """Returns whether a feature gate, or a change in changes.py, is enabled in the current cluster."""
-    return CURRENT_FEATURES.get().enabled[feature]
+    """Returns whether a feature gate, or a change in changes.py, is enabled in the current cluster.
+
+    Raises RuntimeError if no features are set.
+    """
+    return current_features().enabled[feature]
 
 
 @contextmanager

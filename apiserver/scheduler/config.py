@@ -12,6 +12,7 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from apiserver.client import Client, TimerClock
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.scheduler.config_types import raise_field_errors
 from apiserver.scheduler.device_claims import DeviceClaims
 from apiserver.scheduler.extender_config import ExtenderConfig
@@ -99,11 +100,12 @@ class SchedulerConfig(NamedTuple):
         return repr_non_defaults(self)
 
 
-def check_config(config: SchedulerConfig) -> None:
+def check_config(config: SchedulerConfig, *, version: KubernetesVersion = DEFAULT_VERSION) -> None:
     """Validates a configuration by creating all of its plugins. Use it to fail before a cluster starts.
 
     Args:
         config: The configuration to validate.
+        version: The Kubernetes version whose rules apply.
 
     Raises:
         TypeError: It is not a `SchedulerConfig` with `ProfileConfig`s.
@@ -114,7 +116,8 @@ def check_config(config: SchedulerConfig) -> None:
     ):
         message = "a scheduler needs a SchedulerConfig with ProfileConfigs, which parse_config builds from a dict"
         raise TypeError(f"{message}; this is {config!r}")
-    build_profiles(config, None)
+    with using_features(find_features(version)):
+        build_profiles(config, None)
 
 
 def build_profiles(

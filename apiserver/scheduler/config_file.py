@@ -26,6 +26,7 @@ from base64 import b64decode
 from typing import Any
 
 from apiserver.errors import Causes
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.objects.meta import Object, check_qualified_name, child, duplicate, invalid, missing
 from apiserver.objects.placement import is_native
 from apiserver.scheduler.config import ProfileConfig, SchedulerConfig
@@ -41,11 +42,12 @@ _REMOVED_PLUGINS = ("AzureDiskLimits", "CinderLimits", "EBSLimits", "GCEPDLimits
 _REMOVED = f'was invalid in version "v1" (KubeSchedulerConfiguration is version "{API_VERSION}")'
 
 
-def parse_config(document: Any) -> SchedulerConfig:
+def parse_config(document: Any, *, version: KubernetesVersion = DEFAULT_VERSION) -> SchedulerConfig:
     """Parses a KubeSchedulerConfiguration.
 
     Args:
         document: The configuration file, decoded from YAML or JSON.
+        version: The Kubernetes version whose rules apply.
 
     Returns:
         The configuration. Its plugins are not loaded yet; `check_config` does that.
@@ -53,6 +55,11 @@ def parse_config(document: Any) -> SchedulerConfig:
     Raises:
         PluginError: A field is unknown or invalid. The message includes its path.
     """
+    with using_features(find_features(version)):
+        return _parse_config(document)
+
+
+def _parse_config(document: Any) -> SchedulerConfig:
     config = _DEFAULTS | decode_strictly(document, "KubeSchedulerConfiguration")
     profiles: list[Object] = config["profiles"]
     if len(profiles) == 1:

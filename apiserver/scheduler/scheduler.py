@@ -16,13 +16,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from random import Random
 from typing import Any
 
 from apiserver.client import Client, InformerFactory, LoopClock, TimerClock
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.config import SchedulerConfig, build_profiles
 from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
@@ -64,9 +65,12 @@ class Scheduler:
         client: The connection to the API server.
         config: The profiles and plugins. Defaults to kube-scheduler's default profile.
         clock: The clock for backoffs and timeouts. Defaults to the system clock.
+        version: The Kubernetes version to behave like, which should be that of the API server.
+        feature_gates: The feature gates that differ from the defaults of that version.
 
     Raises:
         PluginError: A plugin cannot be created, or the profiles have different QueueSort plugins.
+        ConfigError: The version or a feature gate is unknown.
 
     Example:
 
@@ -77,12 +81,20 @@ class Scheduler:
     """
 
     def __init__(
-        self, client: Client, config: SchedulerConfig | None = None, *, clock: TimerClock | None = None
+        self,
+        client: Client,
+        config: SchedulerConfig | None = None,
+        *,
+        clock: TimerClock | None = None,
+        version: KubernetesVersion = DEFAULT_VERSION,
+        feature_gates: Mapping[str, bool] = {},
     ) -> None:
         self._client = client
         self._config = config = config or SchedulerConfig()
         self._clock: TimerClock = clock or LoopClock()
-        self.profiles = build_profiles(config, client, self._clock)
+        self._features = find_features(version, feature_gates)
+        with using_features(self._features):
+            self.profiles = build_profiles(config, client, self._clock)
         first = next(iter(self.profiles.values()))
         if any(p.points["sort_key"][0][0] != first.points["sort_key"][0][0] for p in self.profiles.values()):
             raise PluginError("all profiles share one queue, so they need the same sort_key plugin")
@@ -142,6 +154,10 @@ class Scheduler:
 
     async def run(self) -> None:
         """Schedules until cancelled; pending bindings are cancelled too."""
+        with using_features(self._features):
+            await self._run()
+
+    async def _run(self) -> None:
         for profile in self.profiles.values():
             for name, use in profile.points["use"]:
                 call_plugin(name, use, self._informers)

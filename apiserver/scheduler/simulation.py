@@ -15,6 +15,7 @@ from copy import deepcopy
 from random import Random
 from typing import Any, NamedTuple
 
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.objects.placement import default_requests
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.config import SchedulerConfig, build_profiles
@@ -62,6 +63,7 @@ class Simulation:
         others: Other objects that plugins read, such as PVCs, PersistentVolumes, PodDisruptionBudgets or Namespaces.
             Without PVCs, the pods' volumes are ignored. Without ResourceSlices, their devices are ignored.
         reschedule: Also reschedules bound pods, except those of DaemonSets.
+        version: The Kubernetes version whose rules apply.
 
     Raises:
         PluginError: The configuration is invalid.
@@ -80,8 +82,20 @@ class Simulation:
         *,
         others: Collection[Object] = (),
         reschedule: bool = False,
+        version: KubernetesVersion = DEFAULT_VERSION,
     ) -> None:
-        config = config or SchedulerConfig()
+        self._features = find_features(version)
+        with using_features(self._features):
+            self._load(nodes, pods, config or SchedulerConfig(), others, reschedule)
+
+    def _load(
+        self,
+        nodes: Iterable[Object],
+        pods: Iterable[Object],
+        config: SchedulerConfig,
+        others: Collection[Object],
+        reschedule: bool,
+    ) -> None:
         self._cache = Cache()
         rng = Random(config.seed)
         profiles = build_profiles(config, None)
@@ -124,8 +138,9 @@ class Simulation:
     def run(self) -> list[Placement]:
         """Schedules all pending pods, and returns their placements in order. A preempted pod is scheduled again."""
         placements = []
-        while self._waiting:
-            placements.append(self._place(self._waiting.popleft()))
+        with using_features(self._features):
+            while self._waiting:
+                placements.append(self._place(self._waiting.popleft()))
         return placements
 
     def _place(self, pod: PodInfo) -> Placement:
@@ -158,13 +173,20 @@ class Simulation:
         return Placement(pod.name, decision.node_name, why or _compare(chosen, scores), all_scores, devices)
 
 
-def simulate(nodes: Iterable[Object], pods: Iterable[Object], config: SchedulerConfig | None = None) -> list[Placement]:
+def simulate(
+    nodes: Iterable[Object],
+    pods: Iterable[Object],
+    config: SchedulerConfig | None = None,
+    *,
+    version: KubernetesVersion = DEFAULT_VERSION,
+) -> list[Placement]:
     """Schedules pods offline, with the decisions of the real scheduler. Use it to test a plugin or plan capacity.
 
     Args:
         nodes: The Node objects.
         pods: The Pod objects. Bound pods stay on their nodes unless they are preempted.
         config: The profiles and plugins. Defaults to kube-scheduler's default profile.
+        version: The Kubernetes version whose rules apply.
 
     Returns:
         The placements, in scheduling order.
@@ -172,7 +194,7 @@ def simulate(nodes: Iterable[Object], pods: Iterable[Object], config: SchedulerC
     Raises:
         PluginError: The configuration is invalid.
     """
-    return Simulation(nodes, pods, config).run()
+    return Simulation(nodes, pods, config, version=version).run()
 
 
 def _compare(chosen: dict[str, int], others: dict[str, dict[str, int]]) -> str:

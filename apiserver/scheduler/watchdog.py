@@ -12,6 +12,7 @@ import asyncio
 import sys
 from collections import Counter
 from collections.abc import Callable, Hashable
+from contextvars import copy_context
 from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Any
@@ -25,8 +26,9 @@ class _Worker:
     def __init__(self) -> None:
         self.tasks: SimpleQueue[tuple[Callable[..., Any], tuple[Any, ...]] | None] = SimpleQueue()
         self.results: SimpleQueue[tuple[Any, BaseException | None]] = SimpleQueue()
+        context = copy_context()  # has the scheduler's features, which built-in plugins read
         self.thread = Thread(
-            target=self._run, args=(asyncio.get_running_loop(),), name="scheduler plugins", daemon=True
+            target=context.run, args=(self._run, asyncio.get_running_loop()), name="scheduler plugins", daemon=True
         )
         self.thread.start()
 

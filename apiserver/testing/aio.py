@@ -31,6 +31,7 @@ from apiserver.config import (
     Runtime,
     Switches,
     add_features,
+    features_of,
 )
 from apiserver.controllers import Controller
 from apiserver.diagnosis.history import History
@@ -153,6 +154,7 @@ class AsyncLocalCluster(InProcessCluster, Backend):
             access = access._replace(authorization_modes=modes)
         access = access_control_for(access, runtime)
         server = add_features(server, version, feature_gates, runtime_config)
+        features = features_of(server)
         self._initial_objects = load_manifests(apply)
         if devices and runtime != "simulated":
             raise ValueError(
@@ -175,7 +177,7 @@ class AsyncLocalCluster(InProcessCluster, Backend):
 
             choose_controllers(controllers)
         if scheduler is not None:
-            check_config(scheduler)
+            check_config(scheduler, version=features.version)
         sockets = None if socket_dir is None else Path(socket_dir)
         store = StoreSettings(members, store_port, sockets, snapshot, list(etcd_servers), tune_gc)
         super().__init__(store, server._replace(host=host, port=port, access=access), components, time)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing, suppress
 from typing import Any, NamedTuple
 
@@ -13,6 +13,7 @@ import pytest
 from apiserver.client import Client, LineStream, Object, TransportResponse
 from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError, expired
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.kinds import catalog
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
@@ -174,6 +175,16 @@ class FaultyApi:
         stream.path = path
         self.streams.append(stream)
         return stream
+
+
+@pytest.fixture
+def default_version() -> Iterator[None]:
+    """Sets the default Kubernetes version, for a test that calls internal functions without a server or a component.
+
+    Other tests must not use it: it would hide that the code under test has not chosen a version.
+    """
+    with using_features(find_features(DEFAULT_VERSION)):
+        yield
 
 
 @pytest.fixture

@@ -30,7 +30,7 @@ from apiserver.client import (
     resource_name,
 )
 from apiserver.errors import StatusError
-from apiserver.features import current_features, using_features
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.nodes.pods import ActionFailure, Sources
 from apiserver.nodes.registration import NODES
 from apiserver.nodes.reports import RejectedError, find_rejection
@@ -73,9 +73,12 @@ class Fleet:
             when `run` exits.
         node_specs: The result of `node_specs()` of an earlier fleet, to simulate its nodes instead of new ones.
         renew_leases: Renews the leases of many nodes in one call, if the API server is in this process.
+        version: The Kubernetes version to behave like, which should be that of the API server.
+        feature_gates: The feature gates that differ from the defaults of that version.
 
     Raises:
         ValueError: `count` is negative, or exceeds the available addresses.
+        ConfigError: The version or a feature gate is unknown.
     """
 
     def __init__(
@@ -91,11 +94,13 @@ class Fleet:
         socket: KubeletSocket | None = None,
         node_specs: Sequence[NodeSpec] | None = None,
         renew_leases: RenewLeases = renew_none,
+        version: KubernetesVersion = DEFAULT_VERSION,
+        feature_gates: Mapping[str, bool] = {},
     ) -> None:
         if not 0 <= count <= MAX_NODES - first:
             raise ValueError(f"the number of nodes is {count}; it must be between 0 and {MAX_NODES - first}")
         self._client = client
-        self._features = current_features()  # for calls to handles, which come from user tasks
+        self._features = find_features(version, feature_gates)
         self._clock: TimerClock = clock if clock is not None else LoopClock()
         self._informers = InformerFactory(client, self._clock)
         self._pods = self._informers.informer(PODS, field_selector="spec.nodeName!=")
@@ -135,6 +140,10 @@ class Fleet:
 
     async def run(self) -> None:
         """Registers the nodes, then simulates them until cancelled."""
+        with using_features(self._features):
+            await self._run()
+
+    async def _run(self) -> None:
         try:
             self._nodes.socket = str(await self._socket.open(self._build_server))
             await self._nodes.register()
@@ -184,7 +193,8 @@ class Fleet:
         Raises:
             ValueError: The selector is invalid.
         """
-        return PodSelection(self._rules, selector, namespace=namespace, name=name, container=container)
+        with using_features(self._features):
+            return PodSelection(self._rules, selector, namespace=namespace, name=name, container=container)
 
     async def add_node(
         self, name: str, *, labels: Mapping[str, str] | None = None, capacity: Mapping[str, str] | None = None

@@ -14,19 +14,23 @@ from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 from apiserver.errors import StatusError
+from apiserver.features import FeatureSet, using_features
 from apiserver.objects.meta import split_lines
 from apiserver.server.auth import LOOPBACK_USER, User
 from apiserver.server.http import (
     SWEEP_S,
+    BodyStream,
     Pipeline,
     Request,
     RequestTimeout,
     Response,
+    StreamSink,
     error_response,
     read_stream,
     request_timeout_s,
     warning_values,
 )
+from apiserver.server.storage import EncodedLines
 from kvcluster.errors import KvClusterError, WrongLoopError
 
 Pairs = Iterable[tuple[str, str]]
@@ -36,6 +40,30 @@ class InProcessResponse(NamedTuple):
     status: int
     headers: dict[str, str]
     body: bytes
+
+
+class _BodyWithFeatures:
+    """A BodyStream that is encoded with the server's features, although the task of a client reads it."""
+
+    def __init__(self, body: BodyStream, features: FeatureSet) -> None:
+        self._body = body
+        self._features = features
+
+    async def initial(self) -> AsyncIterator[EncodedLines]:
+        chunks = self._body.initial()
+        while True:
+            with using_features(self._features):  # not around `yield`, where the client's code runs
+                lines = await anext(chunks, None)
+            if lines is None:
+                return
+            yield lines
+
+    def attach(self, sink: StreamSink) -> None:
+        with using_features(self._features):
+            self._body.attach(sink)
+
+    def close(self) -> None:
+        self._body.close()
 
 
 class InProcessStream:
@@ -126,11 +154,14 @@ class InProcessTransport:
             self._sweeper = self.loop.call_later(SWEEP_S, self._sweep)
         try:
             with limit:
-                return await self.pipeline.handle(request)
+                response = await self.pipeline.handle(request)
         except TimeoutError as error:
             return error_response(error)
         finally:
             del self._limits[limit]
+        if response.stream is None:
+            return response
+        return response._replace(stream=_BodyWithFeatures(response.stream, self.pipeline.registry.features))
 
     def _sweep(self) -> None:
         """Times out the requests that are past their deadline."""

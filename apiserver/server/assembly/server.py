@@ -94,9 +94,7 @@ class ApiServer:
         self._kv = kv
         self._catalog = kinds
         check_access_config(config.access, config.host)
-        self.registry = Registry(
-            kinds, kv, clock, seed=config.seed, lifetime_s=config.event_ttl_s, features=features_of(config)
-        )
+        self.registry = Registry(kinds, kv, clock, features_of(config), seed=config.seed, lifetime_s=config.event_ttl_s)
         """The registry, which reads and writes the server's objects without HTTP."""
         ranges = ServiceRanges(config.service_networks, config.node_ports)
         self._services = ServiceAllocator(self.registry, kv, ranges)
@@ -330,7 +328,8 @@ class ApiServer:
         """
         if self._auditor is not None:
             return set()
-        return await renew_leases(self.registry, namespace, names, LOOPBACK_USER.name, user_agent)
+        with using_features(self.registry.features):
+            return await renew_leases(self.registry, namespace, names, LOOPBACK_USER.name, user_agent)
 
     async def drain_writes(self, grace_s: float) -> None:
         """Waits up to `grace_s` seconds for the writes in flight, then aborts them. Their clients get 503."""

@@ -89,8 +89,8 @@ class CrdController:
             # With a seed, different CRDs in two snapshots can have the same UID and resourceVersion.
             self._published.clear()
             self._settled.clear()
-            await self._watch.refresh()
             with using_features(self._registry.features):
+                await self._watch.refresh()
                 if await self._publish(self._crds):
                     await sync_api_services(self._registry, self._registry.catalog)
         finally:

@@ -14,6 +14,7 @@ from contextlib import suppress
 from time import monotonic
 
 from apiserver.errors import StatusError
+from apiserver.features import using_features
 from apiserver.objects.meta import Object
 from apiserver.server.fault_injection.contents import sent_name
 from apiserver.server.fault_injection.streams import WatchBody
@@ -96,7 +97,7 @@ class ClientActivity:
         assert resource is not None
         leases, self._leases = self._leases, {}
         for namespace, name in leases:
-            with suppress(StatusError):  # the Lease was deleted
+            with using_features(self._registry.features), suppress(StatusError):  # the Lease was deleted
                 await self._registry.update(Write(resource, namespace, name, as_change(_release), is_internal=True))
 
 

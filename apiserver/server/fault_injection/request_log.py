@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Unpack
 
+from apiserver.features import FeatureSet, using_features
 from apiserver.objects.meta import format_local_time, format_micro_time
 from apiserver.server.fault_injection.contents import find_metadata, object_name
 from apiserver.server.fault_injection.matching import Match, RequestMatcher, is_builtin_component
@@ -61,11 +62,19 @@ class LoggedRequest:
     __slots__ = (
         "number", "time_s", "duration_s", "status", "method", "path", "query", "user", "user_agent", "info", "faults",
         "verb", "group", "resource", "namespace", "subresource", "_body", "_media_type", "_response_body",
+        "_features",
     )  # fmt: skip
 
     def __init__(
-        self, number: int, time_s: float, duration_s: float, request: Request, response: Response | None
+        self,
+        number: int,
+        time_s: float,
+        duration_s: float,
+        request: Request,
+        response: Response | None,
+        features: FeatureSet,
     ) -> None:
+        self._features = features  # protobuf bodies are decoded later, in the task or thread of a test
         self.number = number
         self.time_s = time_s
         self.duration_s = duration_s
@@ -96,7 +105,8 @@ class LoggedRequest:
 
     @property
     def _sent_name(self) -> str:
-        return object_name(self.info, self.query, self._body or b"", self._media_type)
+        with using_features(self._features):
+            return object_name(self.info, self.query, self._body or b"", self._media_type)
 
     @property
     def resource_path(self) -> str:
@@ -122,7 +132,8 @@ class LoggedRequest:
     @property
     def written(self) -> dict[str, Any]:
         """The metadata of the object that a write returned; {} for other requests, or if the body was dropped."""
-        return find_metadata(self._response_body) if self._response_body else {}
+        with using_features(self._features):
+            return find_metadata(self._response_body) if self._response_body else {}
 
     @property
     def body(self) -> bytes:
@@ -147,7 +158,8 @@ class LoggedRequest:
             LookupError: The body was dropped to save memory.
             ValueError: The body has another format.
         """
-        return decode_content(self.body, self._media_type)
+        with using_features(self._features):
+            return decode_content(self.body, self._media_type)
 
     @property
     def kept_bytes(self) -> int:
@@ -218,7 +230,8 @@ class RequestLog:
             return response
         finally:
             del self._in_flight[number]
-            self._add(LoggedRequest(number, time_s, clock.monotonic_s() - started_s, request, response))
+            duration_s = clock.monotonic_s() - started_s
+            self._add(LoggedRequest(number, time_s, duration_s, request, response, self._registry.features))
 
     def _add(self, logged: LoggedRequest) -> None:
         (self._own if is_builtin_component(logged.user_agent) else self._requests).append(logged)
@@ -293,7 +306,8 @@ class RequestLog:
         """
         matcher = RequestMatcher(self._registry.catalog, **match)
         in_flight = [
-            LoggedRequest(number, time_s, 0.0, each, None) for number, (time_s, each) in self._in_flight.items()
+            LoggedRequest(number, time_s, 0.0, each, None, self._registry.features)
+            for number, (time_s, each) in self._in_flight.items()
         ]
         found = _in_order([*self._find(matcher), *(each for each in in_flight if each.matches(matcher))])[-count:]
         rows = [("TIME", "CLIENT", "VERB", "RESOURCE", "NAME", "STATUS", "FAULT"), *(each.cells for each in found)]

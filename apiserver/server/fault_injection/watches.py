@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import TypedDict, Unpack
 
 from apiserver.errors import expired
+from apiserver.features import using_features
 from apiserver.server.fault_injection.matching import RequestMatcher
 from apiserver.server.fault_injection.rules import FaultRule
 from apiserver.server.fault_injection.streams import DelayingSink, WatchBody
@@ -105,8 +106,9 @@ class WatchFaults:
         if rule.is_over:
             return rule
         self._expired[rule] = oldest
-        for watch in self._matching(rule):
-            watch.fail(expired("The resourceVersion for the provided watch is too old."))
+        with using_features(self._registry.features):
+            for watch in self._matching(rule):
+                watch.fail(expired("The resourceVersion for the provided watch is too old."))
         return rule
 
     def _matching(self, rule: FaultRule) -> list[WatchBody]:

@@ -24,6 +24,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from random import Random
 
 from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.features import current_features, using_features
 from apiserver.objects.kinds import Resource
 from apiserver.server.http.media import OBJECT, PARTIAL, ResponseFormat, watch_content_type
 from apiserver.server.http.query import SelectionPredicate, parse_bool, parse_number, requested_revision
@@ -91,6 +92,7 @@ class WatchBodyStream:
     _is_closed: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:
+        self._features = current_features()  # for `_finish`, which the task that ends the watch calls
         self._deadline_s = asyncio.get_running_loop().time() + self.timeout_s
         if not self.min_revision:
             self._subscribe()
@@ -173,7 +175,8 @@ class WatchBodyStream:
             return
         self._mark_closed()
         if error is not None:
-            sink.deliver(EncodedLines(0, encode_error(error, self.format), 1))
+            with using_features(self._features):
+                sink.deliver(EncodedLines(0, encode_error(error, self.format), 1))
             sink.finish()
         elif self.cache.is_listed:
             sink.abort()

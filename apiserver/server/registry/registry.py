@@ -35,7 +35,7 @@ from apiserver.errors import (
     not_found,
     too_large,
 )
-from apiserver.features import FeatureSet, find_features
+from apiserver.features import FeatureSet, using_features
 from apiserver.objects.kinds import Catalog, Resource, Validator
 from apiserver.objects.meta import (
     LARGE_BYTES,
@@ -124,19 +124,18 @@ class Registry(ServedResources):
         catalog: Catalog,
         kv: Client,
         clock: Clock,
+        features: FeatureSet,
         *,
         seed: int | None = None,
         lifetime_s: int = 0,
-        features: FeatureSet = find_features(),
     ) -> None:
-        self.features = features
         self.identities = IdentityGenerator(seed)
         self._chain = Chain(())
         self._allocators: Mapping[str, Allocator] = {}
         self._quota_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # by namespace
         self._update_locks: WeakValueDictionary[tuple[str, str, str], asyncio.Lock] = WeakValueDictionary()  # by object
         self._leases = Leases(kv, clock, lifetime_s)
-        super().__init__(catalog, kv, clock)
+        super().__init__(catalog, kv, clock, features)
 
     def extend(
         self, plugins: Sequence[Plugin], allocators: Mapping[str, Allocator], is_empty: Callable[[str], bool]
@@ -165,7 +164,8 @@ class Registry(ServedResources):
 
     async def relist(self) -> None:
         self._leases.clear()
-        await super().relist()
+        with using_features(self.features):  # for the new task of the store watch, which encodes the events
+            await super().relist()
 
     # ---- create ----
 

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from apiserver.errors import no_such_resource, not_found, service_unavailable
+from apiserver.features import FeatureSet, using_features
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import Object, deep_copy, split_api_version
 from apiserver.server.registry.conversion import Call, convert_by_webhook
@@ -39,7 +40,8 @@ _TOUCHED = b"/registry/touched"
 
 
 class ServedResources:
-    def __init__(self, catalog: Catalog, kv: Client, clock: Clock) -> None:
+    def __init__(self, catalog: Catalog, kv: Client, clock: Clock, features: FeatureSet) -> None:
+        self.features = features
         self.clock = clock
         self._kv = kv
         self._store_watch = StoreWatch(kv)
@@ -75,7 +77,8 @@ class ServedResources:
         return [self._caches.pop(prefix) for prefix in removed if prefix in self._caches]
 
     def _to_json(self, value: bytes) -> bytes | None:
-        return convert_stored(self.catalog, value)
+        with using_features(self.features):  # any task may cause a relist
+            return convert_stored(self.catalog, value)
 
     async def stop(self) -> None:
         """Terminates all watches, and prevents new ones from starting."""

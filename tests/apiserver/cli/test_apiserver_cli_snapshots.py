@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.protobuf import encode_object
 from kvcluster.client.sync import connect
 from tests.apiserver.cli.processes import start
@@ -94,20 +95,21 @@ CRD = {
         ],
     },
 }  # fmt: skip
-STORED = {
-    "minions/worker-1": encode_object("core.v1.Node", NODE),
-    "pods/shop/web-1": encode_object("core.v1.Pod", POD),
-    "horizontalpodautoscalers/shop/web": encode_object("autoscaling.v1.HorizontalPodAutoscaler", SCALER),
-    "events/shop/web-1.17": encode_object("core.v1.Event", EVENT),
-    "leases/kube-node-lease/worker-1": encode_object("coordination.v1.Lease", LEASE),
-    "apiextensions.k8s.io/customresourcedefinitions/shops.example.com": encode_object(
-        "apiextensions.v1.CustomResourceDefinition", CRD
-    ),
-    "example.com/shops/shop/corner": b'{"apiVersion":"example.com/v1","kind":"Shop","metadata":{"name":"corner",'
-    b'"namespace":"shop","uid":"uid-corner","creationTimestamp":"2024-05-01T10:00:00Z"},"spec":{"size":3}}',
-    "secrets/shop/password": b"k8s:enc:aescbc:v1:key1:\x8a\x00\xff",
-    "ranges/servicenodeports": b"k8s\x00\n\x15\n\x02v1\x12\x0fRangeAllocation\x12\x00",
-}
+with using_features(find_features(DEFAULT_VERSION)):
+    STORED = {
+        "minions/worker-1": encode_object("core.v1.Node", NODE),
+        "pods/shop/web-1": encode_object("core.v1.Pod", POD),
+        "horizontalpodautoscalers/shop/web": encode_object("autoscaling.v1.HorizontalPodAutoscaler", SCALER),
+        "events/shop/web-1.17": encode_object("core.v1.Event", EVENT),
+        "leases/kube-node-lease/worker-1": encode_object("coordination.v1.Lease", LEASE),
+        "apiextensions.k8s.io/customresourcedefinitions/shops.example.com": encode_object(
+            "apiextensions.v1.CustomResourceDefinition", CRD
+        ),
+        "example.com/shops/shop/corner": b'{"apiVersion":"example.com/v1","kind":"Shop","metadata":{"name":"corner",'
+        b'"namespace":"shop","uid":"uid-corner","creationTimestamp":"2024-05-01T10:00:00Z"},"spec":{"size":3}}',
+        "secrets/shop/password": b"k8s:enc:aescbc:v1:key1:\x8a\x00\xff",
+        "ranges/servicenodeports": b"k8s\x00\n\x15\n\x02v1\x12\x0fRangeAllocation\x12\x00",
+    }
 
 
 @pytest.fixture(scope="module")

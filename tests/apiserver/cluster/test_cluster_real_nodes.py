@@ -14,6 +14,7 @@ from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.client import Client, Object, TimerClock, is_ready
 from apiserver.cluster import RealNodes
 from apiserver.cluster.node_host import NodeHost, opened
+from apiserver.features import DEFAULT_VERSION, find_features
 from apiserver.nodes.runtimes import RuntimeFailure, Sandbox, missing_packages
 from apiserver.nodes.runtimes.node_network import BareNode
 from tests.apiserver.changes import until
@@ -168,7 +169,14 @@ def nodes_with(client: Client, clock: TimerClock, runtimes: dict[str, FailingRun
         yield NodeHost(network, lambda name, address: nullcontext(runtimes[name]))
         await network.close()
 
-    return RealNodes(client, len(runtimes), clock, runtime="process", open_node_host=open_node_host)
+    return RealNodes(
+        client,
+        len(runtimes),
+        clock,
+        runtime="process",
+        features=find_features(DEFAULT_VERSION),
+        open_node_host=open_node_host,
+    )
 
 
 async def test_nodes_can_be_paused_killed_and_started(client, clock, eventually):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.features import find_features, using_features
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.objects.meta import Object, load_config_file
 from apiserver.scheduler import Placement, PluginError, check_config, parse_config, simulate, unresolvable
 from apiserver.scheduler.config import build_profiles
@@ -17,9 +17,11 @@ ADDED = {"Filter": "NodeDeclaredFeatures", "Score": "DynamicResources"}
 """The plugins that have joined an extension point since 1.34."""
 
 
-def outcome(case: Case) -> list[str]:
+def outcome(case: Case, version: KubernetesVersion = DEFAULT_VERSION) -> list[str]:
     try:
-        profile = next(iter(build_profiles(parse_config(load_config_file(case.text.encode())), None).values()))
+        config = parse_config(load_config_file(case.text.encode()), version=version)
+        with using_features(find_features(version)):
+            profile = next(iter(build_profiles(config, None).values()))
     except PluginError as error:
         return [shorten(str(error))]
     return [
@@ -46,8 +48,7 @@ def test_configurations_are_accepted_and_rejected_as_by_kube_scheduler():
 
 def test_the_recorded_version_accepts_what_only_newer_ones_reject():
     [case] = (each for each in CASES if each.find("!"))
-    with using_features(find_features("1.34")):
-        assert outcome(case) == outcome(CASES[0])
+    assert outcome(case, "1.34") == outcome(CASES[0], "1.34")
 
 
 def test_the_defaults_that_kube_scheduler_writes_are_loaded():

@@ -25,6 +25,8 @@ from tests import builders
 from tests.apiserver.scheduler.configurations import HEADER
 from tests.call_counter import CountedCalls
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 
 def make_cache(*names: str, **specs: dict) -> Cache:
     cache = Cache()

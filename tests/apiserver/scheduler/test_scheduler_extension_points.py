@@ -75,6 +75,7 @@ def test_a_subclass_of_a_protocol_must_implement_it():
         check_config(SchedulerConfig(plugins=[Incomplete]))
 
 
+@pytest.mark.usefixtures("default_version")
 def test_built_in_plugins_pass_the_same_checks():
     assert [problem for plugin, _ in default_plugins(None) for problem in find_problems(plugin)] == []
 

@@ -13,6 +13,8 @@ from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.profile import SchedulingProfile
 from tests import builders
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 TAINT = {"key": "gpu", "value": "yes", "effect": "NoSchedule"}

@@ -81,10 +81,12 @@ HIGH = ranked_pod("high", priority=100)
         "equal priority",
     ],
 )
+@pytest.mark.usefixtures("default_version")
 def test_the_least_important_pods_are_removed(nodes: dict[str, list[PodInfo]], expected: tuple[str | None, list[str]]):
     assert victims(decide(HIGH, **nodes)) == expected
 
 
+@pytest.mark.usefixtures("default_version")
 def test_disruption_budgets_are_violated_only_if_there_is_no_other_way():
     nodes = {"n": [ranked_pod("a", "2")], "m": [ranked_pod("b", "2", 5)]}
     assert victims(decide(HIGH, **nodes)) == ("n", ["a"])
@@ -109,10 +111,12 @@ def test_disruption_budgets_are_violated_only_if_there_is_no_other_way():
     ],
     ids=["never", "no victims", "too large", "unresolvable"],
 )
+@pytest.mark.usefixtures("default_version")
 def test_the_message_says_why_preemption_does_not_help(incoming: PodInfo, message: str):
     assert decide(incoming, n=[ranked_pod("a", "2")]).reason.endswith(message)
 
 
+@pytest.mark.usefixtures("default_version")
 def test_resources_of_a_nominated_pod_are_reserved_against_lower_priorities():
     cache = Cache()
     for name in ("a", "b"):
@@ -127,6 +131,7 @@ def test_resources_of_a_nominated_pod_are_reserved_against_lower_priorities():
     assert decider.schedule_pod(ranked_pod("higher", priority=101)).node_name == "b"
 
 
+@pytest.mark.usefixtures("default_version")
 def test_pods_do_not_count_on_resources_freed_for_others():
     cache = Cache()
     cache.set_node({"metadata": {"name": "n"}, "status": {"allocatable": {"cpu": "2", "pods": "10"}}})

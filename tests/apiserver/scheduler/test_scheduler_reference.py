@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -15,6 +16,8 @@ from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.pod_info import key_of
 from apiserver.scheduler.profile import SchedulingProfile
 from tests.apiserver.scheduler.reference import HOSTNAME, PREFERRED, REQUIRED, ZONE, decide, preempt
+
+pytestmark = pytest.mark.usefixtures("default_version")
 
 Object = dict[str, Any]
 

@@ -127,6 +127,7 @@ REQUIRED_DRIVER = {
         "no driver",
     ],
 )  # fmt: skip
+@pytest.mark.usefixtures("default_version")
 def test_messages_name_the_problem_of_the_volume(objects: list[Object], message: str):
     assert decide(pod_with_pvcs("p", "data"), *objects).reason == f"0/2 nodes are available: {message}"
 
@@ -144,6 +145,7 @@ def test_messages_name_the_problem_of_the_volume(objects: list[Object], message:
     ],
     ids=["affinity", "zone", "free local disk", "allowed topologies", "selected before", "limit"],
 )  # fmt: skip
+@pytest.mark.usefixtures("default_version")
 def test_a_pod_runs_where_its_volume_is_or_can_be_created(objects: list[Object]):
     assert decide(pod_with_pvcs("p", "data"), *objects).node_name == "m"
 
@@ -169,6 +171,7 @@ def test_a_pod_runs_where_its_volume_is_or_can_be_created(objects: list[Object])
         "too little", "too little for one volume", "another class", "no amount", "a volume is there",
     ],
 )  # fmt: skip
+@pytest.mark.usefixtures("default_version")
 def test_new_volumes_need_reported_capacity(objects: list[Object], nodes: str):
     """To find all suitable nodes, the pod is placed once for each node, while the other one can attach no volumes."""
     objects = [disk_pvc(), storage_class(), *objects]
@@ -183,6 +186,7 @@ def test_new_volumes_need_reported_capacity(objects: list[Object], nodes: str):
         assert decide(pod_with_pvcs("p", "data"), *objects).reason == message
 
 
+@pytest.mark.usefixtures("default_version")
 def test_two_claims_cannot_share_a_volume():
     other = disk_pvc(name="more", uid="more")
     no_provisioner = storage_class(provisioner="kubernetes.io/no-provisioner")
@@ -191,6 +195,7 @@ def test_two_claims_cannot_share_a_volume():
     assert decide(pod_with_pvcs("p", "data", "more"), *objects, disk_pv("w")).node_name
 
 
+@pytest.mark.usefixtures("default_version")
 def test_a_read_write_once_pod_claim_is_used_by_one_pod_at_a_time():
     exclusive = [disk_pvc("v", spec={"accessModes": ["ReadWriteOncePod"]}), disk_pv("v", claimRef={})]
     user = pod_with_pvcs("user", "data")
@@ -202,6 +207,7 @@ def test_a_read_write_once_pod_claim_is_used_by_one_pod_at_a_time():
     assert decide(pod_with_pvcs("p", "data", priority=1), *exclusive, m=user).nomination.node_name == "m"
 
 
+@pytest.mark.usefixtures("default_version")
 def test_a_volume_used_by_two_pods_counts_once_for_the_limit():
     disk = [disk_pvc("v"), disk_pv("v", csi={"driver": "x/y", "volumeHandle": "1"}, claimRef={})]
     assert (

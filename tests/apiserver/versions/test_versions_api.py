@@ -184,8 +184,8 @@ def test_the_default_roles_follow_the_features():
         ({"minor": "36", "emulationMinor": "34"}, "1.34"),
         ({"minor": "30"}, "1.34"),
         ({"minor": "40"}, "1.37"),
-        ({}, "1.37"),
+        ({}, None),
     ],
 )
-def test_components_take_the_version_that_is_nearest_to_the_servers(info: Object, version: str):
+def test_components_take_the_version_that_is_nearest_to_the_servers(info: Object, version: str | None):
     assert nearest_version(info) == version

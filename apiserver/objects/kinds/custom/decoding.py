@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import lru_cache
 from typing import Any
 
 from apiserver.errors import Cause, Causes
@@ -33,7 +32,6 @@ from apiserver.objects.meta.structural import Schema, drop_nulls, format_causes,
 _SORTED_METADATA = ("labels", "annotations")
 
 
-@lru_cache(maxsize=1)
 def object_meta() -> Type:
     return find_type("meta.v1.ObjectMeta")
 

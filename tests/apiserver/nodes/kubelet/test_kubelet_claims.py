@@ -16,6 +16,8 @@ from apiserver.nodes.runtimes import Mount
 from tests.apiserver.nodes.kubelet.conftest import bound_pod, event_messages, state_of
 from tests.apiserver.nodes.kubelet.drivers import ClaimDriver, place
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 USES_GPU = {"resources": {"claims": [{"name": "train"}]}}
 
 

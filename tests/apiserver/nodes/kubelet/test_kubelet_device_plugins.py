@@ -19,6 +19,8 @@ from tests.apiserver.nodes.kubelet.conftest import bound_pod, state_of
 from tests.apiserver.nodes.kubelet.drivers import ClaimDriver, DevicePlugin, place
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 DISK = "example.com/disk"
 
 

@@ -15,6 +15,8 @@ from apiserver.nodes.pods.actions import ActionFailure
 from tests.apiserver.nodes.kubelet.fake_runtime import FakeRuntime
 from tests.clocks import ManualTimerClock
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 CONTAINER = {"name": "web", "ports": [{"name": "http", "containerPort": 80}]}
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 

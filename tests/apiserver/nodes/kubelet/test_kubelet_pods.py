@@ -13,6 +13,8 @@ from apiserver.nodes.runtimes import RuntimeFailure
 from tests.apiserver.nodes.foreign_writes import NODE_CHANGES, POD_CHANGES, summarize
 from tests.apiserver.nodes.kubelet.conftest import bound_pod, event_messages, state_of
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 
 def ready_condition(api) -> Object:
     conditions = api.one("pods", "shop")["status"].get("conditions") or ()

@@ -22,6 +22,8 @@ from tests.apiserver.changes import until
 from tests.apiserver.nodes.kubelet.conftest import bound_pod
 from tests.apiserver.nodes.runtimes.containers import write_busybox
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 SERVER = """
 trap exit TERM
 read GREETING < /etc/shop/greeting

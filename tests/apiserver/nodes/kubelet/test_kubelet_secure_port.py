@@ -17,6 +17,7 @@ from apiserver import AsyncLocalCluster
 from apiserver.client import LoopClock
 from apiserver.cluster import RealNodes
 from apiserver.config import AccessConfig
+from apiserver.features import DEFAULT_VERSION, find_features
 from apiserver.nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.protocols.forwarding import POD_CLIENTS
 from apiserver.protocols.kubelet_socket import SOCKET_ANNOTATION, has_kubelet
@@ -55,7 +56,9 @@ async def test_logs_commands_and_metrics_are_served_to_an_api_server_on_another_
         process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         return (await process.communicate())[0].decode()
 
-    nodes = asyncio.create_task(RealNodes(cluster.client(), 1, runtime="process", host=HOST).run())
+    nodes = asyncio.create_task(
+        RealNodes(cluster.client(), 1, runtime="process", features=find_features(DEFAULT_VERSION), host=HOST).run()
+    )
     try:
         await cluster.objects.wait("node/node-0", "Ready", timeout_s=WAIT_S)
         without_socket = {"metadata": {"annotations": {SOCKET_ANNOTATION: None}}}
@@ -109,6 +112,7 @@ async def request_status(
         return response.status
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_the_api_server_decides_who_may_use_the_port(cluster, tmp_path):
     client = cluster.client()
     for name, resources in RIGHTS.items():
@@ -139,6 +143,7 @@ async def test_the_api_server_decides_who_may_use_the_port(cluster, tmp_path):
     assert (tmp_path / "node/pki/kubelet.key").stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_a_kubelet_that_is_started_again_reports_its_new_port(cluster, tmp_path):
     for _ in range(2):
         async with running_kubelet(cluster, tmp_path / "node") as url:

@@ -16,6 +16,8 @@ from apiserver.nodes.pods.volume_files import Sources
 from apiserver.nodes.runtimes import make_dir
 from tests.apiserver.nodes.kubelet.conftest import bound_pod, event_messages, state_of
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 
 def test_all_files_of_a_volume_change_at_once(tmp_path: Path):
     directory = tmp_path / "config"

@@ -15,6 +15,8 @@ from kvcluster.timing.virtual_clock import VirtualClock
 from tests.apiserver.nodes.pods.both_nodes import NODES, Life, open_nodes
 from tests.apiserver.nodes.pods.lives import OBJECTS, OTHERS, RESTARTS
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 SEEN_S = (20, 100, 600)
 LATE_S = 0.5
 """The tolerance for the jitter with which simulated pods start."""

@@ -14,6 +14,8 @@ from apiserver.nodes.runtimes import Limits
 from tests import builders
 from tests.apiserver.nodes.pods.pod_simulation import START_S, Behavior, PodSimulation, shop_pod
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 PROBE = {"periodSeconds": 10, "failureThreshold": 3}
 
 

@@ -9,16 +9,18 @@ from google.protobuf.message import Message
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.kinds import find_type, types
 from apiserver.objects.meta import decode_typed
 from apiserver.objects.protobuf import decode_message, decode_object, encode_message, encode_object, fields_of, messages
 from tests.apiserver.objects.protobuf import reference_messages as reference
 
-KINDS = sorted(
-    name
-    for name, fields in messages().items()
-    if fields.get("metadata") == "1 meta.v1.ObjectMeta" and not name.endswith("PodTemplateSpec")
-)
+with using_features(find_features(DEFAULT_VERSION)):
+    KINDS = sorted(
+        name
+        for name, fields in messages().items()
+        if fields.get("metadata") == "1 meta.v1.ObjectMeta" and not name.endswith("PodTemplateSpec")
+    )
 OTHERS = ["meta.v1.DeleteOptions", "meta.v1.Status", "meta.v1.APIResourceList", "meta.v1.APIGroupList"]
 
 
@@ -75,7 +77,8 @@ def _drop(message, name: str) -> None:
                 message.ClearField(descriptor.name)
 
 
-INLINES = {field.name for name in messages() for field in fields_of(name) if field.inline}
+with using_features(find_features(DEFAULT_VERSION)):
+    INLINES = {field.name for name in messages() for field in fields_of(name) if field.inline}
 
 
 def test_objects_include_their_type():

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from tests.apiserver.scheduler.devices.cluster import (
     Cluster,
     Object,
@@ -14,6 +16,8 @@ from tests.apiserver.scheduler.devices.cluster import (
     pool,
     request,
 )
+
+pytestmark = pytest.mark.usefixtures("default_version")
 
 
 def config(name: str, **fields: Any) -> Object:

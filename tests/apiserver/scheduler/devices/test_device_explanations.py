@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from apiserver.scheduler.devices import PodDeviceRequests, explain
 from tests.apiserver.scheduler.devices.cluster import Cluster, Node, Object, claim, device, first_of, pool, request
+
+pytestmark = pytest.mark.usefixtures("default_version")
 
 LARGE = 'device.attributes["gpu.example.com"].model == "large"'
 TAINT = {"key": "broken", "effect": "NoSchedule"}

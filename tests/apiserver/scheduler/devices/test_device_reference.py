@@ -22,6 +22,8 @@ from tests.apiserver.scheduler.devices.cluster import (
     selectors,
 )
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 MODEL = 'device.attributes["gpu.example.com"].model == "large"'
 CLASSES = [device_class("gpu"), device_class("large", MODEL), device_class("any", 'device.driver != "x"')]
 TAINT = {"key": "broken", "effect": "NoExecute"}

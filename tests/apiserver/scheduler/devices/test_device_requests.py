@@ -16,6 +16,8 @@ from tests.apiserver.scheduler.devices.cluster import (
     request,
 )
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 REJECTED = "cannot allocate all claims"
 NUMA = "gpu.example.com/numa"
 

@@ -9,6 +9,8 @@ import pytest
 from apiserver.scheduler.device_errors import DeviceAllocationError
 from tests.apiserver.scheduler.devices.cluster import Cluster, Object, claim, device, pool, request
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 REJECTED = "cannot allocate all claims"
 
 

@@ -13,6 +13,8 @@ from apiserver.server.admission.matching import AdmissionMatcher, Conditions, Ma
 from apiserver.server.admission.options import WriteOptions
 from tests.apiserver.objects.kinds.cases import find
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 Object = dict[str, Any]
 
 

@@ -8,6 +8,8 @@ from apiserver.server.admission import DELETE, PLUGINS, UPDATE, service_account
 from tests import builders
 from tests.apiserver.server.admission.conftest import BY_NAME, Cluster, Object, named, team_pod
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 
 def test_plugins_run_in_the_order_of_kubernetes():
     assert [plugin.name for plugin in PLUGINS] == [

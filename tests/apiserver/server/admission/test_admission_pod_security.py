@@ -9,6 +9,8 @@ from apiserver.server.admission.pod_standards import LATEST, Pod, violations
 from tests import builders
 from tests.apiserver.server.admission.conftest import BY_NAME, Cluster, named, team_pod
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 PLUGIN = BY_NAME["PodSecurity"]
 LABEL = "pod-security.kubernetes.io/"
 SAFE = {

@@ -9,6 +9,7 @@ import pytest
 
 from apiserver.client import Client
 from apiserver.config import ApiServerConfig
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.kinds import catalog, decode_object
 from apiserver.objects.meta import deep_copy
 from apiserver.server import ApiServer
@@ -21,13 +22,15 @@ from apiserver.server.assembly.initial_objects import (
 from kvcluster import AsyncCluster
 
 PLACE = ServerNetwork("10.0.0.1", 6443, True, ("10.96.0.0/16",))
-INITIAL = [
-    *initial_objects(PLACE, {}, "2026-01-01T00:00:00Z"),
-    *initial_roles(for_node_join=False),
-]
+with using_features(find_features(DEFAULT_VERSION)):
+    INITIAL = [
+        *initial_objects(PLACE, {}, "2026-01-01T00:00:00Z"),
+        *initial_roles(for_node_join=False),
+    ]
 
 
 @pytest.mark.parametrize("initial", INITIAL, ids=lambda each: f"{each.plural}-{each.obj['metadata']['name']}")
+@pytest.mark.usefixtures("default_version")
 def test_initial_objects_are_valid(initial: InitialObject):
     resource = catalog.find(initial.group, "v1", initial.plural)
     assert resource is not None

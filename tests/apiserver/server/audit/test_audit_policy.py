@@ -8,6 +8,8 @@ from apiserver.server.audit.policy import LEVELS, AuditPolicyError, load_policy,
 from apiserver.server.auth import User
 from apiserver.server.http import Request
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 ALICE = User("alice", groups=("developers", "system:authenticated"))
 
 

@@ -9,6 +9,8 @@ from apiserver.server.auth.authorization import AuthorizationRequest
 from apiserver.server.auth.bootstrap_policy import parse_rule
 from apiserver.server.auth.escalation import find_missing
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 
 def rules(*texts):
     return [parse_rule(text) for text in texts]

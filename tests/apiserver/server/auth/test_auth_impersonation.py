@@ -8,6 +8,8 @@ from apiserver.errors import StatusError
 from apiserver.features import find_features, using_features
 from apiserver.server.auth import AuthorizationRequest, Decision, User, impersonate
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 ADMIN = User("admin", groups=("system:masters",))
 
 

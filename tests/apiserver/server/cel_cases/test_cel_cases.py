@@ -27,9 +27,10 @@ from tests.apiserver.server.cel_cases import cases
 FILES = sorted(cases.TESTDATA.glob("*.txt"))
 VERSIONS = {"newer": [DEFAULT_VERSION], "older": ["1.34"], "list_extension": ["1.35"], "list_extension_costs": ["1.35"]}
 """The versions that some files are tested with. The others hold for the oldest and the newest version."""
-SCHEMA = Schema(cases.SCHEMA)
-VARIABLES = {"self": type_of(SCHEMA) or DYN}
-SHOW = compile_expression("'%s'.format([values])", {"values": DYN})
+with using_features(find_features(DEFAULT_VERSION)):
+    SCHEMA = Schema(cases.SCHEMA)
+    VARIABLES = {"self": type_of(SCHEMA) or DYN}
+    SHOW = compile_expression("'%s'.format([values])", {"values": DYN})
 
 
 def evaluate(expression: str, budget: Budget) -> Any:
@@ -70,6 +71,7 @@ def test_results_are_those_of_kubernetes(file: Path, version: str):
     assert not differences, "\n".join(differences)
 
 
+@pytest.mark.usefixtures("default_version")
 def test_each_overload_has_a_recorded_case():
     """Only calls that the checker resolves to one overload count. Functions that only admission policies have are left out."""
     files = [file for file in FILES if not cases.has_costs(file) and file.stem != "older"]

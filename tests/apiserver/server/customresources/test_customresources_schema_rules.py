@@ -18,6 +18,8 @@ from apiserver.objects.meta.structural import (
 )
 from tests.apiserver.objects.kinds.cases import error_messages
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 OBJECT, STRING = {"type": "object"}, {"type": "string"}
 
 

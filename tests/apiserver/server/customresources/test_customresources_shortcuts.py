@@ -16,6 +16,8 @@ from apiserver.objects.meta.structural import Schema, find_causes, find_duplicat
 from apiserver.objects.meta.structural.screening import MAX_INLINED
 from tests.apiserver.server.customresources.conftest import MERGE, WIDGETS, Api, make_crd, version, widget
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 INTEGER = {"type": "integer"}
 
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.meta.structural import (
     Schema,
     drop_nulls,
@@ -17,55 +18,58 @@ from apiserver.objects.meta.structural import (
 )
 from tests.apiserver.objects.kinds.cases import error_messages
 
+pytestmark = pytest.mark.usefixtures("default_version")
+
 STRING, INTEGER = {"type": "string"}, {"type": "integer"}
 PAIR = {"type": "object", "required": ["name"], "properties": {"name": STRING, "value": INTEGER}}
 
-SCHEMA = Schema(
-    {
-        "type": "object",
-        "properties": {
-            "spec": {
-                "type": "object",
-                "required": ["size"],
-                "properties": {
-                    "size": {"type": "integer", "default": 1, "minimum": 1, "maximum": 9},
-                    "below": {"type": "number", "maximum": 2.5, "exclusiveMaximum": True},
-                    "even": {"type": "integer", "multipleOf": 2},
-                    "tiny": {"type": "number", "multipleOf": 1e-300},
-                    "small": {"type": "integer", "format": "int32"},
-                    "mode": {"type": "string", "enum": ["fast", "slow"]},
-                    "level": {"type": "integer", "enum": [1, 2]},
-                    "code": {"type": "string", "pattern": "^[a-z]+$", "minLength": 2, "maxLength": 4},
-                    "when": {"type": "string", "format": "date-time"},
-                    "port": {"x-kubernetes-int-or-string": True},
-                    "note": {"type": "string", "nullable": True},
-                    "tags": {"type": "array", "maxItems": 2, "items": STRING, "x-kubernetes-list-type": "set"},
-                    "few": {"type": "array", "minItems": 1, "items": STRING},
-                    "pairs": {
-                        "type": "array",
-                        "items": PAIR,
-                        "x-kubernetes-list-type": "map",
-                        "x-kubernetes-list-map-keys": ["name"],
+with using_features(find_features(DEFAULT_VERSION)):
+    SCHEMA = Schema(
+        {
+            "type": "object",
+            "properties": {
+                "spec": {
+                    "type": "object",
+                    "required": ["size"],
+                    "properties": {
+                        "size": {"type": "integer", "default": 1, "minimum": 1, "maximum": 9},
+                        "below": {"type": "number", "maximum": 2.5, "exclusiveMaximum": True},
+                        "even": {"type": "integer", "multipleOf": 2},
+                        "tiny": {"type": "number", "multipleOf": 1e-300},
+                        "small": {"type": "integer", "format": "int32"},
+                        "mode": {"type": "string", "enum": ["fast", "slow"]},
+                        "level": {"type": "integer", "enum": [1, 2]},
+                        "code": {"type": "string", "pattern": "^[a-z]+$", "minLength": 2, "maxLength": 4},
+                        "when": {"type": "string", "format": "date-time"},
+                        "port": {"x-kubernetes-int-or-string": True},
+                        "note": {"type": "string", "nullable": True},
+                        "tags": {"type": "array", "maxItems": 2, "items": STRING, "x-kubernetes-list-type": "set"},
+                        "few": {"type": "array", "minItems": 1, "items": STRING},
+                        "pairs": {
+                            "type": "array",
+                            "items": PAIR,
+                            "x-kubernetes-list-type": "map",
+                            "x-kubernetes-list-map-keys": ["name"],
+                        },
+                        "counts": {"type": "object", "maxProperties": 2, "additionalProperties": INTEGER},
+                        "one": {
+                            "type": "object",
+                            "properties": {"a": STRING, "b": STRING},
+                            "oneOf": [{"required": ["a"]}, {"required": ["b"]}],
+                        },
+                        "some": {"type": "integer", "anyOf": [{"maximum": 1}, {"minimum": 5}]},
+                        "every": {"type": "string", "allOf": [{"minLength": 2}, {"pattern": "x"}]},
+                        "never": {"type": "string", "not": {"enum": ["bad"]}},
+                        "free": {
+                            "type": "object",
+                            "x-kubernetes-preserve-unknown-fields": True,
+                            "properties": {"in": PAIR},
+                        },
                     },
-                    "counts": {"type": "object", "maxProperties": 2, "additionalProperties": INTEGER},
-                    "one": {
-                        "type": "object",
-                        "properties": {"a": STRING, "b": STRING},
-                        "oneOf": [{"required": ["a"]}, {"required": ["b"]}],
-                    },
-                    "some": {"type": "integer", "anyOf": [{"maximum": 1}, {"minimum": 5}]},
-                    "every": {"type": "string", "allOf": [{"minLength": 2}, {"pattern": "x"}]},
-                    "never": {"type": "string", "not": {"enum": ["bad"]}},
-                    "free": {
-                        "type": "object",
-                        "x-kubernetes-preserve-unknown-fields": True,
-                        "properties": {"in": PAIR},
-                    },
-                },
-            }
-        },
-    }
-)
+                }
+            },
+        }
+    )
 OUT_OF_RANGE = '<nil>: Invalid value: "": Checked value must be of type integer'
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from apiserver.objects.protobuf import V2_MEDIA_TYPE, V3_MEDIA_TYPE, decode_object
@@ -24,6 +25,7 @@ async def test_aggregated_discovery_can_be_revalidated_by_its_etag(http):
     assert headers["Content-Type"] == "application/json"
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_discovery_in_protobuf(http):
     _, body, headers = await http.raw("GET", "/apis", Accept=f"{PROTOBUF};{AGGREGATED}")
     assert headers["Content-Type"] == f"{PROTOBUF};{AGGREGATED}"

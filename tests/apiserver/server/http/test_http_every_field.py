@@ -96,6 +96,7 @@ def _fields(value: Any, path: str = "") -> set[str]:
 
 
 @pytest.mark.parametrize("build", [_of_kubernetes, _of_lightkube])
+@pytest.mark.usefixtures("default_version")
 async def test_server_knows_every_field_of_a_library(http, build: Callable[[Resource], dict[str, Any]]):
     for resource in BUILTIN:
         if "create" not in resource.verbs:

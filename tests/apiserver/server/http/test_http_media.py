@@ -74,6 +74,7 @@ def test_errors_for_unsupported_formats_equal_those_of_kube_apiserver():
     assert caught.value.message.startswith("only the following media types are accepted: application/json")
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_creating_and_updating_in_protobuf(http):
     status, body, content_type = await raw(
         http, "POST", CONFIGMAPS, config_map_protobuf("a", k="v"), Content_Type=PROTOBUF, Accept=PROTOBUF
@@ -98,12 +99,14 @@ async def test_creating_and_updating_in_protobuf(http):
     assert decode_object("core.v1.ConfigMap", body)["data"] == {"k": "w"}
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_a_protobuf_body_without_a_kind_is_accepted(http):
     body = wrap("", "", encode_message("core.v1.ConfigMap", {"metadata": {"name": "plain"}}))
     status, created, _ = await http.call("POST", CONFIGMAPS, body, Content_Type=PROTOBUF)
     assert (status, created["kind"]) == (201, "ConfigMap")
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_lists_in_protobuf(http):
     for name in "abc":
         await http.create(name, letter=name)
@@ -119,6 +122,7 @@ async def test_lists_in_protobuf(http):
     assert [item["metadata"]["name"] for item in partial["items"][:3]] == ["a", "b", "c"]
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_deleting_with_options_in_protobuf(http):
     created = await http.create("a")
     options = {"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": "other"}}
@@ -137,6 +141,7 @@ async def test_deleting_with_options_in_protobuf(http):
     assert decode_object("meta.v1.Status", body)["status"] == "Success"
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_subresources_in_protobuf(http):
     pod = {"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}}
     await http.call("POST", "/api/v1/namespaces/default/pods", pod)
@@ -150,6 +155,7 @@ async def test_subresources_in_protobuf(http):
     assert bound["spec"]["nodeName"] == "n"
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_evictions_in_the_old_version_v1beta1_are_accepted(http):
     pod = {"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}}
     for media in ("application/json", PROTOBUF):
@@ -164,6 +170,7 @@ async def test_evictions_in_the_old_version_v1beta1_are_accepted(http):
         assert status == 400 and 'registered for version "policy/v2"' in error["message"]
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_json_in_protobuf_that_is_nested_too_deeply_is_rejected(http):
     data = b'{"a":' + b"[" * 300 + b"]" * 300 + b"}"
     message = encode_message("apps.v1.ControllerRevision", {"metadata": {"name": "a"}})
@@ -195,6 +202,7 @@ async def next_frame(watch) -> bytes:
     return await watch.response.content.readexactly(size)
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_watching_in_protobuf(http):
     watch = await http.watch("allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan",
                              Accept=PROTOBUF)  # fmt: skip
@@ -233,6 +241,7 @@ async def test_requests_and_responses_in_yaml(http):
     assert status == 406
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_watching_only_metadata_in_protobuf(http):
     created = await http.create("seen", k="v")
     accept = f"{PROTOBUF};as=PartialObjectMetadata;v=v1;g=meta.k8s.io"
@@ -247,6 +256,7 @@ async def test_watching_only_metadata_in_protobuf(http):
     watch.close()
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_a_watch_from_a_compacted_revision_gets_410_in_protobuf(http):
     watch = await http.watch("resourceVersion=1", Accept=PROTOBUF)
     body = await watch.response.read()
@@ -254,6 +264,7 @@ async def test_a_watch_from_a_compacted_revision_gets_410_in_protobuf(http):
     assert decode_object("meta.v1.Status", body)["code"] == 410
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_custom_resource_crds_in_protobuf(http):
     """The Go client of apiextensions sends them so."""
     props = {"size": {"type": "integer", "minimum": 0}, "any": {"x-kubernetes-preserve-unknown-fields": True}}
@@ -283,6 +294,7 @@ async def test_custom_resource_crds_in_protobuf(http):
     assert as_json["spec"] == created["spec"]
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_encoding_a_long_list_lets_other_tasks_run():
     resource = catalog.find("", "v1", "configmaps")
     assert resource is not None

@@ -11,6 +11,9 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+import pytest
+
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.kinds import Resource, catalog
 from apiserver.objects.protobuf import MEDIA_TYPE, decode_object, encode_message, has_message, wrap
 
@@ -23,7 +26,8 @@ reference.TEXTS = ("a", "web", "nginx", "TCP", "80", "v1", "Always", "kubernetes
 
 ROUNDS = 2
 IGNORED = ("uid", "creationTimestamp", "clusterIP", "clusterIPs", "nodePort", "lastTransitionTime", "time", "details")
-KINDS = [each for each in catalog.resources() if "create" in each.verbs and has_message(each.schema_name)]
+with using_features(find_features(DEFAULT_VERSION)):
+    KINDS = [each for each in catalog.resources() if "create" in each.verbs and has_message(each.schema_name)]
 
 
 def collection(resource: Resource) -> str:
@@ -48,6 +52,7 @@ async def post(http, resource: Resource, body: bytes, media: str) -> tuple[int, 
     return status, decode_object(resource.schema_name if status < 300 else "meta.v1.Status", content)
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_json_and_protobuf_requests_get_the_same_responses(http):
     random = Random(5)
     created = 0

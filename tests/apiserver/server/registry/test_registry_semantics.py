@@ -11,6 +11,7 @@ import pytest
 from apiserver.client import Client
 from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.meta import LARGE_BYTES
 from apiserver.objects.protobuf import encode_object
 from apiserver.server import ApiServer
@@ -308,6 +309,7 @@ async def test_objects_that_an_older_kubernetes_has_stored_can_be_changed(path, 
                 await api.ok("PATCH", f"{path}/{name}/status", {"status": {}}, type=MERGE)
 
 
+@pytest.mark.usefixtures("default_version")
 async def test_objects_in_protobuf_get_the_defaults_that_are_newer():
     stored = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "default"}, "spec": CONTAINERS}
     async with AsyncCluster(members=1) as store:
@@ -317,9 +319,13 @@ async def test_objects_in_protobuf_get_the_defaults_that_are_newer():
     assert found["spec"]["enableServiceLinks"] is True
 
 
+with using_features(find_features(DEFAULT_VERSION)):
+    EMPTY_POD = encode_object("core.v1.Pod", {"apiVersion": "v1", "kind": "Pod"})
+
+
 @pytest.mark.parametrize(
     "value",
-    [b"{}", b'{"metadata":null}', encode_object("core.v1.Pod", {"apiVersion": "v1", "kind": "Pod"})],
+    [b"{}", b'{"metadata":null}', EMPTY_POD],
     ids=["empty", "null", "protobuf"],
 )
 async def test_a_stored_object_without_metadata_breaks_no_list_and_can_be_deleted(value):

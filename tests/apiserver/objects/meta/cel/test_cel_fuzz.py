@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.meta.cel import (
     DYN,
     Budget,
@@ -35,7 +36,8 @@ MACROS = (
     "transformMapEntry",
     "optMap",
 )
-NAMES = sorted(name for name in functions() if name[0].isalpha())
+with using_features(find_features(DEFAULT_VERSION)):
+    NAMES = sorted(name for name in functions() if name[0].isalpha())
 
 
 def generate(choose: random.Random, depth: int) -> str:

@@ -18,7 +18,7 @@ from functools import cache
 from typing import Literal, cast
 
 from apiserver.features.changes import CHANGES
-from apiserver.features.gates import GATES
+from apiserver.features.gates import GATES, Stage
 from kvcluster.configuration.go_flags import parse_bool
 from kvcluster.errors import ConfigError
 
@@ -27,7 +27,7 @@ KubernetesVersion = Literal["1.34", "1.35", "1.36", "1.37"]
 DEFAULT_VERSION: KubernetesVersion = "1.37"
 RELEASES: Mapping[KubernetesVersion, str] = {"1.34": "1.34.3", "1.35": "1.35.0", "1.36": "1.36.2", "1.37": "1.37.1"}
 """Maps each version to the patch release that /version reports."""
-_GROUPS = {"AllAlpha": "A", "AllBeta": "B"}
+_GROUPS = {"AllAlpha": Stage.ALPHA, "AllBeta": Stage.BETA}
 """Maps the names that set all gates of a stage to that stage."""
 
 
@@ -38,7 +38,7 @@ class FeatureSet:
         version: The version, such as "1.34".
         minor: The minor version, such as 34.
         release: The patch release, such as "1.34.3".
-        states: The state of each gate that exists in this version; see `Gate.states`.
+        states: The state of each gate that exists in this version.
         overrides: The values of --feature-gates.
         enabled: Whether each feature gate and each ungated change is enabled.
         allows_privileged: Whether containers may be privileged (--allow-privileged).
@@ -51,10 +51,9 @@ class FeatureSet:
         self.allows_privileged = allows_privileged
         self.minor = int(version.partition(".")[2])
         self.release = RELEASES[version]
-        column = list(RELEASES).index(version)
-        states = {name: gate.states.split()[column] for name, gate in GATES.items()}
-        self.states = {name: state for name, state in states.items() if not state.startswith(".")}
-        self.enabled = {name: "+" in state for name, state in states.items()}
+        states = {name: gate.state_in(version) for name, gate in GATES.items()}
+        self.states = {name: state for name, state in states.items() if state.stage is not None}
+        self.enabled = {name: state.is_on_by_default for name, state in states.items()}
         self.enabled |= {name: self.minor >= since for name, since in CHANGES.items()}
         self.overrides = overrides
         self._override(overrides)
@@ -66,7 +65,7 @@ class FeatureSet:
 
     def _is_unsupported(self, name: str) -> bool:
         gate, is_on = GATES[name], self.enabled[name]
-        is_changed = is_on != ("+" in self.states[name])
+        is_changed = is_on != self.states[name].is_on_by_default
         if gate.is_missing:
             return is_on and (is_changed or name in self.overrides)
         return is_changed and not (gate.can_be_enabled if is_on else gate.can_be_disabled)
@@ -75,14 +74,14 @@ class FeatureSet:
         """Applies the values of --feature-gates. A gate's own value wins over AllAlpha and AllBeta."""
         for group, stage in _GROUPS.items():
             if group in overrides:
-                self.enabled |= {name: overrides[group] for name, state in self.states.items() if state[0] == stage}
+                self.enabled |= {name: overrides[group] for name, state in self.states.items() if state.stage is stage}
         for name, value in overrides.items():
             if name in _GROUPS:
                 continue
             if name not in self.states:
                 raise ConfigError(f"unrecognized feature gate: {name}")
             state = self.states[name]
-            if "!" in state and value != ("+" in state):
+            if state.is_locked and value != state.is_on_by_default:
                 given, locked = str(value).lower(), str(not value).lower()
                 raise ConfigError(f"cannot set feature gate {name} to {given}, feature is locked to {locked}")
             self.enabled[name] = value

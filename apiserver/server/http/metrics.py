@@ -21,7 +21,6 @@ from apiserver.server.registry import Registry
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
-_STAGES = {"A": "ALPHA", "B": "BETA", "G": "", "D": "DEPRECATED"}
 """Maps the stages of feature gates to their labels."""
 
 
@@ -57,7 +56,8 @@ class ServerCollector(Collector):
         )
         features = self._registry.features
         for name, state in features.states.items():
-            gates.add_metric((name, _STAGES[state[0]]), features.enabled[name])
+            assert state.stage is not None
+            gates.add_metric((name, state.stage.value), features.enabled[name])
         return gates
 
     def _request_metrics(self) -> Iterator[Metric]:

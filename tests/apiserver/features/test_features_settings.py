@@ -24,9 +24,10 @@ async def api_with(**settings: Any) -> AsyncIterator[Api]:
         yield Api(cluster.client().transport)
 
 
-def test_each_gate_has_a_state_for_each_version_and_known_dependencies():
+def test_each_gate_has_an_ordered_history_of_served_versions_and_known_dependencies():
     for name, gate in GATES.items():
-        assert re.fullmatch(rf"([ABGD.][+-]!? ){{{len(RELEASES)}}}", f"{gate.states} "), name
+        assert gate.history, name
+        assert list(gate.history) == [version for version in RELEASES if version in gate.history], name
         assert set(gate.requires.split()) <= GATES.keys(), name
 
 

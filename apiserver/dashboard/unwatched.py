@@ -12,7 +12,6 @@ from contextlib import suppress
 
 from apiserver.client import Client, Object
 from apiserver.diagnosis.checks import CHECKED_KINDS
-from apiserver.diagnosis.dangling import DANGLING
 from apiserver.diagnosis.known_objects import Targets, is_custom
 from apiserver.diagnosis.loading import OtherObjects, load_other_objects
 from apiserver.diagnosis.progress import ReadinessExplainer
@@ -57,7 +56,7 @@ class UnwatchedObjects:
         problems = [
             problem
             for problem in diagnosed
-            if problem.reason != DANGLING or _identify(problem.object) in self._referrers
+            if not problem.obstacle.is_dangling_reference or _identify(problem.object) in self._referrers
         ]
         return Diagnosis(problems, self._others.unlisted)
 

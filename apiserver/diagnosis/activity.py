@@ -16,7 +16,7 @@ from typing import NamedTuple
 from apiserver.client import Object, controller_of, is_finished, is_ready
 from apiserver.diagnosis.authors import author_name, find_author
 from apiserver.diagnosis.changes import ObjectChange
-from apiserver.diagnosis.differences import differences, is_removal
+from apiserver.diagnosis.differences import differences
 from apiserver.diagnosis.readiness import SERVICE_NAME
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.objects.kinds.core.pod_row import pod_status
@@ -145,12 +145,12 @@ _DESCRIBERS = {
 
 def _describe_fields(kind: str, old: Object, new: Object) -> Activity | None:
     paths = [*(field for field in {**old, **new} if field not in SERVER_FIELDS), "metadata.labels"]
-    lines = [line for path in paths for line in differences(find_field(old, path), find_field(new, path), path)]
-    if kind == "Secret":
-        lines = [f"{line.partition(': ')[0]}: changed" for line in lines]
-    if lines:
-        actor = "" if is_removal(lines[0]) else _author_of(kind, new, lines[0].partition(":")[0])
-        return Activity(actor, "changes", "", lines[0] + f", and {len(lines) - 1} more" * (len(lines) > 1))
+    changes = [change for path in paths for change in differences(find_field(old, path), find_field(new, path), path)]
+    if changes:
+        first, *others = changes
+        actor = "" if first.new is None else _author_of(kind, new, first.path)
+        line = first.format(is_secret=kind == "Secret")
+        return Activity(actor, "changes", "", f"{line}, and {len(others)} more" if others else line)
     counts = [(each.get("status") or {}).get("readyReplicas") or 0 for each in (old, new)]
     if counts[0] != counts[1] and controller_of(new) is None:  # the owner of a ReplicaSet counts the same pods
         return Activity(_author_of(kind, new, "status.readyReplicas"), "counts", "", _count(counts[1], "ready pod"))

@@ -33,7 +33,13 @@ def match_condition(obj: Object, name: str) -> Object | None:
 
 
 def explain_staleness(obj: Object, condition: Object | None = None) -> str:
-    """Returns a message if the status or a condition is stale; "" if it is current or has no observedGeneration.
+    """Returns a message if the status or a condition is stale; "" if it is current or has no observedGeneration."""
+    detail = compare_generations(obj, condition)
+    return detail and f"its status is stale: {detail}"
+
+
+def compare_generations(obj: Object, condition: Object | None = None) -> str:
+    """Says which older generation the status or a condition describes; "" if it is not stale.
 
     The `observedGeneration` of a condition has priority over that of the status.
     """
@@ -42,7 +48,7 @@ def explain_staleness(obj: Object, condition: Object | None = None) -> str:
         observed = source.get("observedGeneration")
         if type(observed) is int:
             is_stale = observed < generation
-            return f"its status is stale: it describes generation {observed}, not {generation}" if is_stale else ""
+            return f"it describes generation {observed}, not {generation}" if is_stale else ""
     return ""
 
 

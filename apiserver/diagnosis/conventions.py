@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from apiserver.client import Object
 from apiserver.diagnosis.conditions import (
+    compare_generations,
     describe_state,
     explain_staleness,
     list_conditions,
@@ -41,8 +42,8 @@ def explain_by_convention(obj: Object, *, is_custom: bool) -> Obstacle | None:
     """Returns why an object is not ready, or why that is unknown; None if it is ready."""
     readiness = _match(obj, READY_CONDITIONS)
     for condition in readiness or [{}]:
-        if stale := explain_staleness(obj, condition):
-            return _explain_stale(obj, stale)
+        if stale := _explain_stale(obj, condition):
+            return stale
     blocking, required = _match(obj, BLOCKING_CONDITIONS), readiness
     if not readiness:
         readiness = _match(obj, SUCCESS_CONDITIONS)
@@ -51,8 +52,8 @@ def explain_by_convention(obj: Object, *, is_custom: bool) -> Obstacle | None:
         if _is_true(condition):
             return _explain_condition(obj, condition["type"], condition)
     for condition in required:
-        if stale := explain_staleness(obj, condition):
-            return _explain_stale(obj, stale)
+        if stale := _explain_stale(obj, condition):
+            return stale
         if not _is_true(condition):
             return _explain_condition(obj, f"not {condition['type']}", condition)
     return None if readiness else _explain_without_conditions(obj, is_custom=is_custom)
@@ -66,13 +67,15 @@ def _is_true(condition: Object) -> bool:
     return bool(condition["status"].lower() == "true")
 
 
-def _explain_stale(obj: Object, message: str) -> Obstacle:
-    return Obstacle(message, "", obj, reason="StaleStatus", detail=message.partition(": ")[2])
+def _explain_stale(obj: Object, condition: Object) -> Obstacle | None:
+    if detail := compare_generations(obj, condition):
+        return Obstacle(explain_staleness(obj, condition), "", obj, reason="StaleStatus", detail=detail)
+    return None
 
 
-def _explain_condition(obj: Object, state: str, condition: Object) -> Obstacle:
+def _explain_condition(obj: Object, summary: str, condition: Object) -> Obstacle:
     reason = str(condition.get("reason") or "")
-    return Obstacle(state, str(condition.get("message") or reason), obj, reason=reason)
+    return Obstacle(summary, str(condition.get("message") or reason), obj, reason=reason)
 
 
 def _explain_without_conditions(obj: Object, *, is_custom: bool) -> Obstacle | None:

@@ -14,7 +14,7 @@ from contextlib import aclosing
 from typing import NamedTuple
 
 from apiserver.client import Client, Object
-from apiserver.diagnosis.crashes import Crash, is_simulated, list_crashes
+from apiserver.diagnosis.crashes import Crash, is_simulated
 from apiserver.diagnosis.verdicts import Problem
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.terminal import sanitize_line
@@ -121,12 +121,8 @@ def _key_of(pod: Object, crash: Crash) -> tuple[str, str]:
 
 def _find_logged_crash(problem: Problem) -> tuple[Object, Crash] | None:
     """Returns the pod and the crash that a problem reports, if that container has run."""
-    pod = problem.obstacle.source
-    if any(pod is each for each in problem.pods):
-        for crash in list_crashes(pod):
-            if str(crash) in problem.obstacle.explanation:
-                return (pod, crash) if crash.has_started else None
-    return None
+    crash = problem.obstacle.crash
+    return (problem.obstacle.source, crash) if crash is not None and crash.has_started else None
 
 
 async def _read_last_line(client: Client, pod: Object, crash: Crash) -> str:

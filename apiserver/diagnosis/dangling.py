@@ -13,7 +13,7 @@ from functools import cache
 from apiserver.client import Object, controller_of, is_deleting, is_finished, is_mirror
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects, builtin_kinds, is_custom
 from apiserver.diagnosis.readiness import describe_unready_state
-from apiserver.diagnosis.verdicts import Obstacle, Severity
+from apiserver.diagnosis.verdicts import Obstacle, Severity, State
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.meta import is_condition_true
 from apiserver.objects.placement import (
@@ -25,27 +25,28 @@ from apiserver.objects.placement import (
     storage_class_of,
 )
 
-DANGLING = "dangling reference"
+_DANGLING = "dangling reference"
 _BOOTSTRAP_LABEL = "kubernetes.io/bootstrapping"
 """The label of the default bindings. Their ServiceAccounts exist only if the components run."""
 _IN_EVERY_NAMESPACE = (("ServiceAccount", "default"), ("ConfigMap", "kube-root-ca.crt"))
 _ANNOTATED_BACKEND = "use-annotation"
 """The port name with which an Ingress backend names an action of the AWS Load Balancer Controller, not a Service."""
-_STATES = {"Ingress": "a backend is missing", "HorizontalPodAutoscaler": "its target is missing"}
+_SUMMARIES = {"Ingress": "a backend is missing", "HorizontalPodAutoscaler": "its target is missing"}
 
 
 def check_references(known: KnownObjects, kind: str, obj: Object) -> Iterator[Obstacle]:
     """Yields an obstacle for each target that is missing or incomplete. Several references to it count as one."""
     reported = set()
     for reference in list_checked_references(kind, obj):
-        for defect in _find_defects(known, obj, reference):
+        for state, defect in _find_defects(known, obj, reference):
             if defect in reported or _may_be_absent(known, kind, obj, reference):
                 continue
             reported.add(defect)
             if reference.need is Need.OBJECT:
-                yield Obstacle(_STATES[kind], defect, obj)
+                yield Obstacle(_SUMMARIES[kind], defect, obj, state=state, target=reference)
             else:
-                yield Obstacle(f"{DANGLING} in {reference.field}", defect, obj, Severity.WARNING, DANGLING)
+                summary = f"{_DANGLING} in {reference.field}"
+                yield Obstacle(summary, defect, obj, Severity.WARNING, _DANGLING, state=state, target=reference)
 
 
 def list_checked_references(kind: str, obj: Object) -> list[Reference]:
@@ -65,8 +66,11 @@ def list_checked_references(kind: str, obj: Object) -> list[Reference]:
 
 def is_redundant(warning: Obstacle, obstacle: Obstacle) -> bool:
     """Whether a warning is about a target that the obstacle of the same object already names."""
-    name = re.search('"([^"]+)"', warning.explanation) if warning.reason == DANGLING else None
-    return name is not None and any(form in obstacle.explanation for form in (name[0], f"/{name[1]} "))
+    if warning.target is None:
+        return False
+    # The explanation may come from a kubelet, the scheduler or a controller, so only its text can tell.
+    name = warning.target.name
+    return f'"{name}"' in obstacle.explanation or f"/{name} " in obstacle.explanation
 
 
 def find_target(known: KnownObjects, reference: Reference) -> Object | None:
@@ -87,7 +91,7 @@ def _locate_target(known: KnownObjects, reference: Reference) -> str | None:
     return reference.namespace if reference.namespace and known.covers(reference.namespace) else None
 
 
-def _find_defects(known: KnownObjects, obj: Object, reference: Reference) -> Iterator[str]:
+def _find_defects(known: KnownObjects, obj: Object, reference: Reference) -> Iterator[tuple[State, str]]:
     """Yields what the target lacks, such as `secret "db" not found` or `service "web" has no port 80`."""
     namespace = _locate_target(known, reference)
     if namespace is None:
@@ -97,14 +101,16 @@ def _find_defects(known: KnownObjects, obj: Object, reference: Reference) -> Ite
         label += f' in namespace "{namespace}"'
     target = known.find(reference.kind, namespace, reference.name)
     if target is None:
-        yield f"{label} not found"
+        yield State.MISSING_TARGET, f"{label} not found"
         return
     if reference.types and target.get("type", reference.types[0]) not in reference.types:
-        yield f"{label} has the type {target['type']}, not {reference.types[0]}"
+        yield State.UNUSABLE_TARGET, f"{label} has the type {target['type']}, not {reference.types[0]}"
     if "keys" in target:
-        yield from (f'{label} has no key "{key}"' for key in reference.keys if key not in target["keys"])
+        for key in reference.keys:
+            if key not in target["keys"]:
+                yield State.UNUSABLE_TARGET, f'{label} has no key "{key}"'
     if reference.port and reference.kind == "Service" and not _has_port(target, reference.port):
-        yield f"{label} has no port {reference.port}"
+        yield State.UNUSABLE_TARGET, f"{label} has no port {reference.port}"
 
 
 def _has_port(service: Object, port: str | int) -> bool:

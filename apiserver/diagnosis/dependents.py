@@ -8,15 +8,14 @@ from apiserver.client import Object, find_condition, is_deleting, is_ready
 from apiserver.diagnosis.conditions import status_of
 from apiserver.diagnosis.dangling import check_references, find_target
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects, order_by_age
-from apiserver.diagnosis.readiness import SCALED, describe_unready_state
-from apiserver.diagnosis.verdicts import NO_CONSUMER, NOT_OBSERVED, Obstacle, Severity
+from apiserver.diagnosis.readiness import NOT_OBSERVED, SCALED, describe_unready_state
+from apiserver.diagnosis.verdicts import Obstacle, Severity, State
 from apiserver.objects.meta import LabelSelector, label_selector_of
 from apiserver.objects.placement import Need, find_references
 
 Explain = Callable[[str, Object], Obstacle | None]
 """ReadinessExplainer.explain: given a kind and an object, returns the obstacle to its readiness."""
 NO_ADDRESS = "it has no address"
-NO_BALANCER = "it has no load balancer"
 NO_POD = "it selects no pod"
 ADAPTER_FAILURES = ("FailedGetExternalMetric", "FailedGetObjectMetric", "FailedGetPodsMetric")
 """The reasons of an HPA whose metrics need an adapter. They do not show whether the HPA itself is correct."""
@@ -31,10 +30,10 @@ def _explain_node(_: KnownObjects, __: Explain, node: Object) -> Obstacle | None
 def _explain_pvc(known: KnownObjects, _: Explain, pvc: Object) -> Obstacle | None:
     """Explains an unbound PVC by its last Event. Without an Event, the PVC is only waiting for its first consumer."""
     state, explanation = describe_unready_state("PersistentVolumeClaim", pvc), known.last_event(pvc)
-    if state == "Pending" and not explanation:
+    if status_of(pvc).get("phase", "Pending") == "Pending" and not explanation:
         volume = pvc["spec"].get("volumeName")
         if not volume:
-            return Obstacle(NO_CONSUMER, "", pvc)
+            return Obstacle("it waits for its first consumer", "", pvc, state=State.NO_CONSUMER)
         explanation = f'it waits for persistentvolume "{volume}"'
     return Obstacle(state, explanation, pvc) if state else None
 
@@ -57,7 +56,7 @@ def _explain_cron_job(known: KnownObjects, explain: Explain, cron_job: Object) -
         if cause is None:
             return None
         if not cause.is_progressing:
-            return cause._replace(state=f"job/{job['metadata']['name']}: {cause.state}")
+            return cause.inherited(f"job/{job['metadata']['name']}: {cause.summary}")
     failure = known.warnings(cron_job).get("FailedCreate")
     if failure and not jobs and not (cron_job.get("status") or {}).get("lastScheduleTime"):
         return Obstacle("it cannot create Jobs", failure, cron_job, reason="FailedCreate")
@@ -74,7 +73,7 @@ def _explain_selector(known: KnownObjects, explain: Explain, obj: Object, select
     for kind, workload, _ in select_templates(known, namespace, selector):
         cause = explain(kind, workload)
         return None if cause is None or cause.is_progressing else cause
-    return Obstacle(NO_POD, f"no pod has the labels {selector}", obj)
+    return Obstacle(NO_POD, f"no pod has the labels {selector}", obj, state=State.NO_POD)
 
 
 def select_templates(
@@ -104,9 +103,9 @@ def _explain_service(known: KnownObjects, explain: Explain, service: Object) -> 
         if obstacle := explain_named_ports(service, pods):
             return obstacle
         if not any(map(is_ready, pods)) and (cause := explain("Pod", max(pods, key=order_by_age))):
-            return cause._replace(state=f"0 of {len(pods)} pods are ready", pods=tuple(pods))
+            return cause.inherited(f"0 of {len(pods)} pods are ready")._replace(pods=tuple(pods))
     if spec.get("type") == "LoadBalancer" and not has_address(service):
-        return Obstacle(NO_BALANCER, known.last_event(service), service)
+        return Obstacle("it has no load balancer", known.last_event(service), service, state=State.NO_BALANCER)
     return None
 
 
@@ -154,7 +153,7 @@ def _explain_targets(known: KnownObjects, explain: Explain, kind: str, obj: Obje
             return _explain_unlisted(obj, reference.kind)
         target = find_target(known, reference)
         if target is not None and (cause := explain(reference.kind, target)):
-            return cause._replace(state=f"{reference.kind.lower()}/{reference.name}: {cause.state}")
+            return cause.inherited(f"{reference.kind.lower()}/{reference.name}: {cause.summary}")
     return None
 
 
@@ -185,7 +184,7 @@ def _explain_hpa(known: KnownObjects, explain: Explain, hpa: Object) -> Obstacle
     if cause := _explain_targets(known, explain, "HorizontalPodAutoscaler", hpa):
         return cause
     if not (hpa.get("status") or {}).get("conditions"):
-        return Obstacle(NOT_OBSERVED, "", hpa)
+        return Obstacle(NOT_OBSERVED, "", hpa, state=State.NOT_OBSERVED)
     able, active = find_condition(hpa, "AbleToScale") or {}, find_condition(hpa, "ScalingActive") or {}
     for condition in (able, active):
         if condition.get("status") == "False" and condition.get("reason") != "ScalingDisabled":

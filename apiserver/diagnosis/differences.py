@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 from apiserver.objects.meta import equal_json
 from kvcluster.terminal import sanitize_line
@@ -33,18 +33,44 @@ ADDRESSES = ("ip", "addresses")
 """The keys whose value alone describes an added or removed item."""
 
 
-def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
-    """Yields a line for each changed field that is not in IGNORED_FIELDS. None stands for an absent field."""
+class Difference(NamedTuple):
+    """A changed field. `str` returns its line.
+
+    Attributes:
+        path: The field, such as "spec.replicas".
+        old: The formatted value before the change; None if the field or the items were added.
+        new: The formatted value after it; None if they were removed. No field manager owns a removed field.
+        is_of_items: Whether the value is only some items of the list at `path`.
+    """
+
+    path: str
+    old: str | None
+    new: str | None
+    is_of_items: bool = False
+
+    def __str__(self) -> str:
+        if self.is_of_items:
+            return f"{self.path}: + {self.new}" if self.old is None else f"{self.path}: - {self.old}"
+        old, new = ("(none)" if value is None else value for value in (self.old, self.new))
+        return f"{self.path}: {old} → {new}"
+
+    def format(self, *, is_secret: bool) -> str:
+        """Returns the line; without the values if they are secret."""
+        return f"{self.path}: changed" if is_secret else str(self)
+
+
+def differences(old: Any, new: Any, path: str = "") -> Iterator[Difference]:
+    """Yields each changed field that is not in IGNORED_FIELDS. None stands for an absent field."""
     if equal_json(old, new):
         return
     if _is_condition(old) or _is_condition(new):
         if _format_value(old) != _format_value(new):
-            yield f"{path}: {old['status'] if old else '(none)'} → {_format_value(new)}"
+            yield Difference(path, str(old["status"]) if old else None, _format_value(new))
         return
     if _is_container_state(old) or _is_container_state(new):
         was, now = _format_value(old or None), _format_value(new or None)
         if was != now:
-            yield f"{path}: {was} → {now}"
+            yield Difference(path, was, now)
         return
     if _both_are(dict, old, new):
         old, new = old or {}, new or {}
@@ -55,16 +81,16 @@ def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
     if _both_are(list, old, new):
         yield from _compare_lists(old or [], new or [], path)
     else:
-        yield f"{path}: {_format_value(old)} → {_format_value(new)}"
+        yield Difference(path, _format_value(old), _format_value(new))
 
 
-def _compare_lists(old: list[Any], new: list[Any], path: str) -> Iterator[str]:
+def _compare_lists(old: list[Any], new: list[Any], path: str) -> Iterator[Difference]:
     """Yields removed, added and changed items. The whole lists are shown if only their order has changed."""
     key = _find_key(old, new)
     if key is None:
         removed, added = _without(old, new), _without(new, old)
         if not removed and not added:
-            yield f"{path}: {_format_value(old)} → {_format_value(new)}"
+            yield Difference(path, _format_value(old), _format_value(new))
     else:
         before, after = ({_read_key(item, key): item for item in items} for items in (old, new))
         removed, added = (
@@ -80,10 +106,15 @@ def _compare_lists(old: list[Any], new: list[Any], path: str) -> Iterator[str]:
             if (one and other) or _is_condition(one or other):
                 yield from differences(one, other, item_path)
             else:
-                yield f"{item_path}: {_format_value(one)} → {_format_value(other)}"
-    for sign, items in (("-", removed), ("+", added)):
-        if items:
-            yield f"{path}: {sign} {truncate(', '.join(map(_serialize, items)))}"
+                yield Difference(item_path, _format_value(one), _format_value(other))
+    if removed:
+        yield Difference(path, _format_items(removed), None, is_of_items=True)
+    if added:
+        yield Difference(path, None, _format_items(added), is_of_items=True)
+
+
+def _format_items(items: list[Any]) -> str:
+    return truncate(", ".join(map(_serialize, items)))
 
 
 def _without(items: list[Any], others: Iterable[Any]) -> list[Any]:
@@ -93,11 +124,6 @@ def _without(items: list[Any], others: Iterable[Any]) -> list[Any]:
         if other in remaining:
             remaining.remove(other)
     return remaining
-
-
-def is_removal(line: str) -> bool:
-    """Whether a line describes only a removal. No field manager owns a removed field."""
-    return line.endswith("→ (none)") or line.partition(": ")[2].startswith("- ")
 
 
 def _both_are(type: type, old: Any, new: Any) -> bool:
@@ -139,9 +165,9 @@ def _is_container_state(value: Any) -> bool:
     )
 
 
-def _format_value(value: Any) -> str:
+def _format_value(value: Any) -> str | None:
     if value is None:
-        return "(none)"
+        return None
     if _is_container_state(value):
         ((state, details),) = value.items()
         code = f"exit code {details['exitCode']}" if "exitCode" in details else ""

@@ -26,8 +26,6 @@ MEMBERS_TIMEOUT_S = 5.0
 GRACE_S = 10.0
 """How long a suspected outage may last before it counts."""
 RETRY_S = 0.1
-UNRESPONSIVE = "the API server does not respond"
-STORE_UNRESPONSIVE = "the API server gets no response from the store"
 NO_LEADER = "the store has no leader"
 
 
@@ -38,11 +36,13 @@ class Health(NamedTuple):
         store: The response of GET /kvcluster/members (cluster/control.py); {} if the server does not report it.
         outage: Why no object can be read or written; "" if they can.
         has_responded: Whether the API server has responded.
+        is_timeout: Whether the outage is only inferred from a missing response, which overload would also explain.
     """
 
     store: Object
     outage: str = ""
     has_responded: bool = True
+    is_timeout: bool = False
 
     @property
     def down_members(self) -> list[str]:
@@ -53,8 +53,7 @@ class Health(NamedTuple):
     def suspicion(self) -> str:
         """What may be an outage, but may also be overload or a leader election; "" if the state is certain."""
         if self.outage:
-            is_timeout = self.outage in (UNRESPONSIVE, STORE_UNRESPONSIVE) or self.store.get("mayBeSlow")
-            return self.outage if is_timeout else ""
+            return self.outage if self.is_timeout or self.store.get("mayBeSlow") else ""
         roles = {each["role"] for each in self.store.get("members", ())}
         return NO_LEADER if "no leader" in roles and not roles & {"leader", "follower", "unknown"} else ""
 
@@ -62,6 +61,10 @@ class Health(NamedTuple):
     def problems(self) -> list[str]:
         """A line for the outage, or else for each member that is down; then one for each alarm."""
         return [*([self.outage] if self.outage else self.down_members), *self.store.get("alarms", ())]
+
+
+UNRESPONSIVE = Health({}, "the API server does not respond", has_responded=False, is_timeout=True)
+STORE_UNRESPONSIVE = Health({}, "the API server gets no response from the store", is_timeout=True)
 
 
 async def fetch_health(client: Client) -> Health:
@@ -87,14 +90,14 @@ async def check_health(client: Client, timeout_s: float = RESPONSE_TIMEOUT_S) ->
         async with response_timeout(timeout_s):
             await _ping(client)
     except TimeoutError:
-        return Health({}, UNRESPONSIVE, has_responded=False)
+        return UNRESPONSIVE
     except ServerUnreachableError as error:
         return _describe_unreachable(error)
     try:
         async with response_timeout(MEMBERS_TIMEOUT_S):
             return await _query_store(client, timeout_s)
     except TimeoutError:
-        return Health({}, STORE_UNRESPONSIVE)
+        return STORE_UNRESPONSIVE
     except ServerUnreachableError as error:
         return _describe_unreachable(error)
     except StatusError as error:
@@ -146,8 +149,8 @@ async def _query_store(client: Client, timeout_s: float) -> Health:
         async with response_timeout(timeout_s):
             response = await client.transport.request("GET", "/readyz")
     except TimeoutError:
-        return Health({}, STORE_UNRESPONSIVE)
-    return Health({}, STORE_UNRESPONSIVE if b"[-]etcd failed" in response.body else "")
+        return STORE_UNRESPONSIVE
+    return STORE_UNRESPONSIVE if b"[-]etcd failed" in response.body else Health({})
 
 
 async def _ping(client: Client) -> None:

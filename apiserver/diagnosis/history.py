@@ -26,7 +26,7 @@ from apiserver.client import Client as ApiClient
 from apiserver.client import Object, ResourceName, find_condition
 from apiserver.diagnosis.authors import author_name, find_author, select_fields
 from apiserver.diagnosis.changes import query_server
-from apiserver.diagnosis.differences import differences, is_removal
+from apiserver.diagnosis.differences import Difference, differences
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import format_local_time, parse_time
 from apiserver.server.registry import Writers, convert_stored
@@ -163,17 +163,16 @@ def build_history(events: Iterable[Event], writers: Writers, catalog: Catalog, o
             continue
         before, now = event.prev_kv, None if event.is_delete else event.kv
         write = writers.find(event.kv.mod_revision)
-        lines: list[str] = []
+        changes: list[Difference] = []
         old, new = (
             None if each is None else json.loads(convert_stored(catalog, each.value) or UNREADABLE)
             for each in (before, now)
         )
         if old and new:
-            lines = list(differences(old, new))
-            if not lines or (lines[0].startswith(DELETION) and "deletionTimestamp" in old["metadata"]):
+            changes = list(differences(old, new))
+            if not changes or (changes[0].path == DELETION and changes[0].old is not None):
                 continue  # only IGNORED_FIELDS have changed, or the deadline of a pending deletion
-            if resource.plural == REDACTED:
-                lines = [f"{line.partition(': ')[0]}: changed" for line in lines]
+        lines = [change.format(is_secret=resource.plural == REDACTED) for change in changes]
         action = "deleted" if now is None else "created" if now.version == 1 else "changed"
         obj = new or old
         assert obj is not None
@@ -182,7 +181,7 @@ def build_history(events: Iterable[Event], writers: Writers, catalog: Catalog, o
             by = author_name(manager, resource.kind, obj, user=user, user_agent=user_agent)
             author = by, subresource, format_local_time(time_s)[11:]
         else:
-            author = _read_author(resource.kind, new, lines) if new else ("", "", "")
+            author = _read_author(resource.kind, new, changes) if new else ("", "", "")
         history.append(HistoryEntry(_name_of(resource.plural, namespace, name), action, lines, *author))
     return history
 
@@ -191,13 +190,13 @@ def _name_of(plural: str, namespace: str, name: str) -> str:
     return f"{plural}/{name}" + ("" if namespace in ("", "default") else f" -n {namespace}")
 
 
-def _read_author(kind: str, obj: Object, lines: Sequence[str]) -> tuple[str, str, str]:
-    """Returns the author, subresource and time of the change that produced this version. `lines` is its diff."""
-    if any(line.startswith("spec.nodeName: (none)") for line in lines):
+def _read_author(kind: str, obj: Object, changes: Sequence[Difference]) -> tuple[str, str, str]:
+    """Returns the author, subresource and time of the change that produced this version. `changes` is its diff."""
+    if any(change.path == "spec.nodeName" and change.old is None for change in changes):
         scheduled = find_condition(obj, "PodScheduled") or {}
         return "kube-scheduler", "binding", _format_time(scheduled.get("lastTransitionTime"))[11:]
-    written = [line.partition(":")[0] for line in lines if not is_removal(line)]
-    if lines and not written:
+    written = [change.path for change in changes if change.new is not None]
+    if changes and not written:
         return "", "", ""
     author = find_author(obj, written[0] if written else "")
     by = author_name(author["manager"], kind, obj) if author.get("manager") else ""
@@ -231,11 +230,8 @@ def build_last_changes(obj: Object, plural: str) -> History:
         return entry.get("time", ""), "f:spec" not in (entry.get("fieldsV1") or {})
 
     for entry in sorted(metadata.get("managedFields") or (), key=order):
-        lines = differences({}, select_fields(obj, entry.get("fieldsV1") or {}))
-        shown = [
-            re.sub(r": (\(none\) →|\+) ", ": ", line, count=1) if plural != REDACTED else line.partition(": ")[0]
-            for line in lines
-        ]
+        fields = differences({}, select_fields(obj, entry.get("fieldsV1") or {}))
+        shown = [field.path if plural == REDACTED else f"{field.path}: {field.new}" for field in fields]
         action = "applied" if entry.get("operation") == "Apply" else "written"
         time = _format_time(entry.get("time"))
         history.append(HistoryEntry(name, action, shown, entry.get("manager", ""), entry.get("subresource", ""), time))

@@ -10,10 +10,9 @@ from apiserver.diagnosis.conditions import explain_staleness, status_of
 from apiserver.diagnosis.dependents import CREATORS, NO_POD, template_of
 from apiserver.diagnosis.known_objects import KnownObjects, is_custom
 from apiserver.diagnosis.readiness import SERVICE_NAME
-from apiserver.diagnosis.verdicts import Obstacle, Severity
+from apiserver.diagnosis.verdicts import Obstacle, Severity, State
 from apiserver.objects.meta import label_selector_of
 
-NO_ENDPOINTS = "it has no endpoints"
 ENDPOINT_KINDS = ("Endpoints", "EndpointSlice")
 APP_LABELS = ("app", "app.kubernetes.io/name", "k8s-app")
 """The usual labels for the name of an application, which are easily confused."""
@@ -38,7 +37,8 @@ def check_endpoints(known: KnownObjects, kind: str, service: Object) -> Iterator
         each["namespace"] == namespace and (each.get("labels") or {}).get(SERVICE_NAME) == name for each in slices
     )
     if not has_slice and known.find("Endpoints", namespace, name) is None:
-        yield Obstacle(NO_ENDPOINTS, "it has neither a selector nor an EndpointSlice", service, Severity.WARNING)
+        explanation = "it has neither a selector nor an EndpointSlice"
+        yield Obstacle("it has no endpoints", explanation, service, Severity.WARNING, state=State.NO_ENDPOINTS)
 
 
 def check_policy_selector(known: KnownObjects, kind: str, policy: Object) -> Iterator[Obstacle]:
@@ -60,7 +60,7 @@ def check_policy_selector(known: KnownObjects, kind: str, policy: Object) -> Ite
             similar = next((each for each in labels.items() if _is_likely_typo(wanted, each)), None)
             if similar and selector.matches(labels | dict([wanted])):
                 explanation = f"no pod has the labels {selector}; did you mean {'='.join(similar)}?"
-                yield Obstacle(NO_POD, explanation, policy, Severity.WARNING)
+                yield Obstacle(NO_POD, explanation, policy, Severity.WARNING, state=State.NO_POD)
                 return
 
 

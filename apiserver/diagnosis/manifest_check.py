@@ -28,12 +28,10 @@ from apiserver.client import (
     is_kustomization,
     read_manifest,
 )
-from apiserver.diagnosis.dangling import DANGLING
-from apiserver.diagnosis.dependents import NO_POD, has_address, has_class
-from apiserver.diagnosis.ineffective import NO_ENDPOINTS
+from apiserver.diagnosis.dependents import has_address, has_class
 from apiserver.diagnosis.known_objects import is_custom
 from apiserver.diagnosis.loading import diagnose
-from apiserver.diagnosis.verdicts import Problem, Severity, name_of
+from apiserver.diagnosis.verdicts import Problem, Severity, State, name_of
 from apiserver.errors import StatusError
 from apiserver.objects.placement import PROVISIONED_BY
 from kvcluster.timing.virtual_clock import VirtualClock
@@ -53,8 +51,8 @@ VOLUME_DRIVER = "volumes.kvcluster"
 INGRESS_ADDRESS = "192.0.2.1"
 CERT_MANAGER = "cert-manager.io/"
 _FOR_SECRETS = re.compile("Secret|Certificate")
-_MISSING = re.compile(r'(?P<kind>secret|configmap|(?<=missing: )service) "(?P<name>[^"]+)" not found')
-"""Matches the message about a missing object that a pod or an Ingress needs."""
+_MISSING = re.compile(r'(?:secret|configmap) "(?P<name>[^"]+)" not found')
+"""Matches the kubelet's message about a missing object that a pod needs."""
 
 
 class Commands(Protocol):
@@ -223,8 +221,18 @@ async def _find_unexamined(
 
 def _is_routed(problem: Problem, routed: Collection[str]) -> bool:
     """Whether a warning is about the Service of a webhook or an APIService whose requests go to another address."""
-    labels = ('service "{1}" in namespace "{0}"'.format(*name.split("/")) for name in routed)
-    return problem.reason == DANGLING and problem.obstacle.explanation.startswith(tuple(labels))
+    target = problem.obstacle.target
+    if target is None or target.kind != "Service" or "namespace" in problem.object["metadata"]:
+        return False
+    return problem.severity is Severity.WARNING and f"{target.namespace}/{target.name}" in routed
+
+
+def _find_missing_target(problem: Problem, *kinds: str) -> str:
+    """Returns the name of a missing object of these kinds, in the namespace of the one that refers to it; or ""."""
+    target = problem.obstacle.target
+    if target is None or problem.obstacle.state is not State.MISSING_TARGET or target.kind not in kinds:
+        return ""
+    return target.name if target.namespace == problem.object["metadata"].get("namespace") else ""
 
 
 def _may_write_endpoints(obj: Object) -> bool:
@@ -238,16 +246,14 @@ def _may_write_endpoints(obj: Object) -> bool:
 
 def _is_created_later(problem: Problem, manifests: Sequence[Manifest]) -> bool:
     """Whether a warning is only about an object that a controller will create, such as a certificate or endpoints."""
-    if problem.reason == NO_ENDPOINTS:
+    if problem.obstacle.state is State.NO_ENDPOINTS:
         name = problem.object["metadata"]["name"]
         return any(
             _may_write_endpoints(each.object) or _may_create(each.object, name, is_mountable=False)
             for each in manifests
         )
-    missing = _MISSING.search(problem.message) if problem.severity is Severity.WARNING else None
-    return missing is not None and any(
-        _may_create(each.object, missing["name"], is_mountable=True) for each in manifests
-    )
+    name = _find_missing_target(problem, "Secret", "ConfigMap") if problem.severity is Severity.WARNING else ""
+    return bool(name) and any(_may_create(manifest.object, name, is_mountable=True) for manifest in manifests)
 
 
 def _to_finding(manifest: Manifest, problem: Problem, manifests: Sequence[Manifest]) -> Finding:
@@ -255,7 +261,7 @@ def _to_finding(manifest: Manifest, problem: Problem, manifests: Sequence[Manife
         return Finding("warning", manifest, problem.message, is_mistake=False)
     if problem.severity is Severity.UNKNOWN or _is_readiness_unknown(manifest, problem):
         return Finding("unknown", manifest, problem.message, is_mistake=False, is_unknown=True)
-    return _unready_finding(manifest, problem.message, manifests)
+    return _unready_finding(manifest, problem, manifests)
 
 
 def _is_readiness_unknown(manifest: Manifest, problem: Problem) -> bool:
@@ -265,13 +271,16 @@ def _is_readiness_unknown(manifest: Manifest, problem: Problem) -> bool:
     return problem.obstacle.is_progressing or has_default_status or needs_server
 
 
-def _unready_finding(manifest: Manifest, message: str, manifests: Sequence[Manifest]) -> Finding:
+def _unready_finding(manifest: Manifest, problem: Problem, manifests: Sequence[Manifest]) -> Finding:
     """Returns the finding for an object that is not ready."""
-    missing = _MISSING.search(message)
-    is_mountable = missing is not None and missing["kind"] != "service"
-    names = (
-        [missing["name"]] if missing else [*_strings(manifest.object["spec"]["selector"])] if NO_POD in message else []
-    )
+    message, is_mountable = problem.message, False
+    names: list[str] = []
+    if service := _find_missing_target(problem, "Service"):
+        names = [service]
+    elif problem.obstacle.state is State.NO_POD:
+        names = [*_strings(manifest.object["spec"]["selector"])]
+    elif missing := _MISSING.search(message):
+        names, is_mountable = [missing["name"]], True
     for creator in manifests:
         if any(_may_create(creator.object, name, is_mountable=is_mountable) for name in names):
             return Finding(

@@ -24,6 +24,7 @@ from apiserver.diagnosis.deletions import DELETING, TERMINATING, explain_deletio
 from apiserver.diagnosis.dependents import EXPLAIN
 from apiserver.diagnosis.known_objects import NO_TARGETS, WORKLOADS, KnownObjects, Targets, has_rules, is_custom
 from apiserver.diagnosis.readiness import (
+    NOT_OBSERVED,
     PAUSED,
     SCALED,
     describe_unready_state,
@@ -31,7 +32,7 @@ from apiserver.diagnosis.readiness import (
     explain_pod,
     find_pod_reason,
 )
-from apiserver.diagnosis.verdicts import NOT_OBSERVED, Diagnosis, Obstacle, Problem, Severity
+from apiserver.diagnosis.verdicts import Diagnosis, Obstacle, Problem, Severity, State
 from apiserver.objects.meta import is_condition_true
 
 
@@ -91,8 +92,8 @@ class ReadinessExplainer:
         if owned is None or (_is_terminal(owned) and not is_unready):
             return own  # a failed Job may belong to an earlier run
         cause = f"{owned.kind.lower()}/{owned.object['metadata']['name']}: {owned.message}"
-        state = str(own) if is_unready else "an object that it owns is not ready"
-        return owned.obstacle._replace(state=state, explanation=cause, reason=owned.reason, detail=owned.detail)
+        summary = str(own) if is_unready else "an object that it owns is not ready"
+        return owned.obstacle.inherited(summary)._replace(explanation=cause, reason=owned.reason, detail=owned.detail)
 
     @cached_property
     def _owned_problems(self) -> dict[str, Problem]:
@@ -149,20 +150,24 @@ class ReadinessExplainer:
         return explain_by_convention(obj, is_custom=is_custom(obj))
 
     def _explain_workload(self, kind: str, obj: Object) -> Obstacle | None:
-        state, metadata = describe_unready_state(kind, obj), obj["metadata"]
-        if not state:
+        summary, metadata = describe_unready_state(kind, obj), obj["metadata"]
+        if not summary:
             return self._explain_lost_pods(obj) if kind in SCALED else None
         children = sorted(self._known.children(obj), key=lambda each: not is_deleting(each[1]))
         causes = [found for each in children if (found := self.explain(*each)) and found.explanation]
         if causes:
-            return causes[-1]._replace(state=state, pods=tuple(pod for each in causes for pod in each.pods))
+            return causes[-1].inherited(summary)._replace(pods=tuple(pod for each in causes for pod in each.pods))
         if explanation := self._known.last_event(obj):
-            return Obstacle(state, explanation, obj, reason=next(reversed(self._known.warnings(obj))))
+            return Obstacle(summary, explanation, obj, reason=next(reversed(self._known.warnings(obj))))
         if obj["spec"].get("paused"):
-            return Obstacle(state, PAUSED, obj, reason=PAUSED)
+            return Obstacle(summary, PAUSED, obj, reason=PAUSED)
+        if kind == "Job":
+            return Obstacle(
+                summary, "", obj, state=State.OTHER if is_condition_true(obj, "Failed") else State.NOT_COMPLETE
+            )
         observed = (obj.get("status") or {}).get("observedGeneration", 0)
-        is_ignored = kind != "Job" and observed < metadata.get("generation", 0)
-        return Obstacle(state, NOT_OBSERVED if is_ignored else "", obj)
+        is_ignored = observed < metadata.get("generation", 0)
+        return Obstacle(summary, NOT_OBSERVED if is_ignored else "", obj)
 
     def _explain_lost_pods(self, workload: Object) -> Obstacle | None:
         """The status of a workload counts the pods of a deleted node as ready until they are garbage collected."""
@@ -184,37 +189,38 @@ class ReadinessExplainer:
             else Obstacle(DELETING, "", pod, reason=TERMINATING)
         )
 
-    def _explain_missing_node(self, pod: Object, state: str) -> Obstacle | None:
+    def _explain_missing_node(self, pod: Object, summary: str) -> Obstacle | None:
         node_name = pod["spec"].get("nodeName")
         if not node_name or is_finished(pod) or "Node" not in self._known or self._known.find("Node", "", node_name):
             return None
         name = f"node/{node_name}"
-        return Obstacle(state, f"{name} does not exist", pod, reason="NodeNotFound", detail=name)
+        return Obstacle(summary, f"{name} does not exist", pod, reason="NodeNotFound", detail=name)
 
-    def _explain_node_of(self, pod: Object, state: str) -> Obstacle | None:
+    def _explain_node_of(self, pod: Object, summary: str) -> Obstacle | None:
         node = self._known.find("Node", "", pod["spec"].get("nodeName", ""))
         if node is None or is_finished(pod):
-            return self._explain_missing_node(pod, state)
+            return self._explain_missing_node(pod, summary)
         name = f"node/{node['metadata']['name']}"
         cause = self.explain("Node", node)
-        return cause and Obstacle(state, f"{name} is {cause}", node, reason="NodeNotReady", detail=name)
+        return cause and Obstacle(summary, f"{name} is {cause}", node, reason="NodeNotReady", detail=name)
 
     def _explain_pod(self, pod: Object) -> Obstacle | None:
-        state, namespace = describe_unready_state("Pod", pod), pod["metadata"]["namespace"]
-        if not state:
+        summary, namespace = describe_unready_state("Pod", pod), pod["metadata"]["namespace"]
+        if not summary:
             return self._explain_missing_node(pod, "it is lost")
-        if cause := self._explain_node_of(pod, state):
+        if cause := self._explain_node_of(pod, summary):
             return cause
         warnings = drop_outdated_warnings(pod, self._known.warnings(pod))
-        explanation, reason = explain_pod(pod, warnings), find_pod_reason(pod, warnings)
+        explanation, crash = explain_pod(pod, warnings)
+        reason = find_pod_reason(pod, warnings)
         for volume in pod["spec"].get("volumes") or ():
             name = (volume.get("persistentVolumeClaim") or {}).get("claimName", "")
             claim = self._known.find("PersistentVolumeClaim", namespace, name)
             if claim is not None and (cause := self.explain("PersistentVolumeClaim", claim)) and cause.explanation:
                 explanation = f"{explanation.removesuffix('.')}. persistentvolumeclaim/{name} is {cause}"
                 detail = Problem("PersistentVolumeClaim", claim, cause).detail
-                return Obstacle(state, explanation, claim, reason=reason, detail=detail)
-        return Obstacle(state, explanation, pod, reason=reason)
+                return Obstacle(summary, explanation, claim, reason=reason, detail=detail)
+        return Obstacle(summary, explanation, pod, reason=reason, crash=crash)
 
 
 def _is_terminal(problem: Problem) -> bool:

@@ -7,11 +7,11 @@ Upstream: `kubectl rollout status` (kubectl, pkg/polymorphichelpers/rollout_stat
 from __future__ import annotations
 
 import re
+from typing import Literal
 
 from apiserver.client import Object, find_condition, is_deleting, is_ready
 from apiserver.diagnosis.conditions import explain_staleness
 from apiserver.diagnosis.crashes import Crash, find_crash, list_crashes
-from apiserver.diagnosis.verdicts import NOT_COMPLETE
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import is_condition_true
 
@@ -26,6 +26,7 @@ SANDBOX_EVENTS = ("FailedAttachVolume", "FailedCreatePodSandBox", "FailedMount",
 """The reasons of warning Events that keep a pod from starting its first container."""
 UNRELATED_EVENTS = ("DNSConfigForming", "MultiplePodDisruptionBudgets")
 """The reasons of warning Events that never keep a pod from becoming ready."""
+NOT_OBSERVED = "no controller has observed it yet"
 PAUSED = "its rollout is paused"
 _PREEMPTION = re.compile(r"(?<=\.) ([^.]*preemption: .*|not found)$", re.S)
 """The preemption suffix of the scheduler's message for an unschedulable pod."""
@@ -45,15 +46,15 @@ def describe_unready_state(kind: str, obj: Object) -> str:
     if kind == "Job":
         if is_condition_true(obj, "Failed"):
             return f"failed: {(find_condition(obj, 'Failed') or {}).get('message', '')}"
-        return "" if spec.get("suspend") or is_condition_true(obj, "Complete") else NOT_COMPLETE
+        return "" if spec.get("suspend") or is_condition_true(obj, "Complete") else "not complete"
     if kind not in SCALED:
         return ""
     is_observed = "observedGeneration" in status or "generation" not in obj["metadata"]
     return _count_pods(kind, spec, status) or (explain_staleness(obj) if is_observed else "it has no status yet")
 
 
-def classify_pod(pod: Object) -> str:
-    """Classifies a pod as "ready", "done", "terminating", "waiting" or "problem"."""
+def classify_pod(pod: Object) -> Literal["ready", "done", "terminating", "waiting", "problem"]:
+    """Classifies a pod for display."""
     if is_deleting(pod):
         return "terminating"  # a terminating container may exit with an error
     if not describe_unready_state("Pod", pod):
@@ -99,25 +100,29 @@ def drop_outdated_warnings(pod: Object, warnings: dict[str, str]) -> dict[str, s
     return {reason: message for reason, message in warnings.items() if reason not in outdated}
 
 
-def explain_pod(pod: Object, warnings: dict[str, str]) -> str:
-    """Explains why an unready pod is stuck. `warnings` has its Event messages by reason, newest last."""
+def explain_pod(pod: Object, warnings: dict[str, str]) -> tuple[str, Crash | None]:
+    """Explains why an unready pod is stuck, and returns the crash that the explanation reports, if any.
+
+    `warnings` has the pod's Event messages by reason, newest last.
+    """
     status, last = pod.get("status") or {}, next(reversed(warnings.values()), "")
     scheduled = find_condition(pod, "PodScheduled") or {}
     if scheduled.get("status") == "False":
-        return _PREEMPTION.sub("", scheduled.get("message", ""))
+        return _PREEMPTION.sub("", scheduled.get("message", "")), None
     if not pod["spec"].get("nodeName"):
-        return last or "no scheduler has tried to schedule it"
+        return last or "no scheduler has tried to schedule it", None
     for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
         waiting = (container.get("state") or {}).get("waiting") or {}
         if waiting.get("reason", "") not in STARTING:
-            return _explain_waiting(waiting, find_crash(container), warnings)
+            crash = find_crash(container)
+            return _explain_waiting(waiting, crash, warnings), crash
     is_backing_off = "BackOff" in warnings  # otherwise a previous crash may be long past
-    crash = next((str(each) for each in list_crashes(pod) if is_backing_off or not each.is_previous), "")
+    crash = next((crash for crash in list_crashes(pod) if is_backing_off or not crash.is_previous), None)
     if status.get("phase") == "Failed":
-        return str(status.get("message") or crash or last)
+        return (str(status["message"]), None) if status.get("message") else (str(crash or last), crash)
     if crash:
-        return "; ".join(filter(None, (crash, _find_fatal_probe_failure(warnings))))
-    return str(last or status.get("message") or (find_condition(pod, "Ready") or {}).get("message", ""))
+        return "; ".join(filter(None, (str(crash), _find_fatal_probe_failure(warnings)))), crash
+    return str(last or status.get("message") or (find_condition(pod, "Ready") or {}).get("message", "")), None
 
 
 def _explain_waiting(waiting: Object, crash: Crash | None, warnings: dict[str, str]) -> str:

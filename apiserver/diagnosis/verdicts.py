@@ -8,15 +8,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 from typing import NamedTuple
 
 from apiserver.client import Object
+from apiserver.diagnosis.crashes import Crash
 from apiserver.diagnosis.details import find_detail
-
-NOT_COMPLETE = "not complete"
-NOT_OBSERVED = "no controller has observed it yet"
-NO_CONSUMER = "it waits for its first consumer"
+from apiserver.objects.placement import Reference
 
 
 class Verdict(StrEnum):
@@ -35,39 +33,76 @@ class Severity(StrEnum):
     UNKNOWN = "unknown"
 
 
+class State(Enum):
+    """The states of an object that callers treat differently. Code compares these, never the messages."""
+
+    NOT_COMPLETE = auto()
+    """A Job has neither completed nor failed."""
+    NOT_OBSERVED = auto()
+    """No controller has written the status of an HPA."""
+    NO_CONSUMER = auto()
+    """A PVC waits for its first pod."""
+    NO_BALANCER = auto()
+    """A Service of type LoadBalancer has no address."""
+    NO_POD = auto()
+    """A selector matches no pod."""
+    NO_ENDPOINTS = auto()
+    """A Service has neither a selector nor an EndpointSlice."""
+    MISSING_TARGET = auto()
+    """The object that a reference names does not exist."""
+    UNUSABLE_TARGET = auto()
+    """The object that a reference names lacks a key or a port, or has the wrong type."""
+    OTHER = auto()
+
+
 class Obstacle(NamedTuple):
     """The reason why an object is not ready, has a warning, or cannot be evaluated.
 
     Attributes:
-        state: The object's progress, such as "1 of 3 pods are ready".
+        summary: The object's progress, such as "1 of 3 pods are ready".
         explanation: The cause in full; "" if none is reported.
         source: The object that the cause refers to, which may be a dependency.
-        reason: The cause in a word or a few, such as "CrashLoopBackOff"; "" if `state` is short enough.
+        reason: The cause in a word or a few, such as "CrashLoopBackOff"; "" if `summary` is short enough.
         detail: The actionable part of `explanation`, such as "exit code 7"; "" to let details.py extract it.
         pods: The pods that the cause affects.
+        state: The state that `summary` describes.
+        target: The reference, if the state is MISSING_TARGET or UNUSABLE_TARGET.
+        crash: The crash of a container of `source` that `explanation` reports.
     """
 
-    state: str
+    summary: str
     explanation: str
     source: Object
     severity: Severity = Severity.PROBLEM
     reason: str = ""
     detail: str = ""
     pods: tuple[Object, ...] = ()
+    state: State = State.OTHER
+    target: Reference | None = None
+    crash: Crash | None = None
+
+    def inherited(self, summary: str) -> Obstacle:
+        """Returns the obstacle of an object that depends on this one's: the same cause, but not the same state."""
+        return self._replace(summary=summary, state=State.OTHER, target=None)
+
+    @property
+    def is_dangling_reference(self) -> bool:
+        """Whether this is a warning about the target of a reference."""
+        return self.target is not None and self.severity is Severity.WARNING
 
     @property
     def is_progressing(self) -> bool:
         """Whether this is normal progress: a Job is running, an HPA is new, or a PVC waits for a pod."""
-        return self.state in (NOT_COMPLETE, NOT_OBSERVED, NO_CONSUMER) and not self.explanation
+        return self.state in (State.NOT_COMPLETE, State.NOT_OBSERVED, State.NO_CONSUMER) and not self.explanation
 
     def __str__(self) -> str:
-        """Returns the state and the cause on one line."""
-        if self.state.endswith(f": {self.explanation}"):  # the condition and the Event of a Job may agree
-            return " ".join(self.state.split())
+        """Returns the summary and the cause on one line."""
+        if self.summary.endswith(f": {self.explanation}"):  # the condition and the Event of a Job may agree
+            return " ".join(self.summary.split())
         line = (
             self.explanation
-            if self.state in self.explanation
-            else ": ".join(filter(None, (self.state, self.explanation)))
+            if self.summary in self.explanation
+            else ": ".join(filter(None, (self.summary, self.explanation)))
         )
         return " ".join(line.split())
 
@@ -91,7 +126,7 @@ class Problem(NamedTuple):
     @property
     def reason(self) -> str:
         """The cause in a word or a few, such as "CrashLoopBackOff"."""
-        return self.obstacle.reason or self.obstacle.state
+        return self.obstacle.reason or self.obstacle.summary
 
     @property
     def detail(self) -> str:

@@ -17,11 +17,10 @@ from apiserver.client import (
     wait_for,
 )
 from apiserver.cluster.readiness import stall_timeout
-from apiserver.diagnosis.dependents import NO_BALANCER
 from apiserver.diagnosis.known_objects import RESOURCES
 from apiserver.diagnosis.loading import diagnose
 from apiserver.diagnosis.readiness import SCALED, describe_unready_state
-from apiserver.diagnosis.verdicts import Problem, Severity
+from apiserver.diagnosis.verdicts import Problem, Severity, State
 
 SETTLED_S = 3.0
 """How long `wait_workloads` continues while no pod is starting. An unscheduled pod may be waiting for a volume.
@@ -73,7 +72,7 @@ async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Prob
     diagnosis = await diagnose(client, uids=set().union(*uids_by_kind.values()))
     unready = diagnosis.without_progress().select(Severity.PROBLEM)
     # A cloud provider may need minutes for a load balancer, or there may be no provider.
-    return [problem for problem in unready if problem.obstacle.state != NO_BALANCER]
+    return [problem for problem in unready if problem.obstacle.state is not State.NO_BALANCER]
 
 
 def _count_ready(workload: Object) -> int:

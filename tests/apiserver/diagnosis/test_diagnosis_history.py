@@ -132,7 +132,7 @@ def endpoint(address: str, *, ready: bool = True) -> dict[str, Any]:
     ],
 )  # fmt: skip
 def test_each_difference_is_one_line(old: dict[str, Any], new: dict[str, Any], lines: list[str]):
-    assert list(differences(old, new)) == lines
+    assert list(map(str, differences(old, new))) == lines
 
 
 async def test_of_changes_that_the_server_has_forgotten_the_object_names_the_authors():

@@ -59,10 +59,12 @@ def describe_change(change: ObjectChange) -> Activity | None:
         return Activity(author or _author_of(kind, new, "spec"), "creates", name, detail)
     if "deletionTimestamp" in new["metadata"] and "deletionTimestamp" not in old["metadata"]:
         return Activity(author, "terminates", name)
-    found = _DESCRIBERS.get(kind, _describe_nothing)(old, new)
-    if found is None and kind != "EndpointSlice":
-        found = _describe_fields(kind, old, new)
-    return None if found is None else found._replace(actor=author or found.actor, object=found.object or name)
+    activity = _DESCRIBERS.get(kind, _describe_nothing)(old, new)
+    if activity is None and kind != "EndpointSlice":
+        activity = _describe_fields(kind, old, new)
+    return (
+        None if activity is None else activity._replace(actor=author or activity.actor, object=activity.object or name)
+    )
 
 
 def _describe_nothing(old: Object, new: Object) -> Activity | None:
@@ -108,7 +110,10 @@ def _describe_endpoints(old: Object, new: Object) -> Activity | None:
 def _describe_load_balancer(old: Object, new: Object) -> Activity | None:
     """Describes a change in the addresses of a Service of type LoadBalancer."""
     before, after = (
-        [each.get("ip") or each.get("hostname") or "" for each in find_field(obj, "status.loadBalancer.ingress") or ()]
+        [
+            entry.get("ip") or entry.get("hostname") or ""
+            for entry in find_field(obj, "status.loadBalancer.ingress") or ()
+        ]
         for obj in (old, new)
     )
     if before == after:
@@ -151,7 +156,7 @@ def _describe_fields(kind: str, old: Object, new: Object) -> Activity | None:
         actor = "" if first.new is None else _author_of(kind, new, first.path)
         line = first.format(is_secret=kind == "Secret")
         return Activity(actor, "changes", "", f"{line}, and {len(others)} more" if others else line)
-    counts = [(each.get("status") or {}).get("readyReplicas") or 0 for each in (old, new)]
+    counts = [(version.get("status") or {}).get("readyReplicas") or 0 for version in (old, new)]
     if counts[0] != counts[1] and controller_of(new) is None:  # the owner of a ReplicaSet counts the same pods
         return Activity(_author_of(kind, new, "status.readyReplicas"), "counts", "", _count(counts[1], "ready pod"))
     return None

@@ -84,7 +84,7 @@ def find_author(obj: Object, path: str) -> Mapping[str, Any]:
     The entry that owns the longest prefix of the path wins, and ties go to the newest entry. An empty path selects the
     newest entry of all.
     """
-    found: tuple[int, str, Mapping[str, Any]] = (0, "", {})
+    best: tuple[int, str, Mapping[str, Any]] = (0, "", {})
     segments = path.split(".") if path else []
     for entry in obj["metadata"].get("managedFields") or ():
         length, fields = 0, entry.get("fieldsV1") or {}
@@ -92,9 +92,9 @@ def find_author(obj: Object, path: str) -> Mapping[str, Any]:
             if f"f:{segment}" not in fields:
                 break
             length, fields = length + 1, fields[f"f:{segment}"]
-        if (length or not segments) and (length, entry.get("time", "")) >= found[:2]:
-            found = length, entry.get("time", ""), entry
-    return found[2]
+        if (length or not segments) and (length, entry.get("time", "")) >= best[:2]:
+            best = length, entry.get("time", ""), entry
+    return best[2]
 
 
 def select_fields(value: Any, fields: Mapping[str, Any]) -> Any:

@@ -58,9 +58,9 @@ class ObjectChange(NamedTuple):
     @property
     def object(self) -> Object:
         """The newest version of the object."""
-        found = self.new or self.old
-        assert found is not None
-        return found
+        newest = self.new or self.old
+        assert newest is not None
+        return newest
 
 
 class Changes:
@@ -140,7 +140,7 @@ class Changes:
         changes.sort(key=lambda change: change.revision)
         first, writes = await self._query_authors() if changes and self._has_authors_endpoint else (0, {})
         self._authors_revision = max(self._authors_revision, changes[-1].revision if changes else 0)
-        found: list[ObjectChange] = []
+        attributed: list[ObjectChange] = []
         last_s = 0.0
         for change in changes:
             write = dict(writes.get(str(change.revision)) or {})
@@ -148,8 +148,8 @@ class Changes:
             author = author_name(kind=change.kind, obj=change.object, **write) if write else ""
             if not write and change.new is None and 0 < first < change.revision:  # the deletion bypassed the API server
                 author = API_SERVER if change.kind == "Event" else ETCD_CLIENT  # events expire
-            found.append(change._replace(author=author, time_s=last_s))
-        return found
+            attributed.append(change._replace(author=author, time_s=last_s))
+        return attributed
 
     async def _query_authors(self) -> tuple[int, dict[str, Any]]:
         """Returns the first revision with a known author, and the authors by revision.
@@ -164,9 +164,9 @@ class Changes:
         return response["first"], response["writes"]
 
     def _receive(self, kind: str, old: Object | None, new: Object | None = None) -> None:
-        found = new or old
-        assert found is not None
-        self._buffer.append(ObjectChange(kind, old, new, _revision_of(found)))
+        newest = new or old
+        assert newest is not None
+        self._buffer.append(ObjectChange(kind, old, new, _revision_of(newest)))
         self._has_changes.set()
 
 

@@ -21,15 +21,17 @@ def list_conditions(obj: Object) -> list[Object]:
     """Returns the conditions that have a type and a status."""
     conditions = status_of(obj).get("conditions")
     return [
-        each
-        for each in (conditions if isinstance(conditions, list) else ())
-        if isinstance(each, dict) and isinstance(each.get("type"), str) and isinstance(each.get("status"), str)
+        condition
+        for condition in (conditions if isinstance(conditions, list) else ())
+        if isinstance(condition, dict)
+        and isinstance(condition.get("type"), str)
+        and isinstance(condition.get("status"), str)
     ]
 
 
 def match_condition(obj: Object, name: str) -> Object | None:
     """Returns the first condition of this type, compared case-insensitively, or None."""
-    return next((each for each in list_conditions(obj) if each["type"].lower() == name.lower()), None)
+    return next((condition for condition in list_conditions(obj) if condition["type"].lower() == name.lower()), None)
 
 
 def explain_staleness(obj: Object, condition: Object | None = None) -> str:

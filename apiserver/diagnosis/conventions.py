@@ -60,7 +60,7 @@ def explain_by_convention(obj: Object, *, is_custom: bool) -> Obstacle | None:
 
 
 def _match(obj: Object, names: tuple[str, ...]) -> list[Object]:
-    return [found for name in names if (found := match_condition(obj, name))]
+    return [condition for name in names if (condition := match_condition(obj, name))]
 
 
 def _is_true(condition: Object) -> bool:
@@ -91,7 +91,11 @@ def _explain_without_conditions(obj: Object, *, is_custom: bool) -> Obstacle | N
         return None
     if not status:
         return Obstacle("it has no status", "no controller has reported on it", obj, Severity.UNKNOWN, "NoStatus")
-    others = [each for each in list_conditions(obj) if each["type"] not in (*BLOCKING_CONDITIONS, *FAILURE_CONDITIONS)]
+    others = [
+        condition
+        for condition in list_conditions(obj)
+        if condition["type"] not in (*BLOCKING_CONDITIONS, *FAILURE_CONDITIONS)
+    ]
     if type(status.get("observedGeneration")) is int and not phase and not others:
         return None
     return Obstacle("it reports no readiness", describe_state(obj), obj, Severity.UNKNOWN, "NoReadyCondition")

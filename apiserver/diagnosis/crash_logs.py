@@ -51,15 +51,17 @@ class CrashLogs:
 
     async def load(self, problems: Iterable[Problem]) -> bool:
         """Reads the logs that these problems need, and evicts all others. Returns whether any log was read."""
-        needed = {_key_of(*found): found for each in problems if (found := _find_logged_crash(each))}
+        needed = {
+            _key_of(*problem): problem for logged_crash in problems if (problem := _find_logged_crash(logged_crash))
+        }
         needed = dict(list(needed.items())[:MAX_LOGS])
         self._lines = {key: known for key, known in self._lines.items() if key in needed}
         missing = [(pod, crash) for pod, crash in needed.values() if not self._is_loaded(pod, crash)]
         pending, deadline_s = iter(missing), time.monotonic() + LOAD_BUDGET_S
 
         async def read_pending() -> None:
-            while time.monotonic() < deadline_s and (found := next(pending, None)):
-                pod, crash = found
+            while time.monotonic() < deadline_s and (logged_crash := next(pending, None)):
+                pod, crash = logged_crash
                 self._lines[_key_of(pod, crash)] = _LastLine(crash, await _read_last_line(self._client, pod, crash))
 
         await asyncio.gather(*(read_pending() for _ in range(min(len(missing), MAX_CONCURRENT_READS))))
@@ -67,11 +69,11 @@ class CrashLogs:
 
     def annotate(self, problems: Iterable[Problem]) -> list[Problem]:
         """Adds the cached lines to the problems. Until a new crash is loaded, the previous crash's line is used."""
-        return [self._annotate(each) for each in problems]
+        return [self._annotate(problem) for problem in problems]
 
     def _annotate(self, problem: Problem) -> Problem:
-        found = _find_logged_crash(problem)
-        known = self._lines.get(_key_of(*found)) if found else None
+        logged_crash = _find_logged_crash(problem)
+        known = self._lines.get(_key_of(*logged_crash)) if logged_crash else None
         if known is None or not known.line:
             return problem
         obstacle = problem.obstacle._replace(

@@ -36,8 +36,8 @@ class Crash(NamedTuple):
         reason, message = self.terminated.get("reason", "Error"), self.terminated.get("message", "")
         if self.has_started or not message:
             return f"exit code {self.terminated['exitCode']}" + ("" if reason == "Error" else f" ({reason})")
-        found = _EXEC_ERROR.search(message)
-        return f"cannot run {found[1]}: {found[2]}" if found else f"cannot run its command: {message}"
+        match = _EXEC_ERROR.search(message)
+        return f"cannot run {match[1]}: {match[2]}" if match else f"cannot run its command: {message}"
 
 
 def find_crash(container: Object) -> Crash | None:
@@ -52,7 +52,7 @@ def list_crashes(pod: Object) -> list[Crash]:
     """Returns the crashes of a pod's containers that are not ready, those of init containers first."""
     status = pod.get("status") or {}
     containers = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
-    return [crash for each in containers if not each.get("ready") and (crash := find_crash(each))]
+    return [crash for container in containers if not container.get("ready") and (crash := find_crash(container))]
 
 
 def is_simulated(status: Object) -> bool:

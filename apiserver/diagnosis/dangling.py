@@ -55,12 +55,15 @@ def list_checked_references(kind: str, obj: Object) -> list[Reference]:
         return []
     has_unready_pods = kind in WORKLOADS and bool(describe_unready_state(kind, obj))
     return [
-        each
-        for each in find_references(kind, obj)
-        if not each.is_optional
-        and not (each.need is Need.PODS and has_unready_pods)  # the status of the pods has the cause
-        and not ((each.kind, each.name) in _IN_EVERY_NAMESPACE and each.namespace == obj["metadata"].get("namespace"))
-        and each.port != _ANNOTATED_BACKEND
+        reference
+        for reference in find_references(kind, obj)
+        if not reference.is_optional
+        and not (reference.need is Need.PODS and has_unready_pods)  # the status of the pods has the cause
+        and not (
+            (reference.kind, reference.name) in _IN_EVERY_NAMESPACE
+            and reference.namespace == obj["metadata"].get("namespace")
+        )
+        and reference.port != _ANNOTATED_BACKEND
     ]
 
 
@@ -118,7 +121,7 @@ def _has_port(service: Object, port: str | int) -> bool:
     ports = service["spec"].get("ports")
     if not ports or service["spec"].get("type") == "ExternalName":
         return True
-    return any(port in (each["port"], each.get("name")) for each in ports)
+    return any(port in (service_port["port"], service_port.get("name")) for service_port in ports)
 
 
 def is_exempt(kind: str, obj: Object) -> bool:
@@ -159,13 +162,15 @@ def _list_bootstrap_objects() -> frozenset[tuple[str, str, str]]:
     """
     from apiserver.server.auth import build_bootstrap_policy  # noqa: PLC0415 - the server is slow to load
 
-    found = set()
+    identities = set()
     with using_features(find_features(DEFAULT_VERSION)):
         policy = list(build_bootstrap_policy())
     for obj in policy:
-        found.add((obj["kind"], obj["metadata"].get("namespace", ""), obj["metadata"]["name"]))
-        found.update((each.kind, each.namespace, each.name) for each in find_references(obj["kind"], obj))
-    return frozenset(found)
+        identities.add((obj["kind"], obj["metadata"].get("namespace", ""), obj["metadata"]["name"]))
+        identities.update(
+            (subject.kind, subject.namespace, subject.name) for subject in find_references(obj["kind"], obj)
+        )
+    return frozenset(identities)
 
 
 def _is_populated(known: KnownObjects, pvc: Object) -> bool:

@@ -18,17 +18,19 @@ MAX_NAMED = 3
 
 def explain_deletion(known: KnownObjects, kind: str, obj: Object) -> Obstacle:
     """Returns the obstacle of an object that is being deleted. Its explanation is "" if nothing blocks it."""
-    blockers = [each for each in _find_dependents(known, kind, obj) if is_deleting(each[1])]
-    blockers.sort(key=lambda each: (not is_blocked(each[1]), not _finalizers(each[1]), name_of(each[1], each[0])))
+    blockers = [dependent for dependent in _find_dependents(known, kind, obj) if is_deleting(dependent[1])]
+    blockers.sort(
+        key=lambda blocker: (not is_blocked(blocker[1]), not _finalizers(blocker[1]), name_of(blocker[1], blocker[0]))
+    )
     if blockers:
-        causes = [_describe_blocker(*each) for each in blockers[:MAX_NAMED]]
+        causes = [_describe_blocker(*blocker) for blocker in blockers[:MAX_NAMED]]
         if more := len(blockers[MAX_NAMED:]):
             causes.append("1 more object remains" if more == 1 else f"{more} more objects remain")
-        pods = tuple(each for each_kind, each in blockers if each_kind == "Pod")
+        pods = tuple(blocker for blocker_kind, blocker in blockers if blocker_kind == "Pod")
         return Obstacle(DELETING, "; ".join(causes), blockers[0][1], reason=TERMINATING, pods=pods)
     causes = [f"finalizers remain: {_finalizers(obj)}"] if _finalizers(obj) else []
     if kind == "Namespace":
-        causes += [each.get("message", "") for each in list_conditions(obj) if each["status"] == "True"]
+        causes += [condition.get("message", "") for condition in list_conditions(obj) if condition["status"] == "True"]
     if PVC_PROTECTION in _finalizers(obj):
         causes += [f"pod/{pod['metadata']['name']} uses it" for pod in _find_consumers(known, obj)[:1]]
     return Obstacle(DELETING, "; ".join(causes), obj, reason=TERMINATING)
@@ -37,7 +39,7 @@ def explain_deletion(known: KnownObjects, kind: str, obj: Object) -> Obstacle:
 def is_blocked(obj: Object) -> bool:
     """Whether an object is being deleted, and waits for a finalizer that Kubernetes does not remove by itself."""
     return is_deleting(obj) and any(
-        each not in AUTOMATIC_FINALIZERS for each in obj["metadata"].get("finalizers") or ()
+        finalizer not in AUTOMATIC_FINALIZERS for finalizer in obj["metadata"].get("finalizers") or ()
     )
 
 
@@ -57,7 +59,7 @@ def _find_dependents(known: KnownObjects, kind: str, obj: Object) -> list[tuple[
         return known.in_namespace(metadata["name"])
     if kind == "CustomResourceDefinition" and "names" in obj.get("spec", ()):
         prefix, defined = f"{obj['spec']['group']}/", obj["spec"]["names"]["kind"]
-        return [each for each in known if each[0] == defined and each[1].get("apiVersion", "").startswith(prefix)]
+        return [entry for entry in known if entry[0] == defined and entry[1].get("apiVersion", "").startswith(prefix)]
     return known.descendants(obj) if "foregroundDeletion" in _finalizers(obj) else []
 
 

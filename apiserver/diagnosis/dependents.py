@@ -122,8 +122,13 @@ def explain_named_ports(service: Object, pods: Sequence[Object]) -> Obstacle | N
         target, protocol = port.get("targetPort"), port.get("protocol", "TCP")
         if not isinstance(target, str):
             continue
-        named = [each for pod in pods for each in list_container_ports(pod) if each.get("name") == target]
-        if not any(each.get("protocol", "TCP") == protocol for each in named):
+        named = [
+            container_port
+            for pod in pods
+            for container_port in list_container_ports(pod)
+            if container_port.get("name") == target
+        ]
+        if not any(container_port.get("protocol", "TCP") == protocol for container_port in named):
             explanation = f'no pod has a {f"{protocol} " if named else ""}port "{target}"'
             return Obstacle(f"its port {port['port']} has no endpoints", explanation, service)
     return None

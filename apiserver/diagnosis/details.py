@@ -30,6 +30,6 @@ def find_detail(message: str, reason: str) -> str:
     """Returns the part of a message that tells the user what to fix; by default, all that follows the reason."""
     line = " ".join(message[:MAX_SEARCHED_CHARS].split())
     for pattern, template in DETAILS:
-        if found := pattern.search(line):
-            return found.expand(template)
+        if match := pattern.search(line):
+            return match.expand(template)
     return "" if line == reason else line.removeprefix(f"{reason}: ")

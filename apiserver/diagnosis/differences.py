@@ -148,7 +148,7 @@ def _find_key(old: list[Any], new: list[Any]) -> str | None:
 def _read_key(item: Any, key: str) -> str:
     """Returns the item's value for `key` as a string; "" if it has none."""
     value = item.get(key) if isinstance(item, dict) else None
-    if isinstance(value, list) and all(isinstance(each, str) for each in value):
+    if isinstance(value, list) and all(isinstance(member, str) for member in value):
         return ",".join(value)
     return value if isinstance(value, str) else ""
 

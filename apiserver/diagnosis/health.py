@@ -47,14 +47,14 @@ class Health(NamedTuple):
     @property
     def down_members(self) -> list[str]:
         """A line for each member that is down, such as "store member m0 is paused"."""
-        return [f"store member {each}" for each in self.store.get("down", ())]
+        return [f"store member {description}" for description in self.store.get("down", ())]
 
     @property
     def suspicion(self) -> str:
         """What may be an outage, but may also be overload or a leader election; "" if the state is certain."""
         if self.outage:
             return self.outage if self.is_timeout or self.store.get("mayBeSlow") else ""
-        roles = {each["role"] for each in self.store.get("members", ())}
+        roles = {member["role"] for member in self.store.get("members", ())}
         return NO_LEADER if "no leader" in roles and not roles & {"leader", "follower", "unknown"} else ""
 
     @property

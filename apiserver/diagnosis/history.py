@@ -124,8 +124,8 @@ class History(list[HistoryEntry]):
 def _find_mention(change_object: str, text: str) -> int:
     """Returns the position at which `text` mentions the object's name; -1 if it does not."""
     name = change_object.partition("/")[2].partition(" ")[0]
-    found = re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", text)
-    return -1 if found is None else found.start()
+    match = re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", text)
+    return -1 if match is None else match.start()
 
 
 def _indent(changes: Iterable[HistoryEntry]) -> Iterator[str]:
@@ -165,8 +165,7 @@ def build_history(events: Iterable[Event], writers: Writers, catalog: Catalog, o
         write = writers.find(event.kv.mod_revision)
         changes: list[Difference] = []
         old, new = (
-            None if each is None else json.loads(convert_stored(catalog, each.value) or UNREADABLE)
-            for each in (before, now)
+            None if kv is None else json.loads(convert_stored(catalog, kv.value) or UNREADABLE) for kv in (before, now)
         )
         if old and new:
             changes = list(differences(old, new))
@@ -215,8 +214,8 @@ async def fetch_history(client: ApiClient, resource: ResourceName, name: str, na
     """
     query = {"object": f"{resource.plural}/{name}", "namespace": namespace or "default"}
     response = await query_server(client, "/kvcluster/history", **query)
-    found = History(HistoryEntry(**change) for change in response.get("changes", ()))
-    return found or build_last_changes(await client.get(resource, name, namespace), resource.plural)
+    history = History(HistoryEntry(**change) for change in response.get("changes", ()))
+    return history or build_last_changes(await client.get(resource, name, namespace), resource.plural)
 
 
 def build_last_changes(obj: Object, plural: str) -> History:

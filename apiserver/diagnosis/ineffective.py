@@ -29,12 +29,13 @@ def needs_manual_endpoints(kind: str, obj: Object) -> bool:
 
 def check_endpoints(known: KnownObjects, kind: str, service: Object) -> Iterator[Obstacle]:
     """Warns about a Service without a selector that has neither Endpoints nor an EndpointSlice."""
-    if not needs_manual_endpoints(kind, service) or not all(each in known for each in ENDPOINT_KINDS):
+    if not needs_manual_endpoints(kind, service) or not all(endpoint_kind in known for endpoint_kind in ENDPOINT_KINDS):
         return
     namespace, name = service["metadata"]["namespace"], service["metadata"]["name"]
-    slices = (each["metadata"] for each in known.of_kind("EndpointSlice"))
+    slices = (endpoint_slice["metadata"] for endpoint_slice in known.of_kind("EndpointSlice"))
     has_slice = any(
-        each["namespace"] == namespace and (each.get("labels") or {}).get(SERVICE_NAME) == name for each in slices
+        metadata["namespace"] == namespace and (metadata.get("labels") or {}).get(SERVICE_NAME) == name
+        for metadata in slices
     )
     if not has_slice and known.find("Endpoints", namespace, name) is None:
         explanation = "it has neither a selector nor an EndpointSlice"
@@ -57,7 +58,7 @@ def check_policy_selector(known: KnownObjects, kind: str, policy: Object) -> Ite
         return
     for wanted in (pod_selector.get("matchLabels") or {}).items():
         for labels in label_sets:
-            similar = next((each for each in labels.items() if _is_likely_typo(wanted, each)), None)
+            similar = next((label for label in labels.items() if _is_likely_typo(wanted, label)), None)
             if similar and selector.matches(labels | dict([wanted])):
                 explanation = f"no pod has the labels {selector}; did you mean {'='.join(similar)}?"
                 yield Obstacle(NO_POD, explanation, policy, Severity.WARNING, state=State.NO_POD)
@@ -71,7 +72,7 @@ def _list_pod_labels(known: KnownObjects, namespace: str) -> list[dict[str, str]
         for kind, obj in known.in_namespace(namespace)
         if kind in (*CREATORS, "Pod") and not is_custom(obj)
     ]
-    return [(each.get("metadata") or {}).get("labels") or {} for each in pods]
+    return [(pod.get("metadata") or {}).get("labels") or {} for pod in pods]
 
 
 def _is_likely_typo(wanted: tuple[str, str], actual: tuple[str, str]) -> bool:
@@ -104,7 +105,7 @@ def check_pdb_overlap(known: KnownObjects, kind: str, pdb: Object) -> Iterator[O
     pods = known.select_pods(pdb["metadata"]["namespace"], label_selector_of(pdb["spec"].get("selector")))
     shared = [pod for pod in pods if known.pdb_names(pod) - {name}]
     if shared:
-        other = min(each for pod in shared for each in known.pdb_names(pod) - {name})
+        other = min(pdb_name for pod in shared for pdb_name in known.pdb_names(pod) - {name})
         explanation = f"poddisruptionbudget/{other} also selects them, which blocks node drains"
         state = "its pods cannot be evicted" if len(shared) == len(pods) else "some of its pods cannot be evicted"
         yield Obstacle(state, explanation, pdb, Severity.WARNING, "overlapping PDBs", pods=tuple(shared))

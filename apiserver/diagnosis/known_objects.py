@@ -47,13 +47,13 @@ _RANKS = {kind: rank for rank, kind in enumerate(WORKLOADS)}
 @cache
 def builtin_kinds() -> Mapping[str, Resource]:
     """Returns the built-in resources by kind. Event, which two groups have, maps to one of them."""
-    return {each.kind: each for each in _list_builtin_resources()}
+    return {resource.kind: resource for resource in _list_builtin_resources()}
 
 
 @cache
 def builtin_groups() -> frozenset[str]:
     """Returns the API groups of the built-in resources."""
-    return frozenset(each.group for each in _list_builtin_resources())
+    return frozenset(resource.group for resource in _list_builtin_resources())
 
 
 def _list_builtin_resources() -> Sequence[Resource]:
@@ -129,13 +129,13 @@ class KnownObjects:
             for obj in of_kind:
                 self._named[kind, obj["metadata"].get("namespace", ""), obj["metadata"]["name"]] = obj
         for event in sorted(
-            objects.get("Event", ()), key=lambda each: (time_of_event(each), each["metadata"].get("name", ""))
+            objects.get("Event", ()), key=lambda event: (time_of_event(event), event["metadata"].get("name", ""))
         ):
             reason = event.get("reason", "")
             if event.get("type") == "Warning" or reason in PVC_EVENTS:
-                found = self._events[event["involvedObject"].get("uid", "")]
-                found.pop(reason, None)  # moves the newest to the end
-                found[reason] = event.get("message", "").removeprefix(COMBINED)
+                messages = self._events[event["involvedObject"].get("uid", "")]
+                messages.pop(reason, None)  # moves the newest to the end
+                messages[reason] = event.get("message", "").removeprefix(COMBINED)
 
     def __contains__(self, kind: str) -> bool:
         """Whether the objects of this kind are known."""
@@ -160,8 +160,8 @@ class KnownObjects:
     def children(self, owner: Object) -> list[tuple[str, Object]]:
         """Returns the objects that a workload has created, with their kinds, oldest first."""
         uid = owner["metadata"]["uid"]
-        found = [each for each in self.owned(owner) if self._find_creator(each[1]) == uid]
-        return sorted(found, key=lambda each: order_by_age(each[1]))
+        created = [child for child in self.owned(owner) if self._find_creator(child[1]) == uid]
+        return sorted(created, key=lambda child: order_by_age(child[1]))
 
     def is_managed(self, obj: Object) -> bool:
         """Whether a known workload has created the object, so that the workload's status covers it."""
@@ -179,7 +179,7 @@ class KnownObjects:
 
     def owners(self, obj: Object) -> list[Object]:
         """Returns the known owners of an object, whether or not they are its controller."""
-        uids = (each["uid"] for each in obj["metadata"].get("ownerReferences") or ())
+        uids = (reference["uid"] for reference in obj["metadata"].get("ownerReferences") or ())
         return [self._by_uid[uid][1] for uid in uids if uid in self._by_uid]
 
     def owned(self, owner: Object) -> list[tuple[str, Object]]:
@@ -188,15 +188,15 @@ class KnownObjects:
 
     def descendants(self, owner: Object) -> list[tuple[str, Object]]:
         """Returns the nearest MAX_DESCENDANTS objects that `owner` owns directly or indirectly, with their kinds."""
-        found, seen = [("", owner)], {owner["metadata"]["uid"]}
-        for _, parent in found:  # the list grows
+        family, seen = [("", owner)], {owner["metadata"]["uid"]}
+        for _, parent in family:  # the list grows
             for kind, obj in self.owned(parent):
-                if len(found) > MAX_DESCENDANTS:
-                    return found[1:]
+                if len(family) > MAX_DESCENDANTS:
+                    return family[1:]
                 if obj["metadata"]["uid"] not in seen:
                     seen.add(obj["metadata"]["uid"])
-                    found.append((kind, obj))
-        return found[1:]
+                    family.append((kind, obj))
+        return family[1:]
 
     def in_namespace(self, namespace: str) -> list[tuple[str, Object]]:
         """Returns the objects in a namespace, with their kinds."""
@@ -204,10 +204,10 @@ class KnownObjects:
 
     @cached_property
     def _by_namespace(self) -> dict[str, list[tuple[str, Object]]]:
-        found = defaultdict(list)
+        by_namespace = defaultdict(list)
         for kind, obj in self:
-            found[obj["metadata"].get("namespace", "")].append((kind, obj))
-        return found
+            by_namespace[obj["metadata"].get("namespace", "")].append((kind, obj))
+        return by_namespace
 
     def pdb_names(self, pod: Object) -> set[str]:
         """Returns the names of the PDBs that select a pod."""
@@ -215,11 +215,11 @@ class KnownObjects:
 
     @cached_property
     def _pdb_names(self) -> dict[str, set[str]]:
-        found = defaultdict(set)
+        names_by_pod = defaultdict(set)
         for pdb in self.of_kind("PodDisruptionBudget"):
             for pod in self.select_pods(pdb["metadata"]["namespace"], label_selector_of(pdb["spec"].get("selector"))):
-                found[pod["metadata"]["uid"]].add(pdb["metadata"]["name"])
-        return found
+                names_by_pod[pod["metadata"]["uid"]].add(pdb["metadata"]["name"])
+        return names_by_pod
 
     def warnings(self, obj: Object) -> dict[str, str]:
         """Returns the messages of an object's warning Events by reason, newest last."""

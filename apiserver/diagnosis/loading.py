@@ -42,7 +42,7 @@ async def diagnose(client: Client, namespace: str | None = None, uids: Collectio
     """Diagnoses the objects of a cluster or of one namespace. `uids` is as for `ReadinessExplainer.diagnose`."""
     others = await load_other_objects(client, namespace)
     explainer, unlisted = await _load_explainer(client, namespace, others.objects)
-    problems = [await _add_devices(client, each) for each in explainer.diagnose(uids).problems]
+    problems = [await _add_devices(client, problem) for problem in explainer.diagnose(uids).problems]
     return Diagnosis(await add_log_lines(client, problems), [*unlisted, *others.unlisted])
 
 
@@ -54,7 +54,7 @@ async def diagnose_object(client: Client, kind: str, obj: Object) -> Diagnosis:
     namespace = metadata.get("namespace") or (metadata["name"] if kind == "Namespace" else None)
     others = OtherObjects() if has_own_rules and not is_deleting(obj) else await load_other_objects(client, namespace)
     explainer, _ = await _load_explainer(client, namespace, others.objects, (kind, obj))
-    problems = [await _add_devices(client, each) for each in explainer.examine(kind, obj)]
+    problems = [await _add_devices(client, problem) for problem in explainer.examine(kind, obj)]
     return Diagnosis(await add_log_lines(client, problems))
 
 
@@ -91,11 +91,11 @@ def _select_others(resources: Iterable[ServedResource], namespace: str | None) -
     known = {(name.group, name.plural) for name in map(resource_name, RESOURCES.values())}
     known.add(("events.k8s.io", "events"))
     return [
-        each
-        for each in resources
-        if {"list", "watch"} <= each.verbs
-        and (each.name.group, each.name.plural) not in known
-        and (each.namespaced or namespace is None)
+        resource
+        for resource in resources
+        if {"list", "watch"} <= resource.verbs
+        and (resource.name.group, resource.name.plural) not in known
+        and (resource.namespaced or namespace is None)
     ]
 
 
@@ -120,8 +120,8 @@ async def _load_explainer(
                 forbidden.append(name.plural)
             return None
 
-    found = await asyncio.gather(*(read(*item) for item in RESOURCES.items()))
-    objects = {kind: items for kind, items in zip(RESOURCES, found, strict=True) if items is not None}
+    lists = await asyncio.gather(*(read(*item) for item in RESOURCES.items()))
+    objects = {kind: items for kind, items in zip(RESOURCES, lists, strict=True) if items is not None}
     targets = await load_targets(client, namespace, [examined] if examined else KnownObjects(objects, others))
     return ReadinessExplainer(objects, others, targets), sorted(forbidden)
 

@@ -62,12 +62,14 @@ def check_probe_ports(known: KnownObjects, kind: str, obj: Object) -> Iterator[O
     for container, field, action in _list_network_actions(template):
         port, subject = action.get("port"), f'the {field} of container "{container["name"]}"'
         if isinstance(port, str):
-            is_declared = any(each.get("name") == port for each in container.get("ports") or ())
+            is_declared = any(declared.get("name") == port for declared in container.get("ports") or ())
             if not is_declared and not (field in _READINESS_PROBES and describe_unready_state(kind, obj)):
                 explanation = f'the container has no port "{port}"'
                 yield Obstacle(f"{subject} cannot run", explanation, obj, Severity.WARNING, f"unknown {field} port")
         elif port and not action.get("host") and (explanation := _explain_number(port, [template])):
-            pods = [obj] if kind == "Pod" else [each for name, each in known.descendants(obj) if name == "Pod"]
+            pods = (
+                [obj] if kind == "Pod" else [descendant for name, descendant in known.descendants(obj) if name == "Pod"]
+            )
             if field in HOOKS or not any(_passes_probes(known, pod) for pod in pods):
                 state, reason = f"{subject} may have the wrong port", f"undeclared {field} port"
                 yield Obstacle(state, explanation, obj, Severity.WARNING, reason, pods=tuple(pods))
@@ -90,14 +92,18 @@ def _passes_probes(known: KnownObjects, pod: Object) -> bool:
 
 def _explain_number(port: int, pods: Sequence[Object]) -> str:
     """Returns why a port number is suspect for these pods or pod templates; "" if it is not."""
-    declared = sorted({each["containerPort"] for pod in pods for each in list_container_ports(pod)})
-    if not declared or port in declared or any(_mentions(each, port) for pod in pods for each in list_containers(pod)):
+    declared = sorted({container_port["containerPort"] for pod in pods for container_port in list_container_ports(pod)})
+    if (
+        not declared
+        or port in declared
+        or any(_mentions(container, port) for pod in pods for container in list_containers(pod))
+    ):
         return ""
     return f"no container declares port {port}, only {', '.join(map(str, declared))}"
 
 
 def _mentions(container: Object, port: int) -> bool:
     """Whether a container may be configured to listen on a port, as with `--health-probe-bind-address=:8081`."""
-    values = (each.get("value") or "" for each in container.get("env") or ())
+    values = (variable.get("value") or "" for variable in container.get("env") or ())
     words = " ".join((*(container.get("command") or ()), *(container.get("args") or ()), *values))
     return re.search(rf"(?<![\w.]){port}(?![\w.])", words) is not None

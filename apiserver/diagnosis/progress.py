@@ -55,7 +55,7 @@ class ReadinessExplainer:
 
         `uids` selects the objects to check. The default is all objects that no workload manages.
         """
-        found: list[Problem] = []
+        problems: list[Problem] = []
         sources: set[str] = set()
         for kind, obj in self._known:
             is_managed = self._known.is_managed(obj)
@@ -68,8 +68,8 @@ class ReadinessExplainer:
                     if source["metadata"]["uid"] in sources and not is_always_reported:
                         continue
                     sources.add(source["metadata"]["uid"])
-                found.append(problem)
-        return Diagnosis(found)
+                problems.append(problem)
+        return Diagnosis(problems)
 
     def find_unready(self, uids: Collection[str] | None = None) -> list[Problem]:
         """Returns the objects of `diagnose` that are not ready."""
@@ -77,10 +77,10 @@ class ReadinessExplainer:
 
     def examine(self, kind: str, obj: Object) -> list[Problem]:
         """Returns an object's obstacle, if it has one, and then its warnings."""
-        found = self._check(kind, obj, Severity.WARNING)
+        obstacles = self._check(kind, obj, Severity.WARNING)
         if obstacle := self.explain(kind, obj):
-            found = [obstacle, *(warning for warning in found if not is_redundant(warning, obstacle))]
-        return [Problem(kind, obj, each) for each in found]
+            obstacles = [obstacle, *(warning for warning in obstacles if not is_redundant(warning, obstacle))]
+        return [Problem(kind, obj, obstacle) for obstacle in obstacles]
 
     def explain(self, kind: str, obj: Object) -> Obstacle | None:
         """Returns why an object is not ready, or why that is unknown; None if it is ready."""
@@ -109,16 +109,16 @@ class ReadinessExplainer:
             if not obstacle.is_progressing and not (is_deleting(obj) and not is_blocked(obj))
         ]
         problems.sort(key=self._rank)
-        found: dict[str, Problem] = {}
+        by_owner: dict[str, Problem] = {}
         for problem in problems:
             pending = [problem.object]
             while pending:
                 for owner in self._known.owners(pending.pop()):
                     uid = owner["metadata"]["uid"]
-                    if uid not in found and owner is not problem.object:
-                        found[uid] = problem
+                    if uid not in by_owner and owner is not problem.object:
+                        by_owner[uid] = problem
                         pending.append(owner)
-        return found
+        return by_owner
 
     def _rank(self, problem: Problem) -> tuple[bool | str, ...]:
         """Sorts current problems first, then those with a cause, those of pods, and those at the end of a chain."""
@@ -126,15 +126,17 @@ class ReadinessExplainer:
         return _is_terminal(problem), not problem.obstacle.explanation, not problem.pods, is_owner, problem.name
 
     def _explain_own_state(self, kind: str, obj: Object) -> Obstacle | None:
-        found = self._explain_status(kind, obj)
-        if found is not None and found.severity is Severity.PROBLEM and not found.is_progressing:
-            return found
-        return next(iter(self._check(kind, obj, Severity.PROBLEM)), found)
+        obstacle = self._explain_status(kind, obj)
+        if obstacle is not None and obstacle.severity is Severity.PROBLEM and not obstacle.is_progressing:
+            return obstacle
+        return next(iter(self._check(kind, obj, Severity.PROBLEM)), obstacle)
 
     def _check(self, kind: str, obj: Object, severity: Severity) -> list[Obstacle]:
         if is_custom(obj):
             return []
-        return [each for check in CHECKS for each in check(self._known, kind, obj) if each.severity is severity]
+        return [
+            obstacle for check in CHECKS for obstacle in check(self._known, kind, obj) if obstacle.severity is severity
+        ]
 
     def _explain_status(self, kind: str, obj: Object) -> Obstacle | None:
         has_own_rules = has_rules(kind, obj)
@@ -153,10 +155,10 @@ class ReadinessExplainer:
         summary, metadata = describe_unready_state(kind, obj), obj["metadata"]
         if not summary:
             return self._explain_lost_pods(obj) if kind in SCALED else None
-        children = sorted(self._known.children(obj), key=lambda each: not is_deleting(each[1]))
-        causes = [found for each in children if (found := self.explain(*each)) and found.explanation]
+        children = sorted(self._known.children(obj), key=lambda child: not is_deleting(child[1]))
+        causes = [child for cause in children if (child := self.explain(*cause)) and child.explanation]
         if causes:
-            return causes[-1].inherited(summary)._replace(pods=tuple(pod for each in causes for pod in each.pods))
+            return causes[-1].inherited(summary)._replace(pods=tuple(pod for cause in causes for pod in cause.pods))
         if explanation := self._known.last_event(obj):
             return Obstacle(summary, explanation, obj, reason=next(reversed(self._known.warnings(obj))))
         if obj["spec"].get("paused"):
@@ -177,7 +179,7 @@ class ReadinessExplainer:
             if kind == "Pod" and has_rules(kind, obj) and not is_deleting(obj)
             if (cause := self._explain_missing_node(obj, "a pod is lost"))
         ]
-        return causes[0]._replace(pods=tuple(each.source for each in causes)) if causes else None
+        return causes[0]._replace(pods=tuple(cause.source for cause in causes)) if causes else None
 
     def _explain_deleted_pod(self, pod: Object) -> Obstacle:
         """A terminating pod waits for its finalizers, or for the kubelet of its node."""

@@ -35,7 +35,7 @@ class Report(NamedTuple):
 async def report_object(client: Client, kind: str, obj: Object) -> Report:
     """Reports on one object. The lines do not contain its name."""
     diagnosis = await diagnose_object(client, kind, obj)
-    return Report(diagnosis.verdict, [f"{each.label}{each.message}" for each in diagnosis.problems])
+    return Report(diagnosis.verdict, [f"{problem.label}{problem.message}" for problem in diagnosis.problems])
 
 
 async def report_cluster(client: Client, namespaces: Iterable[str | None], store_problems: Sequence[str]) -> Report:
@@ -43,23 +43,25 @@ async def report_cluster(client: Client, namespaces: Iterable[str | None], store
     problems: list[Problem] = []
     unlisted: set[str] = set()
     for namespace in namespaces:
-        found = await diagnose(client, namespace)
-        problems += found.problems
-        unlisted.update(found.unlisted)
+        of_namespace = await diagnose(client, namespace)
+        problems += of_namespace.problems
+        unlisted.update(of_namespace.unlisted)
     diagnosis = Diagnosis(problems, sorted(unlisted)).without_progress()
-    in_progress = [each.name for each in problems if each.obstacle.is_progressing]
+    in_progress = [problem.name for problem in problems if problem.obstacle.is_progressing]
     verdict = Verdict.NOT_READY if store_problems else diagnosis.verdict
     return Report(verdict, [*store_problems, *_format_lines(diagnosis)], in_progress)
 
 
 def _format_lines(diagnosis: Diagnosis) -> list[str]:
     """Returns a line for each problem, then the warnings, then what was not examined."""
-    lines = [str(each) for severity in (Severity.PROBLEM, Severity.WARNING) for each in diagnosis.select(severity)]
+    lines = [
+        str(problem) for severity in (Severity.PROBLEM, Severity.WARNING) for problem in diagnosis.select(severity)
+    ]
     counts: Counter[str] = Counter()
-    for each in diagnosis.select(Severity.UNKNOWN):
-        counts[each.kind] += 1
-        if counts[each.kind] <= MAX_UNKNOWN_PER_KIND:
-            lines.append(str(each))
+    for problem in diagnosis.select(Severity.UNKNOWN):
+        counts[problem.kind] += 1
+        if counts[problem.kind] <= MAX_UNKNOWN_PER_KIND:
+            lines.append(str(problem))
     omitted = {kind: count - MAX_UNKNOWN_PER_KIND for kind, count in counts.items() if count > MAX_UNKNOWN_PER_KIND}
     lines += [f"unknown: {count} more of the kind {kind}" for kind, count in omitted.items()]
     if diagnosis.unlisted:

@@ -25,14 +25,18 @@ async def load_targets(client: Client, namespace: str | None, referrers: Iterabl
     Namespaced kinds are listed in `namespace`; None means all namespaces.
     """
     referrers = list(referrers)
-    references = frozenset(each for kind, obj in referrers for each in list_checked_references(kind, obj))
-    kinds = {each.kind for each in references} & builtin_kinds().keys()
+    references = frozenset(reference for kind, obj in referrers for reference in list_checked_references(kind, obj))
+    kinds = {reference.kind for reference in references} & builtin_kinds().keys()
     if kinds & {"StorageClass", "PersistentVolumeClaim"}:
         kinds.add("PersistentVolume")  # volumes show whether a class or a data source is needed
     if any(needs_manual_endpoints(kind, obj) for kind, obj in referrers):
         kinds.update(ENDPOINT_KINDS)
-    keyed = {(each.kind, each.namespace, each.name) for each in references if each.keys or each.types}
-    found: dict[str, list[Object]] = {}
+    keyed = {
+        (reference.kind, reference.namespace, reference.name)
+        for reference in references
+        if reference.keys or reference.types
+    }
+    by_kind: dict[str, list[Object]] = {}
     slots = asyncio.Semaphore(MAX_CONCURRENT_READS)
 
     async def read_kind(kind: str) -> None:
@@ -40,7 +44,7 @@ async def load_targets(client: Client, namespace: str | None, referrers: Iterabl
         async with slots:
             with suppress(StatusError):
                 has_spec = kind == "PersistentVolume"
-                found[kind], _ = await client.list_all(_resource_of(kind), scope, metadata_only=not has_spec)
+                by_kind[kind], _ = await client.list_all(_resource_of(kind), scope, metadata_only=not has_spec)
 
     async def read_keys(kind: str, target: Object) -> None:
         metadata = target["metadata"]
@@ -54,12 +58,12 @@ async def load_targets(client: Client, namespace: str | None, referrers: Iterabl
     await asyncio.gather(
         *(
             read_keys(kind, target)
-            for kind, targets in found.items()
+            for kind, targets in by_kind.items()
             for target in targets
             if (kind, target["metadata"].get("namespace"), target["metadata"]["name"]) in keyed
         )
     )
-    return Targets(found, namespace, references)
+    return Targets(by_kind, namespace, references)
 
 
 def _resource_of(kind: str) -> ResourceName:

@@ -36,14 +36,14 @@ def _find_cause(discovery: Discovery, api_version: str, kind: str, minor: int) -
         replacement = removal.replacement or _find_served_version(discovery, group, kind)
         advice = f"use {replacement}" if replacement else "this server has no replacement"
         return f"it was removed in Kubernetes 1.{removal.minor}; {advice}"
-    if failure := next((each for each in discovery.failed if each.startswith(f"{api_version}: ")), None):
+    if failure := next((line for line in discovery.failed if line.startswith(f"{api_version}: ")), None):
         return f"its API is unavailable: {failure.removeprefix(f'{api_version}: ')}"
     builtin = builtin_kinds().get(kind)
     if builtin is not None and (builtin.group, builtin.version) == (group, version):
         return f"this server (Kubernetes 1.{minor}) does not serve it; it is disabled, or needs a newer release"
     if served := _find_served_version(discovery, group, kind):
         return f"the server does not serve it in this version; use {served}"
-    kinds = {each.kind.lower(): each.kind for each in discovery.resources if each.name.group == group}
+    kinds = {resource.kind.lower(): resource.kind for resource in discovery.resources if resource.name.group == group}
     if similar := get_close_matches(kind.lower(), kinds, 1, MIN_SIMILARITY):
         return f'did you mean "{kinds[similar[0]]}"?'
     if _is_builtin_group(group):
@@ -56,7 +56,7 @@ def _find_served_version(discovery: Discovery, group: str, kind: str) -> str:
 
     Another group counts only if `group` is built in or misspelled, because a CRD may reuse a kind such as Service.
     """
-    versions = {each.name.group: each.api_version for each in discovery.resources if each.kind == kind}
+    versions = {resource.name.group: resource.api_version for resource in discovery.resources if resource.kind == kind}
     groups = get_close_matches(group, versions, 1, MIN_SIMILARITY)
     if not groups and _is_builtin_group(group):
         groups = [*versions]

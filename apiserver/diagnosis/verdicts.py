@@ -166,11 +166,11 @@ class Diagnosis(NamedTuple):
 
     def select(self, severity: Severity) -> list[Problem]:
         """Returns the problems of one severity."""
-        return [each for each in self.problems if each.severity is severity]
+        return [problem for problem in self.problems if problem.severity is severity]
 
     def without_progress(self) -> Diagnosis:
         """Returns the diagnosis without the objects that only need more time, such as running Jobs."""
-        return self._replace(problems=[each for each in self.problems if not each.obstacle.is_progressing])
+        return self._replace(problems=[problem for problem in self.problems if not problem.obstacle.is_progressing])
 
     @property
     def verdict(self) -> Verdict:

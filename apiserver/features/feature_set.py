@@ -90,7 +90,7 @@ class FeatureSet:
         if not self.enabled["FeatureGateDependencies"]:
             return
         for name in self.states:
-            disabled = " ".join(each for each in GATES[name].requires.split() if not self.enabled[each])
+            disabled = " ".join(required for required in GATES[name].requires.split() if not self.enabled[required])
             if disabled and self.enabled[name]:
                 raise ConfigError(f"{name} is enabled, but depends on features that are disabled: [{disabled}]")
 

@@ -58,16 +58,16 @@ def find_edits(directory: Path, ids: Iterable[str]) -> Edits:
     wanted = list(dict.fromkeys(ids))
     if not wanted:
         return Edits()
-    found, errors = _read_dir(directory)
-    missing = [id for id in wanted if id not in found]
+    devices, errors = _read_dir(directory)
+    missing = [id for id in wanted if id not in devices]
     if missing:
         raise CdiError("; ".join([f"unresolvable CDI devices {', '.join(missing)}", *errors[:MAX_ERRORS]]))
     all_edits: dict[str | Path, Object] = {}
     for id in wanted:
-        if len(found[id]) > 1:
-            names = " and ".join(each.path.name for each in found[id])
+        if len(devices[id]) > 1:
+            names = " and ".join(device.path.name for device in devices[id])
             raise CdiError(f"unresolvable CDI devices {id}: it is described in {names}")
-        (device,) = found[id]
+        (device,) = devices[id]
         all_edits.setdefault(device.path, device.shared)
         all_edits[id] = device.own
     return _merge(all_edits.values())
@@ -75,16 +75,16 @@ def find_edits(directory: Path, ids: Iterable[str]) -> Edits:
 
 def _read_dir(directory: Path) -> tuple[dict[str, list[_SpecDevice]], list[str]]:
     """Returns the devices by name, and the errors of invalid files."""
-    found: dict[str, list[_SpecDevice]] = {}
+    by_id: dict[str, list[_SpecDevice]] = {}
     errors = []
     for path in sorted(directory.glob("*"))[:MAX_FILES]:
         if path.suffix in (".json", ".yaml"):
             try:
                 for id, device in _read_file(path).items():
-                    found.setdefault(id, []).append(device)
+                    by_id.setdefault(id, []).append(device)
             except (CdiError, OSError, ValueError) as error:
                 errors.append(f"{path.name}: {error}")
-    return found, errors
+    return by_id, errors
 
 
 def _read_file(path: Path) -> dict[str, _SpecDevice]:
@@ -94,20 +94,20 @@ def _read_file(path: Path) -> dict[str, _SpecDevice]:
     spec = _require_type(documents[0], dict, "the document")
     kind, shared = _string(spec, "kind", _KIND), _parse_edits(spec)
     _require_type(spec.get("cdiVersion"), str, "cdiVersion")
-    found: dict[str, _SpecDevice] = {}
+    by_id: dict[str, _SpecDevice] = {}
     for device in _require_type(spec.get("devices"), list, "devices"):
         id = f"{kind}={_string(_require_type(device, dict, 'a device'), 'name', _NAME)}"
-        if id in found:
+        if id in by_id:
             raise CdiError(f"{id} occurs twice")
-        found[id] = _SpecDevice(path, shared, _parse_edits(device))
-    return found
+        by_id[id] = _SpecDevice(path, shared, _parse_edits(device))
+    return by_id
 
 
 def _parse_edits(holder: Object) -> Object:
     edits = _require_type(holder.get("containerEdits") or {}, dict, "containerEdits")
-    for each in _list(edits, "env", str):
-        if "=" not in each[1:]:
-            raise CdiError(f"the variable {each!r} has no value")
+    for variable in _list(edits, "env", str):
+        if "=" not in variable[1:]:
+            raise CdiError(f"the variable {variable!r} has no value")
     for node in _list(edits, "deviceNodes", dict):
         _require_type(node.get("path"), str, "deviceNodes.path")
         _require_type(node.get("hostPath") or "", str, "deviceNodes.hostPath")
@@ -132,7 +132,7 @@ def _merge(all_edits: Iterable[Object]) -> Edits:
         for field in _UNSUPPORTED:
             if edits.get(field):
                 raise CdiError(f"this node does not support {field} of CDI devices")
-        env |= dict(each.split("=", 1) for each in edits.get("env") or ())
+        env |= dict(variable.split("=", 1) for variable in edits.get("env") or ())
         for mount in edits.get("mounts") or ():
             path = mount["containerPath"]
             mounts[path] = Mount(mount["hostPath"], path, "ro" in (mount.get("options") or ()))
@@ -151,7 +151,7 @@ def _require_type(value: Any, kind: type, name: str) -> Any:
 
 
 def _list(holder: Mapping[str, Any], field: str, kind: type) -> list[Any]:
-    return [_require_type(each, kind, field) for each in _require_type(holder.get(field) or [], list, field)]
+    return [_require_type(member, kind, field) for member in _require_type(holder.get(field) or [], list, field)]
 
 
 def _string(holder: Object, field: str, pattern: re.Pattern[str]) -> str:

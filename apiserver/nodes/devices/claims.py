@@ -97,7 +97,7 @@ class Claims:
             for claim in own:
                 claim.is_ready = True
             return
-        claims = [self._add_pod(each, uid) for each in await self._read(pod)]
+        claims = [self._add_pod(claim, uid) for claim in await self._read(pod)]
         self._write_state()  # Checkpoint first: after a crash, the drivers must unprepare partially prepared claims.
         async with _locked(claims):
             waiting = [claim for claim in claims if not claim.is_ready]
@@ -143,14 +143,14 @@ class Claims:
     def devices(self, pod: Object, container: Object) -> dict[str, list[PreparedDevice]]:
         """Returns the devices of a container, by claim name. Raises DriverError."""
         wanted: dict[str, list[str]] = {}
-        names = {each.name: each.claim_name for each in pod_claims(pod)}
-        for each in (container.get("resources") or {}).get("claims") or ():
-            if each["name"] in names:
-                wanted.setdefault(names[each["name"]], []).append(each.get("request") or "")
+        names = {pod_claim.name: pod_claim.claim_name for pod_claim in pod_claims(pod)}
+        for reference in (container.get("resources") or {}).get("claims") or ():
+            if reference["name"] in names:
+                wanted.setdefault(names[reference["name"]], []).append(reference.get("request") or "")
         extended = (pod.get("status") or {}).get("extendedResourceClaimStatus") or {}
-        for each in extended.get("requestMappings") or ():
-            if each["containerName"] == container["name"]:
-                wanted.setdefault(extended["resourceClaimName"], []).append(each["requestName"])
+        for reference in extended.get("requestMappings") or ():
+            if reference["containerName"] == container["name"]:
+                wanted.setdefault(extended["resourceClaimName"], []).append(reference["requestName"])
         return {name: self._select(pod, name, requests) for name, requests in wanted.items()}
 
     def find(self, pod: Object, name: str, request: str) -> list[PreparedDevice]:
@@ -158,9 +158,9 @@ class Claims:
 
         `name` is the claim's name in the pod's spec.
         """
-        claims = [each.claim_name for each in pod_claims(pod) if each.name == name]
-        known = [each for each in claims if (pod["metadata"]["namespace"], each) in self._claims]
-        return [device for each in known for device in self._select(pod, each, [request])]
+        claims = [pod_claim.claim_name for pod_claim in pod_claims(pod) if pod_claim.name == name]
+        known = [claim_name for claim_name in claims if (pod["metadata"]["namespace"], claim_name) in self._claims]
+        return [device for claim_name in known for device in self._select(pod, claim_name, [request])]
 
     def pods_using(self, driver: str) -> set[str]:
         """Returns the UIDs of the pods that use devices of this driver."""
@@ -174,7 +174,9 @@ class Claims:
         return [
             device
             for device in claim.devices
-            if "" in main or not device.requests or main & {each.partition("/")[0] for each in device.requests}
+            if "" in main
+            or not device.requests
+            or main & {device_request.partition("/")[0] for device_request in device.requests}
         ]
 
     # ------------------------------------------------------------------------------------------------ claims
@@ -225,8 +227,8 @@ class Claims:
 def _read_state(file: Path) -> list[Claim]:
     """Reads the checkpoint. If it is missing or corrupt, no claim is known, and the drivers prepare all claims again."""
     try:
-        found = json.loads(read_beneath(str(file.parent), file.name, MAX_STATE_BYTES))["claims"]
-        return [_read_claim(each) for each in found]
+        entries = json.loads(read_beneath(str(file.parent), file.name, MAX_STATE_BYTES))["claims"]
+        return [_read_claim(entry) for entry in entries]
     except FileNotFoundError:
         return []
     except (OSError, ValueError, KeyError, TypeError) as error:
@@ -234,13 +236,13 @@ def _read_state(file: Path) -> list[Claim]:
         return []
 
 
-def _read_claim(found: dict[str, Any]) -> Claim:
+def _read_claim(entry: dict[str, Any]) -> Claim:
     devices = [
         PreparedDevice(driver, pool, name, tuple(requests), tuple(ids), share)
-        for driver, pool, name, requests, ids, share in found["devices"]
+        for driver, pool, name, requests, ids, share in entry["devices"]
     ]
-    identity = found["namespace"], found["name"], found["uid"]
-    return Claim(*identity, tuple(found["drivers"]), devices, set(found["pods"]))
+    identity = entry["namespace"], entry["name"], entry["uid"]
+    return Claim(*identity, tuple(entry["drivers"]), devices, set(entry["pods"]))
 
 
 def _drivers_of(claim: Object) -> tuple[str, ...]:
@@ -263,29 +265,29 @@ async def _prepare(driver: DraDriver, claims: Sequence[Claim]) -> None:
         claim.devices = kept + [
             PreparedDevice(
                 driver.name,
-                each.pool_name,
-                each.device_name,
-                tuple(each.request_names),
-                tuple(each.cdi_device_ids),
-                each.share_id,
+                device.pool_name,
+                device.device_name,
+                tuple(device.request_names),
+                tuple(device.cdi_device_ids),
+                device.share_id,
             )
-            for each in response.claims[claim.uid].devices
+            for device in response.claims[claim.uid].devices
         ]
 
 
 async def _call(driver: DraDriver, method: str, claims: Sequence[Claim], response: type[_Response]) -> _Response:
     """Calls a driver. Raises DriverError unless the call succeeds for every claim."""
-    references = [pb.ClaimReference(namespace=each.namespace, uid=each.uid, name=each.name) for each in claims]
+    references = [pb.ClaimReference(namespace=claim.namespace, uid=claim.uid, name=claim.name) for claim in claims]
     try:
-        found = await driver.call(method, references, response)
+        reply = await driver.call(method, references, response)
     except DriverError as error:
         raise DriverError(f"{method}: {error}") from error
     names = {claim.uid: claim.name for claim in claims}
-    for uid, result in found.claims.items():
+    for uid, result in reply.claims.items():
         if uid not in names:
             raise DriverError(f"{method} returned result for unknown claim UID {uid}")
         if result.error:
             raise DriverError(f"{method} failed for ResourceClaim {names[uid]}: {result.error}")
-    if len(found.claims) < len(names):
-        raise DriverError(f"{method} skipped {len(names) - len(found.claims)} ResourceClaims")
-    return found
+    if len(reply.claims) < len(names):
+        raise DriverError(f"{method} skipped {len(names) - len(reply.claims)} ResourceClaims")
+    return reply

@@ -42,10 +42,10 @@ class DeviceHealth:
 
     def get(self, driver: str, pool: str, device: str) -> Object:
         """Returns the fields `health` and `message` of a ResourceHealth."""
-        found = self._reports.get(driver, {}).get((pool, device))
-        if found is None or self._clock.now_s() > found.expires_s:
+        health = self._reports.get(driver, {}).get((pool, device))
+        if health is None or self._clock.now_s() > health.expires_s:
             return {"health": "Unknown"}
-        return {"health": found.state, **({"message": found.message} if found.message else {})}
+        return {"health": health.state, **({"message": health.message} if health.message else {})}
 
     async def watch_driver(self, driver: str, socket: DriverSocket, versions: Sequence[str]) -> None:
         """Reads the reports of a driver until cancelled. Returns at once if it has no such service."""
@@ -65,11 +65,11 @@ class DeviceHealth:
             await self._clock.routine.sleep(RETRY_S)
 
     def _read(self, report: pb.DevicesHealth) -> dict[tuple[str, str], _Health]:
-        found = {}
-        for each in report.devices:
-            timeout_s = each.health_check_timeout_seconds
+        by_device = {}
+        for entry in report.devices:
+            timeout_s = entry.health_check_timeout_seconds
             expires_s = self._clock.now_s() + (timeout_s if timeout_s > 0 else DEFAULT_TIMEOUT_S)
-            message = each.message if len(each.message) <= MAX_MESSAGE else each.message[: MAX_MESSAGE - 3] + "..."
-            state = _NAMES.get(each.health, "Unknown")
-            found[each.device.pool_name, each.device.device_name] = _Health(state, message, expires_s)
-        return found
+            message = entry.message if len(entry.message) <= MAX_MESSAGE else entry.message[: MAX_MESSAGE - 3] + "..."
+            state = _NAMES.get(entry.health, "Unknown")
+            by_device[entry.device.pool_name, entry.device.device_name] = _Health(state, message, expires_s)
+        return by_device

@@ -121,9 +121,9 @@ class DeviceManager:
 
     def capacity(self) -> tuple[dict[str, str], dict[str, str]]:
         """Returns the capacity and the allocatable quantities of extended resources."""
-        found = self.plugins.capacity()
-        return {name: str(total) for name, (total, _) in found.items()}, {
-            name: str(healthy) for name, (_, healthy) in found.items()
+        counts = self.plugins.capacity()
+        return {name: str(total) for name, (total, _) in counts.items()}, {
+            name: str(healthy) for name, (_, healthy) in counts.items()
         }
 
     # ------------------------------------------------------------------------------------------------ pods
@@ -147,18 +147,18 @@ class DeviceManager:
             claimed = self.claims.devices(pod, container)
             if not allocated and not claimed:
                 return NO_DEVICES
-            ids = [device.name for each in allocated for device in each.cdi_devices]
+            ids = [device.name for allocation in allocated for device in allocation.cdi_devices]
             ids += [id for devices in claimed.values() for device in devices for id in device.cdi_ids]
             cdi = await asyncio.to_thread(find_edits, self._root / CDI, ids)
         except (DriverError, CdiError) as error:
             raise RuntimeFailure("CreateContainerConfigError", str(error)) from error
-        mounts = [*(_mount(mount) for each in allocated for mount in each.mounts), *cdi.mounts]
-        nodes = [*(_node(node) for each in allocated for node in each.devices), *cdi.devices]
+        mounts = [*(_mount(mount) for allocation in allocated for mount in allocation.mounts), *cdi.mounts]
+        nodes = [*(_node(node) for allocation in allocated for node in allocation.devices), *cdi.devices]
         return ContainerDevices(
-            {name: value for each in allocated for name, value in each.envs.items()},
+            {name: value for allocation in allocated for name, value in allocation.envs.items()},
             [self._locate(mount) for mount in mounts],
             [self._locate(node) for node in nodes],
-            {name: value for each in allocated for name, value in each.annotations.items()},
+            {name: value for allocation in allocated for name, value in allocation.annotations.items()},
             dict(cdi.env),
             cdi.groups,
             cdi.hooks,
@@ -174,15 +174,15 @@ class DeviceManager:
         has_devices = pod["spec"].get("resourceClaims") or self.plugins.has_devices(uid)
         if not has_devices or not is_enabled("ResourceHealthStatus"):
             return containers
-        specs = {each["name"]: each for each in pod["spec"]["containers"]}
-        found = []
-        for each in containers:
+        specs = {container["name"]: container for container in pod["spec"]["containers"]}
+        statuses = []
+        for container_status in containers:
             devices = [
-                *claim_statuses(specs[each["name"]], partial(self._claim_device_health, pod)),
-                *self.plugins.statuses(uid, each["name"]),
+                *claim_statuses(specs[container_status["name"]], partial(self._claim_device_health, pod)),
+                *self.plugins.statuses(uid, container_status["name"]),
             ]
-            found.append({**each, "allocatedResourcesStatus": devices} if devices else each)
-        return found
+            statuses.append({**container_status, "allocatedResourcesStatus": devices} if devices else container_status)
+        return statuses
 
     def _claim_device_health(self, pod: Object, claim: str, request: str) -> list[Object]:
         return [

@@ -171,11 +171,11 @@ class DevicePlugins:
 
     def capacity(self) -> dict[str, tuple[int, int]]:
         """Returns the total and healthy device counts by resource. Both are 0 once a plugin has been down for STOP_GRACE_S."""
-        found = {}
+        counts = {}
         for resource in self._resources.values():
             is_gone = resource.stopped_s is not None and self._clock.monotonic_s() - resource.stopped_s >= STOP_GRACE_S
-            found[resource.name] = (0, 0) if is_gone else (len(resource.healthy), sum(resource.healthy.values()))
-        return found
+            counts[resource.name] = (0, 0) if is_gone else (len(resource.healthy), sum(resource.healthy.values()))
+        return counts
 
     def resources(self) -> Iterable[ExtendedResource]:
         return self._resources.values()
@@ -238,7 +238,7 @@ class DevicePlugins:
                 resource, "GetPreferredAllocation", pb.PreferredAllocationRequest(container_requests=[request]),
                 pb.PreferredAllocationResponse,
             )  # fmt: skip
-            preferred = [id for each in response.container_responses[:1] for id in each.ids]
+            preferred = [id for preference in response.container_responses[:1] for id in preference.ids]
         free = self._free_devices(resource, healthy)  # Recomputed, because other pods may have taken some meanwhile.
         if len(kept) + len(free) < count:
             counts = f"Requested: {count - len(kept)}, Available: {len(free)}"
@@ -265,26 +265,26 @@ class DevicePlugins:
 
     async def start(self, pod: Object, container: Object) -> list[pb.AllocatedDevices]:
         """Returns the Allocate responses for the container. Call it before each start. Raises DriverError."""
-        found = []
+        responses = []
         for name, (ids, needed) in self.devices(pod["metadata"]["uid"], container["name"]).items():
             resource = self._resources.get(name)
             if resource is not None and resource.options.pre_start_required:
                 await _call(resource, "PreStartContainer", pb.DeviceIds(ids=ids), pb.DevicesEmpty)
-            found.append(needed)
-        return found
+            responses.append(needed)
+        return responses
 
     def devices(self, uid: str, container: str) -> Mapping[str, tuple[Sequence[str], pb.AllocatedDevices]]:
         """Returns the devices of a container, by resource."""
-        return {name: found for (owner, name), found in self._pods.get(uid, {}).items() if owner == container}
+        return {name: devices for (owner, name), devices in self._pods.get(uid, {}).items() if owner == container}
 
     def statuses(self, uid: str, container: str) -> list[Object]:
         """Returns the entries of a container's allocatedResourcesStatus."""
-        found = []
+        statuses = []
         for name, (ids, _) in self.devices(uid, container).items():
             healthy = self._resources[name].healthy if name in self._resources else {}
             devices = [{"resourceID": id, "health": "Healthy" if healthy.get(id, True) else "Unhealthy"} for id in ids]
-            found.append({"name": name, "resources": devices})
-        return found
+            statuses.append({"name": name, "resources": devices})
+        return statuses
 
     def has_devices(self, uid: str) -> bool:
         """Returns whether the pod has devices."""
@@ -320,16 +320,16 @@ class DevicePlugins:
         """Restores the checkpoint. Resources have no devices until their plugins register again."""
         file = self._directory / STATE
         try:
-            found = json.loads(read_beneath(str(self._directory), STATE, MAX_STATE_BYTES))
+            checkpoint = json.loads(read_beneath(str(self._directory), STATE, MAX_STATE_BYTES))
             self._resources = {
-                name: ExtendedResource(name, stopped_s=self._clock.monotonic_s()) for name in found["resources"]
+                name: ExtendedResource(name, stopped_s=self._clock.monotonic_s()) for name in checkpoint["resources"]
             }
             self._pods = {
                 uid: {
                     (container, name): (ids, pb.AllocatedDevices.FromString(b64decode(needed)))
                     for container, name, ids, needed in pod
                 }
-                for uid, pod in found["pods"].items()
+                for uid, pod in checkpoint["pods"].items()
             }
         except FileNotFoundError:
             pass

@@ -31,8 +31,8 @@ class PodResources:
         }
 
     def _list(self, call: ServiceCall, payload: bytes) -> None:
-        found = pb.PodsResources(pod_resources=[self._describe(pod) for pod in self._pods()])
-        call.respond(found.SerializeToString())
+        response = pb.PodsResources(pod_resources=[self._describe(pod) for pod in self._pods()])
+        call.respond(response.SerializeToString())
 
     def _get(self, call: ServiceCall, payload: bytes) -> None:
         wanted = pb.PodReference.FromString(payload)
@@ -52,8 +52,12 @@ class PodResources:
         call.respond(pb.AllocatableResources(devices=devices).SerializeToString())
 
     def _describe(self, pod: Object) -> pb.PodResources:
-        sidecars = [each for each in pod["spec"].get("initContainers") or () if each.get("restartPolicy") == "Always"]
-        containers = [self._describe_container(pod, each) for each in [*sidecars, *pod["spec"]["containers"]]]
+        sidecars = [
+            container
+            for container in pod["spec"].get("initContainers") or ()
+            if container.get("restartPolicy") == "Always"
+        ]
+        containers = [self._describe_container(pod, container) for container in [*sidecars, *pod["spec"]["containers"]]]
         return pb.PodResources(
             name=pod["metadata"]["name"], namespace=pod["metadata"]["namespace"], containers=containers
         )

@@ -67,15 +67,15 @@ class DriverRegistry:
 
     def _scan(self) -> set[tuple[Path, int, int]]:
         """Lists the sockets with inode and modification time, which distinguish a recreated socket from the old one."""
-        found = set()
+        sockets = set()
         for path in sorted(self._directory.glob("[!.]*"))[:MAX_SOCKETS]:
             try:
                 status = path.stat()
             except OSError:  # it was removed just now
                 continue
             if stat.S_ISSOCK(status.st_mode):
-                found.add((path, status.st_ino, status.st_mtime_ns))  # chmod does not change these
-        return found
+                sockets.add((path, status.st_ino, status.st_mtime_ns))  # chmod does not change these
+        return sockets
 
     async def _serve(self, path: Path) -> None:
         """Registers a driver, and deregisters it when this task is cancelled because its socket was removed."""

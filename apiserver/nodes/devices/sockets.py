@@ -197,10 +197,10 @@ def _open_socket(path: Path) -> Iterator[str]:
     directory = str(path.parent)
     with ExitStack() as opened:
         try:
-            found = opened.enter_context(open_beneath(directory, resolve_beneath(directory, path.name)))
+            descriptor = opened.enter_context(open_beneath(directory, resolve_beneath(directory, path.name)))
         except OSError as error:
             raise ConnectionLostError(f"unix://{path}: {error.strerror}") from error
-        yield path_of(found)
+        yield path_of(descriptor)
 
 
 @contextmanager

@@ -57,12 +57,12 @@ def _write(timestamped: Path, files: Mapping[str, File], group: int) -> None:
 
 def _read(data: Path) -> dict[str, File]:
     """Returns the current files by path."""
-    found = {}
+    files = {}
     for root, _, names in os.walk(data):
         for name in names:
             path = Path(root, name)
-            found[str(path.relative_to(data))] = File(path.read_bytes(), path.stat().st_mode & 0o777)
-    return found
+            files[str(path.relative_to(data))] = File(path.read_bytes(), path.stat().st_mode & 0o777)
+    return files
 
 
 def _sync_symlinks(directory: Path, names: set[str]) -> None:

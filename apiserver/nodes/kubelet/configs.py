@@ -67,7 +67,7 @@ def sandbox_config(pod: Object, attempt: int, logs: Path, dns: ClusterDns, host_
         host_ipc=bool(spec.get("hostIPC")),
         shares_pid_namespace=bool(spec.get("shareProcessNamespace")),
         needs_user_namespace=spec.get("hostUsers") is False,
-        is_privileged=any((each.get("securityContext") or {}).get("privileged") for each in containers),
+        is_privileged=any((container.get("securityContext") or {}).get("privileged") for container in containers),
         dns=dns_config(pod, dns, host_dns),
         ports=[
             PortMapping(
@@ -77,7 +77,7 @@ def sandbox_config(pod: Object, attempt: int, logs: Path, dns: ClusterDns, host_
             for port in container.get("ports") or ()
             if port.get("hostPort") and not spec.get("hostNetwork")
         ],
-        sysctls={each["name"].replace("/", "."): each["value"] for each in sysctls},
+        sysctls={sysctl["name"].replace("/", "."): sysctl["value"] for sysctl in sysctls},
         labels=metadata.get("labels") or {},
         annotations=metadata.get("annotations") or {},
     )
@@ -111,8 +111,8 @@ def dns_config(pod: Object, cluster: ClusterDns, host: DnsConfig) -> DnsConfig:
         base = DnsConfig([cluster.server], [*zones, *host.searches], ["ndots:5"])
     own = spec.get("dnsConfig") or {}
     options = {option.partition(":")[0]: option for option in base.options}
-    for each in own.get("options") or ():
-        options[each["name"]] = f"{each['name']}:{each['value']}" if each.get("value") else each["name"]
+    for option in own.get("options") or ():
+        options[option["name"]] = f"{option['name']}:{option['value']}" if option.get("value") else option["name"]
     return DnsConfig(
         _merged(base.servers, own.get("nameservers")),
         _merged(base.searches, own.get("searches")),

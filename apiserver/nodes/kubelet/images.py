@@ -62,15 +62,15 @@ async def get_image(
 
 async def pull_secrets(pod: Object, image: str, find: Find) -> Sequence[PullSecret]:
     """Returns the pod's imagePullSecrets credentials for the image's registry. Skips missing and invalid Secrets."""
-    found = []
+    secrets = []
     for reference in pod["spec"].get("imagePullSecrets") or ():
         secret = await find("secrets", pod["metadata"]["namespace"], reference["name"])
-        found += [
+        secrets += [
             credential
             for registry, credential in _credentials(secret or {}).items()
             if (registry.partition("://")[2] or registry).partition("/")[0] == registry_of(image)
         ]
-    return found
+    return secrets
 
 
 def registry_of(image: str) -> str:
@@ -84,10 +84,10 @@ def _credentials(secret: Object) -> dict[str, PullSecret]:
     data = secret.get("data") or {}
     try:
         if ".dockerconfigjson" in data:
-            found = json.loads(b64decode(data[".dockerconfigjson"]))["auths"]
+            by_registry = json.loads(b64decode(data[".dockerconfigjson"]))["auths"]
         else:
-            found = json.loads(b64decode(data[".dockercfg"]))
-        return {registry: _parse_credential(credential) for registry, credential in found.items()}
+            by_registry = json.loads(b64decode(data[".dockercfg"]))
+        return {registry: _parse_credential(credential) for registry, credential in by_registry.items()}
     except (AttributeError, KeyError, TypeError, ValueError):
         return {}
 

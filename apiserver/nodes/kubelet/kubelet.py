@@ -208,9 +208,9 @@ class Kubelet:
         others = [machine.size.allocated_pod for machine in machines if not machine.is_over and not machine.is_deleted]
         without_worker = self._contents.keys() - self.workers.keys() - {uid}
         if without_worker:  # after a restart of the kubelet, some running pods have no worker yet
-            found = [each for each in self._pods.list() if each["metadata"]["uid"] in without_worker]
-            found = [each for each in found if not is_finished(each) and not is_deleting(each)]
-            others += [{**each, "spec": allocated_spec(each)} for each in found]
+            unclaimed = [pod for pod in self._pods.list() if pod["metadata"]["uid"] in without_worker]
+            unclaimed = [pod for pod in unclaimed if not is_finished(pod) and not is_deleting(pod)]
+            others += [{**pod, "spec": allocated_spec(pod)} for pod in unclaimed]
         return others
 
     def _check_resize(self, worker: PodWorker, pod: Object) -> None:

@@ -104,11 +104,12 @@ class Monitoring:
     async def _describe_containers(self) -> web.Response:
         labels = ("container", "id", "image", "name", "namespace", "pod")
         containers = {
-            (each.name, f"/{each.id}", each.image, each.id, *_pod_key(each.pod)): each for each in await self._measure()
+            (container.name, f"/{container.id}", container.image, container.id, *_pod_key(container.pod)): container
+            for container in await self._measure()
         }
         return _respond(
-            *_usage("container", labels, {key: each.usage for key, each in containers.items()}),
-            _start_time_metric(labels, {key: each.started_s for key, each in containers.items()}),
+            *_usage("container", labels, {key: container.usage for key, container in containers.items()}),
+            _start_time_metric(labels, {key: container.started_s for key, container in containers.items()}),
             _gauge("machine_cpu_cores", "Number of logical CPU cores.", (), {(): os.cpu_count() or 1}),
             _gauge(
                 "machine_memory_bytes", "Amount of memory installed on the machine.", (), {(): total_memory_bytes()}
@@ -116,15 +117,15 @@ class Monitoring:
         )
 
     async def _describe_resources(self) -> web.Response:
-        containers = {(each.name, *_pod_key(each.pod)): each for each in await self._measure()}
+        containers = {(container.name, *_pod_key(container.pod)): container for container in await self._measure()}
         pods: dict[tuple[str, ...], ResourceUsage] = {}
-        for (_, *pod_key), each in containers.items():
+        for (_, *pod_key), container in containers.items():
             before = pods.get(tuple(pod_key), ResourceUsage(0, 0))
-            pods[tuple(pod_key)] = ResourceUsage(*map(sum, zip(before, each.usage, strict=True)))
+            pods[tuple(pod_key)] = ResourceUsage(*map(sum, zip(before, container.usage, strict=True)))
         labels = ("container", "namespace", "pod")
         return _respond(
-            *_usage("container", labels, {key: each.usage for key, each in containers.items()}),
-            _start_time_metric(labels, {key: each.started_s for key, each in containers.items()}),
+            *_usage("container", labels, {key: container.usage for key, container in containers.items()}),
+            _start_time_metric(labels, {key: container.started_s for key, container in containers.items()}),
             *_usage("pod", labels[1:], pods),
             *_usage("node", (), {(): read_host_usage()}),
             _gauge("resource_scrape_error", "1 if there was an error while getting container metrics.", (), {(): 0}),

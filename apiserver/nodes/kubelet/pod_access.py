@@ -91,10 +91,12 @@ class KubeletPodAccess:
         now = await self._measure()
         window_s = max(now.at_s - before.at_s, SAMPLE_S)
         usage: dict[tuple[str, str], dict[str, ContainerUsage]] = {}
-        for each in measured_containers(self._workers.values(), now.usage):
-            metadata, earlier = each.pod["metadata"], before.usage.get(each.id, ResourceUsage(0, 0))
-            found = ContainerUsage(int((each.usage.cpu_ns - earlier.cpu_ns) / window_s), each.usage.memory_bytes)
-            usage.setdefault((metadata["namespace"], metadata["name"]), {})[each.name] = found
+        for container in measured_containers(self._workers.values(), now.usage):
+            metadata, earlier = container.pod["metadata"], before.usage.get(container.id, ResourceUsage(0, 0))
+            container_usage = ContainerUsage(
+                int((container.usage.cpu_ns - earlier.cpu_ns) / window_s), container.usage.memory_bytes
+            )
+            usage.setdefault((metadata["namespace"], metadata["name"]), {})[container.name] = container_usage
         return usage
 
     async def _measure(self) -> UsageSample:
@@ -117,20 +119,20 @@ class KubeletPodAccess:
 
 def _get_running(pod: PodWorker, container: str) -> str:
     """Returns the runtime ID of a running container. Raises RejectedError."""
-    found = pod.find_run(container)
-    if found is None or not pod.state_machine.trackers[container].is_running:
+    run = pod.find_run(container)
+    if run is None or not pod.state_machine.trackers[container].is_running:
         raise RejectedError(500, f'container not found ("{container}")')
-    return found[0]
+    return run[0]
 
 
 def _find_log(pod: PodWorker, container: str, *, previous: bool = False) -> Path:
     if container not in pod.state_machine.trackers:
         raise RejectedError(404, f"container not found: {container}")
-    found = pod.find_run(container, previous=previous)
+    run = pod.find_run(container, previous=previous)
     name = pod.state_machine.pod["metadata"]["name"]
-    if found is None and previous:
+    if run is None and previous:
         raise RejectedError(400, f'previous terminated container "{container}" in pod "{name}" not found')
-    if found is None:
+    if run is None:
         waiting = pod.state_machine.trackers[container].waiting
         raise waiting_error(name, container, waiting.reason if waiting is not None else "")
-    return found[1]
+    return run[1]

@@ -136,9 +136,12 @@ class PodWorker:
 
     def on_runtime_change(self, contents: PodContents) -> None:
         """Handles a change of the pod's sandboxes and containers in the runtime."""
-        self._messages = {each.id: self._message(each) for each in contents.containers if each.state == "exited"}
+        self._messages = {
+            container.id: self._message(container) for container in contents.containers if container.state == "exited"
+        }
         containers = [
-            each._replace(message=self._messages.get(each.id, "") or each.message) for each in contents.containers
+            container._replace(message=self._messages.get(container.id, "") or container.message)
+            for container in contents.containers
         ]
         self.state_machine.on_runtime_change(contents.sandboxes, containers, self._context.clock.now_s())
         self._has_runtime_state = True
@@ -354,7 +357,7 @@ class PodWorker:
             is_managed = wanted["name"] in self._volumes.updated | self._volumes.images.keys()
             read_only = bool(wanted.get("readOnly")) or is_managed
             mounts.append(Mount(path, wanted["mountPath"], read_only, propagation, sub_path))
-        has_hosts = any(each.container_path == "/etc/hosts" for each in mounts)
+        has_hosts = any(mount.container_path == "/etc/hosts" for mount in mounts)
         if not self.state_machine.pod["spec"].get("hostNetwork") and not has_hosts:
             hosts = self.directory / "etc-hosts"
             hosts.write_text(

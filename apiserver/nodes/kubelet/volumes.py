@@ -112,14 +112,14 @@ class Volumes:
             return path, ""
         try:
             if name in self._memory_options:  # Only the runtime sees the contents of a tmpfs.
-                found = await self._runtime.mount_memory(path, self._memory_options[name], sub_path)
+                relative = await self._runtime.mount_memory(path, self._memory_options[name], sub_path)
             else:
-                found = make_dir(path, sub_path)
+                relative = make_dir(path, sub_path)
         except (OSError, RuntimeFailure) as error:
             cause = format_os_error(error) if isinstance(error, OSError) else error.message
             message = f'failed to prepare subPath for volumeMount "{name}" of container: {cause}'
             raise RuntimeFailure("CreateContainerConfigError", message) from error
-        return (f"{path}/{found}", "") if name in self.updated else (path, found)
+        return (f"{path}/{relative}", "") if name in self.updated else (path, relative)
 
     async def refresh(self, downward: DownwardApiSource) -> None:
         """Writes the files that have changed. After an error, the old files stay."""
@@ -200,10 +200,12 @@ class Volumes:
 
     async def _pvc_path(self, pod: Object, volume: Object) -> Path:
         """Returns the directory of the PersistentVolume that is bound to the PVC."""
-        found = await find_bound_volume(pod, volume, self._sources.find)
-        source = found["spec"].get("hostPath") or found["spec"].get("local")
+        persistent_volume = await find_bound_volume(pod, volume, self._sources.find)
+        source = persistent_volume["spec"].get("hostPath") or persistent_volume["spec"].get("local")
         if source is None:
-            raise VolumeError(f'persistentvolume "{found["metadata"]["name"]}" is neither of type hostPath nor local')
+            raise VolumeError(
+                f'persistentvolume "{persistent_volume["metadata"]["name"]}" is neither of type hostPath nor local'
+            )
         return _host_path(source, self._root)
 
 
@@ -219,7 +221,7 @@ def _make_group_readable(files: Files, *, world_readable: bool) -> Files:
 def _memory_size(downward: DownwardApiSource, source: Object) -> int:
     """Returns the size limit of a tmpfs volume in bytes. Upstream: pkg/volume/emptydir."""
     containers = downward.pod["spec"]["containers"]
-    limits = [((each.get("resources") or {}).get("limits") or {}).get("memory") for each in containers]
+    limits = [((container.get("resources") or {}).get("limits") or {}).get("memory") for container in containers]
     sizes = [downward.allocatable.get("memory"), source.get("sizeLimit")]
     known = [int_value(size) for size in sizes if size and int_value(size)]
     return min([*known, sum(map(int_value, limits))] if all(limits) else known, default=0)

@@ -189,10 +189,10 @@ class ContainerTracker:
 
     # ------------------------------------------------------------------------------------------------ changes
 
-    def on_runtime_change(self, found: Sequence[Container], now_s: float) -> None:
+    def on_runtime_change(self, containers: Sequence[Container], now_s: float) -> None:
         """Updates the state from the runtime's containers of this name, oldest first."""
-        found = [container for container in found if container.attempt > self._discarded_attempt]
-        known, newest = self.current, found[-1] if found else None
+        containers = [container for container in containers if container.attempt > self._discarded_attempt]
+        known, newest = self.current, containers[-1] if containers else None
         if newest is None:
             if self.is_running:
                 self.current = self._as_lost(now_s)
@@ -210,8 +210,8 @@ class ContainerTracker:
         # A container that was restored from an earlier kubelet's status has no sandbox ID.
         was_running = not is_new and known is not None and known.state == "running" and known.sandbox_id != ""
         self.current = newest
-        if len(found) > 1 and found[-2].state == "exited":
-            self.previous = found[-2]
+        if len(containers) > 1 and containers[-2].state == "exited":
+            self.previous = containers[-2]
         if newest.state == "running" and not was_running:
             self._run(newest)
         elif newest.state == "exited" and is_new:  # it exited before it was observed running

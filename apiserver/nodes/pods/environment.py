@@ -39,8 +39,8 @@ _SOURCES = {
 def expand(template: str, variables: Mapping[str, str]) -> str:
     """Replaces `$(NAME)`; unknown names stay as they are."""
 
-    def replace(found: re.Match[str]) -> str:
-        return "$" if found[1] is None else variables.get(found[1], found[0])
+    def replace(match: re.Match[str]) -> str:
+        return "$" if match[1] is None else variables.get(match[1], match[0])
 
     return _REFERENCE.sub(replace, template)
 
@@ -133,12 +133,12 @@ async def _value(
 async def _data(pod: Object, kind: str, reference: Object, find: Find) -> dict[str, str] | None:
     """Returns the data of a ConfigMap or Secret, or None if it is optional and missing."""
     resource, singular, _ = _SOURCES[kind]
-    found = await find(resource, pod["metadata"]["namespace"], reference["name"])
-    if found is None:
+    source = await find(resource, pod["metadata"]["namespace"], reference["name"])
+    if source is None:
         if reference.get("optional"):
             return None
         raise RuntimeFailure(CONFIG_ERROR, f'{singular} "{reference["name"]}" not found')
-    data: dict[str, str] = found.get("data") or {}
+    data: dict[str, str] = source.get("data") or {}
     if singular == "secret":
         return {name: b64decode(value).decode("utf-8", "replace") for name, value in data.items()}
     return data
@@ -163,7 +163,9 @@ def service_variables(pod: Object, services: Iterable[Object]) -> dict[str, str]
         variables[f"{name}_SERVICE_HOST"] = address
         variables[f"{name}_SERVICE_PORT"] = str(first["port"])
         variables |= {
-            f"{name}_SERVICE_PORT_{_variable(each['name'])}": str(each["port"]) for each in ports if each.get("name")
+            f"{name}_SERVICE_PORT_{_variable(service_port['name'])}": str(service_port["port"])
+            for service_port in ports
+            if service_port.get("name")
         }
         variables[f"{name}_PORT"] = f"{_protocol(first)}://{address}:{first['port']}"
         for port in ports:

@@ -66,7 +66,7 @@ def resource_value(downward: DownwardApiSource, container: Object, reference: Ob
 def find_container(pod: Object, name: str) -> Object:
     """Returns the spec of the named container. Raises ValueError."""
     fields = ("containers", "initContainers", "ephemeralContainers")
-    containers: list[Object] = [each for field in fields for each in pod["spec"].get(field) or ()]
+    containers: list[Object] = [container for field in fields for container in pod["spec"].get(field) or ()]
     for container in containers:
         if container["name"] == name:
             return container

@@ -26,10 +26,11 @@ class PodSize:
     def update(self, pod: Object) -> None:
         """Handles an update of the pod in the API."""
         spec, shared = pod["spec"], pod["spec"].get("resources")
-        containers = [each for field in ("initContainers", "containers") for each in spec.get(field) or ()]
+        containers = [container for field in ("initContainers", "containers") for container in spec.get(field) or ()]
         self.pod = pod
         self._desired = {
-            each["name"]: {**(each.get("resources") or {}), **({POD: shared} if shared else {})} for each in containers
+            container["name"]: {**(container.get("resources") or {}), **({POD: shared} if shared else {})}
+            for container in containers
         }
 
     @property
@@ -51,8 +52,8 @@ class PodSize:
         for field in ("initContainers", "containers"):
             if spec.get(field):
                 spec[field] = [
-                    {**each, "resources": self.allocated_resources(self._trackers[each["name"]])}
-                    for each in spec[field]
+                    {**container, "resources": self.allocated_resources(self._trackers[container["name"]])}
+                    for container in spec[field]
                 ]
         if spec.get("resources"):
             allocated = [tracker.resources[POD] for tracker in self._running() if POD in tracker.resources]

@@ -91,7 +91,7 @@ def find_port(container: Object, action: Object) -> int:
     port = action.get("port") or 80
     if isinstance(port, int) or port.isdigit():
         return int(port)
-    for each in container.get("ports") or ():
-        if each.get("name") == port:
-            return int(each["containerPort"])
+    for declared in container.get("ports") or ():
+        if declared.get("name") == port:
+            return int(declared["containerPort"])
     raise ValueError(f"couldn't find port: {port} in container {container['name']}")

@@ -127,10 +127,14 @@ class PodStateMachine:
             self.is_initialized = self.is_initialized or any(
                 _is_in_sandbox(tracker, sandbox) for tracker in self.of_role("main")
             )
-        old = [container for found in by_name.values() for container in found[:-2]]
+        old = [container for runs in by_name.values() for container in runs[:-2]]
         kept = {container.sandbox_id for container in containers if container not in old}
-        self._old = [PodAction("remove_container", each.name, each.id, each.attempt) for each in old]
-        self._old += [PodAction("remove_sandbox", id=each.id) for each in self.sandboxes[:-1] if each.id not in kept]
+        self._old = [
+            PodAction("remove_container", container.name, container.id, container.attempt) for container in old
+        ]
+        self._old += [
+            PodAction("remove_sandbox", id=sandbox.id) for sandbox in self.sandboxes[:-1] if sandbox.id not in kept
+        ]
 
     def finish(self, action: PodAction, now_s: float, result: ActionFailure | str | None = None) -> None:
         """Records the result of an action: an ActionFailure, the ID of a pulled image, or None."""
@@ -400,7 +404,10 @@ class PodStateMachine:
         status = self.pod.get("status") or {}
         policy = spec.get("restartPolicy") or "Always"
         for field, role in CONTAINER_FIELDS:
-            known = {each["name"]: with_pod_resources(pod, each) for each in status.get(f"{field[:-1]}Statuses") or ()}
+            known = {
+                container_status["name"]: with_pod_resources(pod, container_status)
+                for container_status in status.get(f"{field[:-1]}Statuses") or ()
+            }
             for container in spec.get(field) or ():
                 name: str = container["name"]
                 if name in self.trackers:

@@ -101,11 +101,11 @@ async def find_bound_volume(pod: Object, volume: Object, find: Find) -> Object:
     if pvc is None:
         raise VolumeError(f'persistentvolumeclaim "{name}" not found')
     bound = pvc["spec"].get("volumeName") or ""
-    found = await find("persistentvolumes", "", bound) if bound else None
+    persistent_volume = await find("persistentvolumes", "", bound) if bound else None
     # A PVC can name a PersistentVolume that is bound to another PVC.
-    if found is None or not is_prebound_to(found, pvc):
+    if persistent_volume is None or not is_prebound_to(persistent_volume, pvc):
         raise VolumeError(f'persistentvolumeclaim "{name}" is not bound')
-    return found
+    return persistent_volume
 
 
 def mount_failure(volume: Object, error: Exception) -> RuntimeFailure:
@@ -142,10 +142,10 @@ async def _source_files(
     if kind not in ("configMap", "secret"):
         raise VolumeError(f"the source {kind} is not supported")
     name = source.get("name") or source.get("secretName") or ""
-    found = await find(f"{kind.lower()}s", downward.pod["metadata"]["namespace"], name)
-    if found is None and not source.get("optional"):
+    obj = await find(f"{kind.lower()}s", downward.pod["metadata"]["namespace"], name)
+    if obj is None and not source.get("optional"):
         raise VolumeError(f'{kind.lower()} "{name}" not found')
-    data = _content(kind, found or {})
+    data = _content(kind, obj or {})
     if not source.get("items"):
         return {key: File(content, mode) for key, content in data.items()}
     files = {}
@@ -157,8 +157,8 @@ async def _source_files(
     return files
 
 
-def _content(kind: str, found: Object) -> dict[str, bytes]:
-    plain, encoded = found.get("data") or {}, found.get("binaryData") or {}
+def _content(kind: str, obj: Object) -> dict[str, bytes]:
+    plain, encoded = obj.get("data") or {}, obj.get("binaryData") or {}
     if kind == "secret":
         plain, encoded = {}, plain
     return {name: value.encode() for name, value in plain.items()} | {

@@ -116,7 +116,7 @@ class DnsServer:
             if relayed is not None:
                 return relayed
             response = _build_failure(query)
-        elif all(len(found) == 1 and found.rdtype != dns.rdatatype.CNAME for found in response.answer):
+        elif all(len(rrset) == 1 and rrset.rdtype != dns.rdatatype.CNAME for rrset in response.answer):
             reply = response.to_wire()
             if len(key) <= MAX_CACHED_QUERY_BYTES:
                 self._cache[key] = reply[2:]
@@ -132,13 +132,13 @@ class DnsServer:
             if last is None or last.rdtype != dns.rdatatype.CNAME or rdtype == dns.rdatatype.CNAME:
                 return
             onward = dns.message.make_query(last[0].target, rdtype)
-            found = self._names.resolve(onward)
-            if found is None:
+            resolved = self._names.resolve(onward)
+            if resolved is None:
                 relayed = await self._forward(onward.to_wire(), over_tcp=False)
-                found = dns.message.from_wire(relayed) if relayed else None
-            if found is None or not found.answer:
+                resolved = dns.message.from_wire(relayed) if relayed else None
+            if resolved is None or not resolved.answer:
                 return
-            response.answer += found.answer
+            response.answer += resolved.answer
 
     async def _forward(self, payload: bytes, over_tcp: bool) -> bytes | None:
         """Forwards the query unchanged, and returns the first response."""

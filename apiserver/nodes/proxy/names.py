@@ -51,8 +51,10 @@ class ClusterNames:
         self._domain = domain
         self._zone = dns.name.from_text(domain)
         services.store.add_index(BY_ADDRESS, lambda service: [service["spec"].get("clusterIP") or ""])
-        slices.store.add_index(BY_SERVICE, lambda found: [service_key_of(found)])
-        slices.store.add_index(BY_ADDRESS, lambda found: {e["addresses"][0] for e in found.get("endpoints") or ()})
+        slices.store.add_index(BY_SERVICE, lambda endpoint_slice: [service_key_of(endpoint_slice)])
+        slices.store.add_index(
+            BY_ADDRESS, lambda endpoint_slice: {e["addresses"][0] for e in endpoint_slice.get("endpoints") or ()}
+        )
         self.changes = 0
         for informer in (services, slices):
             informer.add_handler(on_change=self._count_change, on_delete=self._count_change)
@@ -67,8 +69,8 @@ class ClusterNames:
             labels = [label.decode("ascii", "replace").lower() for label in name.relativize(self._zone).labels]
             return self._respond(query, self._find(labels))
         if name.is_subdomain(dns.reversename.ipv4_reverse_domain) and len(name) == 7:
-            found = self._find_by_address(dns.reversename.to_address(name))
-            return self._respond(query, found) if found else None
+            records = self._find_by_address(dns.reversename.to_address(name))
+            return self._respond(query, records) if records else None
         return None
 
     def _respond(self, query: dns.message.Message, records: Records | None) -> dns.message.Message:
@@ -129,15 +131,15 @@ class ClusterNames:
                     targets = [(number, name) for key, number in named if key == wanted]
                 return [("SRV", f"0 100 {number} {target}") for number, target in targets] or None
             case [host]:
-                return [("A", address) for found, address, _ in endpoints if found == host] or None
+                return [("A", address) for hostname, address, _ in endpoints if hostname == host] or None
         return None
 
     def _endpoints(self, service: Object) -> Iterator[tuple[str, str, dict[tuple[str, str], int]]]:
         """Yields the host name, address and named ports of each ready endpoint. The default host name is the address."""
-        for found in self._slices.store.by_index(BY_SERVICE, key_of(service)):
-            ports = {_port_key(port): port["port"] for port in found.get("ports") or () if port.get("name")}
-            for endpoint in found.get("endpoints") or ():
-                if is_endpoint_ready(endpoint) and found["addressType"] == "IPv4":
+        for endpoint_slice in self._slices.store.by_index(BY_SERVICE, key_of(service)):
+            ports = {_port_key(port): port["port"] for port in endpoint_slice.get("ports") or () if port.get("name")}
+            for endpoint in endpoint_slice.get("endpoints") or ():
+                if is_endpoint_ready(endpoint) and endpoint_slice["addressType"] == "IPv4":
                     address = endpoint["addresses"][0]
                     yield endpoint.get("hostname") or address.replace(".", "-"), address, ports
 
@@ -147,8 +149,8 @@ class ClusterNames:
 
     def _find_by_address(self, address: str) -> Records:
         names = [self._name_of(service) for service in self._services.store.by_index(BY_ADDRESS, address)]
-        for found in self._slices.store.by_index(BY_ADDRESS, address):
-            service = self._services.store.find(service_key_of(found))
+        for endpoint_slice in self._slices.store.by_index(BY_ADDRESS, address):
+            service = self._services.store.find(service_key_of(endpoint_slice))
             if service is not None and is_headless(service["spec"]):
                 hosts = [host for host, known, _ in self._endpoints(service) if known == address]
                 names += [f"{host}.{self._name_of(service)}" for host in hosts]

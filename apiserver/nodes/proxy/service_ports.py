@@ -46,7 +46,7 @@ def read_service(service: Object, slices: Sequence[Object]) -> list[ServicePort]
     if cluster_address == "None" or ":" in cluster_address or spec.get("type") == "ExternalName":
         return []
     ingress = ((service.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ()
-    balancers = [each["ip"] for each in ingress if each.get("ip") and each.get("ipMode") != "Proxy"]
+    balancers = [entry["ip"] for entry in ingress if entry.get("ip") and entry.get("ipMode") != "Proxy"]
     addresses = (cluster_address, *(spec.get("externalIPs") or ()), *balancers)
     affinity = (spec.get("sessionAffinityConfig") or {}).get("clientIP") or {}
     affinity_s = (
@@ -79,11 +79,11 @@ def choose_endpoints(slices: Iterable[Object], port_name: str, protocol: str) ->
         ]
         for endpoint in endpoint_slice.get("endpoints") or ():
             conditions = endpoint.get("conditions") or {}
-            found = {(endpoint["addresses"][0], number) for number in numbers}
+            targets = {(endpoint["addresses"][0], number) for number in numbers}
             if is_endpoint_ready(endpoint):
-                ready |= found
+                ready |= targets
             elif conditions.get("serving") and conditions.get("terminating"):
-                terminating |= found
+                terminating |= targets
     return tuple(sorted(ready or terminating))
 
 

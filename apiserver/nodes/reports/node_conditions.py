@@ -25,8 +25,8 @@ def kubelet_version() -> str:
 
 def is_healthy(status: Object) -> bool:
     """Returns whether a Node's status has the conditions that a healthy kubelet reports."""
-    found = {each["type"]: each.get("status") for each in status.get("conditions") or ()}
-    return all(found.get(type) == value for type, value, _, _ in (*_HEALTHY, _READY))
+    by_type = {condition["type"]: condition.get("status") for condition in status.get("conditions") or ()}
+    return all(by_type.get(type) == value for type, value, _, _ in (*_HEALTHY, _READY))
 
 
 def build_node_conditions(now_s: float, problems: Sequence[str] = ()) -> list[Object]:

@@ -73,12 +73,12 @@ def is_stale(pod: Object) -> bool:
     if status.get("observedGeneration", 0) != pod["metadata"].get("generation", 0):
         return True
     containers = [*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())]
-    are_ready = all(each["ready"] for each in containers)
+    are_ready = all(container["ready"] for container in containers)
     if is_condition_true(pod, "ContainersReady") != are_ready:
         return True
     if not are_ready:
         return is_condition_true(pod, "Ready")
-    reported = {each["type"]: each for each in status.get("conditions") or ()}.get("Ready") or {}
+    reported = {condition["type"]: condition for condition in status.get("conditions") or ()}.get("Ready") or {}
     ready = readiness_of(pod)
     return (reported.get("status"), reported.get("message") or "") != (ready.status, ready.message)
 
@@ -97,7 +97,11 @@ def is_overwritten(pod: Object, reported: Object) -> bool:
 
 
 def _owned_fields(status: Object) -> Object:
-    conditions = {each["type"]: each for each in status.get("conditions") or () if each["type"] in _OWN_CONDITIONS}
+    conditions = {
+        condition["type"]: condition
+        for condition in status.get("conditions") or ()
+        if condition["type"] in _OWN_CONDITIONS
+    }
     return {name: status.get(name) for name in _OWN_FIELDS} | conditions
 
 
@@ -160,9 +164,9 @@ def _condition(type: str, state: ConditionStatus, now: str, generation: int) -> 
 
 def is_reported(status: Object, stored: Object) -> bool:
     """Returns whether the stored status contains `status`. Other clients may have added fields and conditions."""
-    known = {each["type"]: each for each in stored.get("conditions") or ()}
+    known = {condition["type"]: condition for condition in stored.get("conditions") or ()}
     conditions = status.get("conditions") or ()
-    return all(known.get(each["type"]) == each for each in conditions) and all(
+    return all(known.get(condition["type"]) == condition for condition in conditions) and all(
         stored.get(name) == value for name, value in status.items() if name != "conditions"
     )
 
@@ -175,11 +179,11 @@ def build_status_patch(status: Object, before: Object | None) -> Object:
     """
     wanted = status.get("conditions") or []
     if before is None:
-        types = [*(each["type"] for each in wanted), *RESIZE_CONDITIONS]
+        types = [*(condition["type"] for condition in wanted), *RESIZE_CONDITIONS]
         before = {"conditions": [{"type": type, "reason": "", "message": ""} for type in types]}
         # A merge would keep the addresses that other clients have written.
         status = status | {name: [{"$patch": "replace"}, *status[name]] for name in _ADDRESS_LISTS if name in status}
-    known = {each["type"]: each for each in before.get("conditions") or ()}
-    conditions = [{**dict.fromkeys(known.pop(each["type"], ())), **each} for each in wanted]
+    known = {condition["type"]: condition for condition in before.get("conditions") or ()}
+    conditions = [{**dict.fromkeys(known.pop(condition["type"], ())), **condition} for condition in wanted]
     removals = [{"$patch": "delete", "type": type} for type in RESIZE_CONDITIONS if type in known]
     return {**status, "conditions": conditions + removals}

@@ -44,7 +44,7 @@ class Resizing:
     __slots__ = ("_is_in_progress", "_pending", "error", "rejection")
 
     def __init__(self, pod: Object) -> None:
-        known = {each["type"]: each for each in (pod.get("status") or {}).get("conditions") or ()}
+        known = {condition["type"]: condition for condition in (pod.get("status") or {}).get("conditions") or ()}
         pending = known.get(RESIZE_PENDING)
         self.rejection: ResizeRejection | None = None
         self.error = ""
@@ -135,14 +135,21 @@ def resize_rank(pod: Object) -> tuple[bool, int, bool, str]:
     status, spec = pod.get("status") or {}, pod["spec"]
     desired, current = pod_requests(spec), pod_requests(allocated_spec(pod))
     grows = any(amount > current.get(name, 0) for name, amount in desired.items())
-    since = [each["lastTransitionTime"] for each in status.get("conditions") or () if each["type"] == RESIZE_PENDING]
+    since = [
+        condition["lastTransitionTime"]
+        for condition in status.get("conditions") or ()
+        if condition["type"] == RESIZE_PENDING
+    ]
     return grows, -(spec.get("priority") or 0), qos_class(spec) != "Guaranteed", since[0] if since else "9"
 
 
 def _message(title: str, pod: Object, error: str = "") -> str:
     """Formats an event message: the title, followed by the resources of the pod's containers as JSON."""
     summary: Object = {
-        field: [{"name": each["name"], "resources": each.get("resources") or {}} for each in pod["spec"][field]]
+        field: [
+            {"name": container["name"], "resources": container.get("resources") or {}}
+            for container in pod["spec"][field]
+        ]
         for field in ("initContainers", "containers")
         if pod["spec"].get(field)
     }

@@ -19,9 +19,9 @@ def architecture() -> str:
 def read_resolver() -> DnsConfig:
     """Returns the settings in /etc/resolv.conf, which are empty if there is no such file."""
     path = Path("/etc/resolv.conf")
-    found: dict[str, list[str]] = {"nameserver": [], "search": [], "options": []}
+    settings: dict[str, list[str]] = {"nameserver": [], "search": [], "options": []}
     lines = path.read_text().splitlines() if path.exists() else []
     for words in map(str.split, lines):
-        if words and words[0] in found:
-            found[words[0]] += words[1:]
-    return DnsConfig(found["nameserver"], found["search"], found["options"])
+        if words and words[0] in settings:
+            settings[words[0]] += words[1:]
+    return DnsConfig(settings["nameserver"], settings["search"], settings["options"])

@@ -114,12 +114,14 @@ def find_behaviors(pod: Object, rules: Iterable[ScopedOverride], done: Container
     """
     spec = pod["spec"]
     unknown = ENDLESS if (spec.get("restartPolicy") or "Always") == "Always" else QUICK_EXIT
-    behaviors = {each["name"]: _behavior_of(each, unknown) for each in spec["containers"]}
+    behaviors = {container["name"]: _behavior_of(container, unknown) for container in spec["containers"]}
     main = tuple(behaviors)
-    for each in spec.get("initContainers") or ():
-        behaviors[each["name"]] = _behavior_of(each, ENDLESS if each.get("restartPolicy") == "Always" else SUCCESS)
-    for each in spec.get("ephemeralContainers") or ():
-        behaviors[each["name"]] = _behavior_of(each, ENDLESS)
+    for container in spec.get("initContainers") or ():
+        behaviors[container["name"]] = _behavior_of(
+            container, ENDLESS if container.get("restartPolicy") == "Always" else SUCCESS
+        )
+    for container in spec.get("ephemeralContainers") or ():
+        behaviors[container["name"]] = _behavior_of(container, ENDLESS)
     annotations = pod["metadata"].get("annotations")
     if annotations and any(name.startswith(PREFIX) for name in annotations):
         behaviors |= {name: _apply_annotations(pod, behaviors[name], is_server=unknown is ENDLESS) for name in main}

@@ -73,7 +73,7 @@ def _exit_of(words: tuple[str, ...]) -> Exit | None:
         return Exit(0.0, int(arguments[0]) & 255) if is_code else None
     if binary == "sleep":
         return _sleep(arguments)
-    if binary == "tail" and any(each.startswith(("-f", "-F", "--follow")) for each in arguments):
+    if binary == "tail" and any(argument.startswith(("-f", "-F", "--follow")) for argument in arguments):
         return ENDLESS
     if binary in _SHELLS and len(arguments) > 1 and re.fullmatch(r"-[a-z]*c", arguments[0]):
         return _run_script(arguments[1])
@@ -82,11 +82,11 @@ def _exit_of(words: tuple[str, ...]) -> Exit | None:
 
 def _sleep(arguments: Sequence[str]) -> Exit | None:
     total_s = 0.0
-    for each in arguments:
-        found = _DURATION.fullmatch(each)
-        if found is None:
-            return ENDLESS if each in ("infinity", "inf") else None
-        total_s += float(found[1]) * _UNITS[found[2]]
+    for argument in arguments:
+        match = _DURATION.fullmatch(argument)
+        if match is None:
+            return ENDLESS if argument in ("infinity", "inf") else None
+        total_s += float(match[1]) * _UNITS[match[2]]
     return Exit(total_s) if arguments else None
 
 

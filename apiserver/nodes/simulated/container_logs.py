@@ -188,8 +188,10 @@ def _container_names(pod: Object) -> list[str]:
 
 def _find_status(pod: Object, container: str) -> Object | None:
     status = pod.get("status") or {}
-    known = [each for field in CONTAINER_FIELDS for each in status.get(f"{field[:-1]}Statuses") or ()]
-    return next((each for each in known if each["name"] == container), None)
+    known = [
+        container_status for field in CONTAINER_FIELDS for container_status in status.get(f"{field[:-1]}Statuses") or ()
+    ]
+    return next((container_status for container_status in known if container_status["name"] == container), None)
 
 
 def _log_from_annotations(pod: Object, container: str) -> str:

@@ -71,22 +71,26 @@ class DeviceDriver:
     async def _initialize(self, classes: Objects) -> None:
         """Lists the slices of an earlier run and publishes the DeviceClasses, once for all nodes."""
         if not self._is_read:
-            for each in (await self._client.list_all(SLICES))[0]:
-                name, spec = each["metadata"]["name"], each["spec"]
+            for resource_slice in (await self._client.list_all(SLICES))[0]:
+                name, spec = resource_slice["metadata"]["name"], resource_slice["spec"]
                 key = spec["driver"], spec["pool"]["name"]
-                self._stored.setdefault(key, {})[name] = each
+                self._stored.setdefault(key, {})[name] = resource_slice
                 if name.startswith(f"{key[1]}-{key[0]}-"):
-                    self._published[name] = each["metadata"]["uid"], key
+                    self._published[name] = resource_slice["metadata"]["uid"], key
                 if key[1] == spec.get("nodeName") and name == f"{key[1]}-{key[0]}-0":
                     self._earlier.setdefault(key[1], set()).add(key)
             self._is_read = True
             if self._informers is not None:
                 self._informers.informer(SLICES, metadata_only=True).add_handler(on_delete=self._slice_deleted)
-        for each in classes:
-            name = each["metadata"]["name"]
+        for resource_slice in classes:
+            name = resource_slice["metadata"]["name"]
             if name not in self._classes:
-                metadata = {field: each["metadata"][field] for field in COPIED_METADATA if field in each["metadata"]}
-                await self._write(CLASSES, {**each, "metadata": metadata})
+                metadata = {
+                    field: resource_slice["metadata"][field]
+                    for field in COPIED_METADATA
+                    if field in resource_slice["metadata"]
+                }
+                await self._write(CLASSES, {**resource_slice, "metadata": metadata})
                 self._classes.add(name)
 
     def _slice_deleted(self, slice: Object) -> None:
@@ -110,7 +114,9 @@ class DeviceDriver:
         driver, pool = key
         before = self._stored.get(key, {})
         names = [f"{pool}-{driver}-{number}" for number in range(len(specs))]
-        generation = max((each["spec"]["pool"]["generation"] for each in before.values()), default=1)
+        generation = max(
+            (resource_slice["spec"]["pool"]["generation"] for resource_slice in before.values()), default=1
+        )
         if before and [*map(_devices_of, specs)] != [
             _devices_of((before.get(name) or {}).get("spec")) for name in names
         ]:
@@ -120,16 +126,16 @@ class DeviceDriver:
             name: {"metadata": metadata, "spec": {**spec, "pool": counted}}
             for name, spec in zip(names, specs, strict=True)
         }
-        for name, each in wanted.items():
-            if name not in before or not _contains(before[name], each):
-                metadata = {"name": name, **each["metadata"]}
+        for name, resource_slice in wanted.items():
+            if name not in before or not _contains(before[name], resource_slice):
+                metadata = {"name": name, **resource_slice["metadata"]}
                 written = await self._write(
-                    SLICES, {"apiVersion": RESOURCE_V1, "kind": "ResourceSlice", **each, "metadata": metadata}
+                    SLICES, {"apiVersion": RESOURCE_V1, "kind": "ResourceSlice", **resource_slice, "metadata": metadata}
                 )
                 self._published[name] = written["metadata"]["uid"], key
         for name in before.keys() - wanted.keys():
             await self._delete(name)
-        self._stored[key] = {name: each for name, each in wanted.items() if name in self._published}
+        self._stored[key] = {name: resource_slice for name, resource_slice in wanted.items() if name in self._published}
 
     async def _delete(self, name: str) -> None:
         self._published.pop(name, None)

@@ -156,7 +156,7 @@ def _partitionable_gpus(model: Gpu, node: str, index: int) -> Objects:
     counters = [{"name": f"gpu-{gpu}-counter-set", "counters": _all_counters(model)} for gpu in range(GPUS)]
     devices = [_with_partitions(model, node, number) for number in range(GPUS)]
     slices = [
-        _slice(GPU_DRIVER, devices=[each for gpu in devices[first : first + GPUS_PER_SLICE] for each in gpu])
+        _slice(GPU_DRIVER, devices=[device for gpu in devices[first : first + GPUS_PER_SLICE] for device in gpu])
         for first in range(0, GPUS, GPUS_PER_SLICE)
     ]
     return [_gpu_node(model, index), *_gpu_classes(), _slice(GPU_DRIVER, sharedCounters=counters), *slices]

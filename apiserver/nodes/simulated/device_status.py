@@ -80,8 +80,10 @@ class DeviceStatus:
         for device in claim_devices(claim):
             is_healthy = self._is_healthy(device)
             wanted = device.get("bindingConditions" if is_healthy else "bindingFailureConditions") or ()
-            found = _entry_of(claim, device)
-            if device.get("bindingConditions") and {*wanted} - {each["type"] for each in found.get("conditions") or ()}:
+            entry = _entry_of(claim, device)
+            if device.get("bindingConditions") and {*wanted} - {
+                condition["type"] for condition in entry.get("conditions") or ()
+            }:
                 reason = "Prepared" if is_healthy else "Unhealthy"
                 self._tasks.start(self._write(claim, device, dict.fromkeys(wanted, "True"), reason, ""))
 
@@ -117,10 +119,10 @@ class DeviceStatus:
     async def _set(self, metadata: Object, device: Object, conditions: Objects) -> None:
         """Replaces the conditions of the same types in the ResourceClaim with this `metadata`."""
         claim = await self._client.get(CLAIMS, metadata["name"], metadata["namespace"])
-        entry, types = _entry_of(claim, device), {each["type"] for each in conditions}
-        kept = [each for each in entry.get("conditions") or () if each["type"] not in types]
+        entry, types = _entry_of(claim, device), {condition["type"] for condition in conditions}
+        kept = [condition for condition in entry.get("conditions") or () if condition["type"] not in types]
         status = claim.get("status") or {}
-        others = [each for each in status.get("devices") or () if each != entry]
+        others = [other for other in status.get("devices") or () if other != entry]
         devices = [*others, {**entry, "conditions": [*kept, *conditions]}]
         await self._client.update_status(CLAIMS, {**claim, "status": {**status, "devices": devices}})
 
@@ -128,7 +130,7 @@ class DeviceStatus:
 def _entry_of(claim: Object, device: Object) -> Object:
     """Returns the device's entry in status.devices, or a new one if there is none."""
     key = {field: device[field] for field in KEY if field in device}
-    for each in (claim.get("status") or {}).get("devices") or ():
-        if {field: each[field] for field in KEY if field in each} == key:
-            return dict(each)
+    for entry in (claim.get("status") or {}).get("devices") or ():
+        if {field: entry[field] for field in KEY if field in entry} == key:
+            return dict(entry)
     return key

@@ -42,11 +42,11 @@ class DeviceSource:
         self._objects: Objects = []
         self._first = ""
         is_one = isinstance(devices, str | Path | Mapping) or is_model(devices)
-        for each in devices if isinstance(devices, Iterable) and not is_one else [devices]:
-            if isinstance(each, str) and each in PRESETS:
-                self._presets.append(PRESETS[each])
+        for source in devices if isinstance(devices, Iterable) and not is_one else [devices]:
+            if isinstance(source, str) and source in PRESETS:
+                self._presets.append(PRESETS[source])
             else:
-                self._objects += _load(each)
+                self._objects += _load(source)
         node_names = dict.fromkeys(map(_node_of, self._objects))
         self._real_nodes = [name for name in node_names if name and not _SIMULATED.fullmatch(name)]
 
@@ -91,8 +91,10 @@ def _check(obj: Object) -> None:
         if not isinstance(spec, Mapping) or not spec.get("driver"):
             raise ManifestError("devices: a ResourceSlice needs spec.driver")
         for field in ("devices", "sharedCounters"):
-            found = spec.get(field) or []
-            if not isinstance(found, list) or not all(isinstance(each, Mapping) and "name" in each for each in found):
+            entries = spec.get(field) or []
+            if not isinstance(entries, list) or not all(
+                isinstance(entry, Mapping) and "name" in entry for entry in entries
+            ):
                 raise ManifestError(f"devices: spec.{field} of a ResourceSlice must be a list of objects with a name")
 
 
@@ -134,13 +136,13 @@ class NodeDevices:
             by_kind[obj["kind"]].append(obj)
         self.labels: dict[str, str] = {}
         self.capacity: dict[str, str] = {}
-        for each in by_kind["Node"]:
-            labels = (each.get("metadata") or {}).get("labels") or {}
+        for template in by_kind["Node"]:
+            labels = (template.get("metadata") or {}).get("labels") or {}
             self.labels |= {key: value for key, value in labels.items() if key != HOSTNAME}
-            self.capacity |= (each.get("status") or {}).get("capacity") or {}
+            self.capacity |= (template.get("status") or {}).get("capacity") or {}
         self.classes = by_kind["DeviceClass"]
         self._node = node
-        self._specs = [_with_node_and_pool(each["spec"], node) for each in by_kind["ResourceSlice"]]
+        self._specs = [_with_node_and_pool(resource_slice["spec"], node) for resource_slice in by_kind["ResourceSlice"]]
         self._taints: dict[Key, Object] = {}
         self._removed: set[Key] = set()
         self._health: dict[str, Object] = {}
@@ -157,19 +159,19 @@ class NodeDevices:
 
     def slices(self) -> Objects:
         """Returns the current specs of the ResourceSlices. Their `pool` has only a name."""
-        return [self._current_spec(each) for each in self._specs]
+        return [self._current_spec(spec) for spec in self._specs]
 
     def find(self, name: str, driver: str = "") -> Key:
         """Returns the key of the named device. Raises ValueError if it is unknown or ambiguous."""
         keys = [_key(spec, device) for spec in self._specs for device in spec.get("devices") or ()]
-        found = [key for key in keys if key.name == name and driver in ("", key.driver)]
-        if not found:
+        matching = [key for key in keys if key.name == name and driver in ("", key.driver)]
+        if not matching:
             names = ", ".join([key.name for key in keys][:MAX_NAMED]) or "none"
             raise ValueError(f"{self._node} has no device {name!r}; there are: {names}")
-        if len(found) > 1:
-            drivers = ", ".join(key.driver for key in found)
+        if len(matching) > 1:
+            drivers = ", ".join(key.driver for key in matching)
             raise ValueError(f"{self._node} has several devices named {name!r}; specify the driver: {drivers}")
-        return found[0]
+        return matching[0]
 
     def with_partitions(self, key: Key) -> frozenset[Key]:
         """Returns the device and its partitions.
@@ -177,13 +179,17 @@ class NodeDevices:
         A partitionable device consumes a whole counter set. Its partitions are the devices that consume shares of that
         set.
         """
-        counters = {each["name"]: each["counters"] for spec in self._specs for each in spec.get("sharedCounters") or ()}
+        counters = {
+            counter_set["name"]: counter_set["counters"]
+            for spec in self._specs
+            for counter_set in spec.get("sharedCounters") or ()
+        }
         consumed = {
-            _key(spec, device): {each["counterSet"]: each["counters"] for each in device.get("consumesCounters") or ()}
+            _key(spec, device): {used["counterSet"]: used["counters"] for used in device.get("consumesCounters") or ()}
             for spec in self._specs if spec["driver"] == key.driver for device in spec.get("devices") or ()
         }  # fmt: skip
         whole = {name for name, quantities in consumed[key].items() if quantities == counters.get(name)}
-        return frozenset([key, *(each for each, sets in consumed.items() if whole & sets.keys())])
+        return frozenset([key, *(other for other, sets in consumed.items() if whole & sets.keys())])
 
     def taint(self, keys: Iterable[Key], taint: Object) -> None:
         """Adds a taint to devices. It replaces one that was added before."""
@@ -208,16 +214,18 @@ class NodeDevices:
 
     def with_health(self, containers: Objects) -> Objects:
         """Returns a pod's containerStatuses with the current health of their devices."""
-        if not any("allocatedResourcesStatus" in each for each in containers):
+        if not any("allocatedResourcesStatus" in container for container in containers):
             return containers
         return [
             {
-                **each,
-                "allocatedResourcesStatus": [self._add_health(status) for status in each["allocatedResourcesStatus"]],
+                **container,
+                "allocatedResourcesStatus": [
+                    self._add_health(status) for status in container["allocatedResourcesStatus"]
+                ],
             }
-            if "allocatedResourcesStatus" in each
-            else each
-            for each in containers
+            if "allocatedResourcesStatus" in container
+            else container
+            for container in containers
         ]
 
     def _add_health(self, status: Object) -> Object:

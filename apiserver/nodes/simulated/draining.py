@@ -28,8 +28,8 @@ async def drain(client: Client, node: str, *, force: bool, timeout_s: float) -> 
     remaining pods, and why they were not evicted.
     """
     await cordon(client, node, is_cordoned=True)
-    found, _ = await client.list_all("pods", field_selector=f"spec.nodeName={node}")
-    pods = [pod for pod in found if not _is_ignored(pod)]
+    on_node, _ = await client.list_all("pods", field_selector=f"spec.nodeName={node}")
+    pods = [pod for pod in on_node if not _is_ignored(pod)]
     unmanaged = [key_of(pod) for pod in pods if controller_of(pod) is None and not is_finished(pod)]
     if unmanaged and not force:
         names = ", ".join(unmanaged)

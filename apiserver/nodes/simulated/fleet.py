@@ -250,7 +250,7 @@ class Fleet:
             self._pod_changed(pod)
 
     def _node_updated(self, old: Object, node: Object) -> None:
-        before, now = ((each.get("status") or {}).get("allocatable") for each in (old, node))
+        before, now = ((version.get("status") or {}).get("allocatable") for version in (old, node))
         if before != now:
             self._sizes.retry(node["metadata"]["name"])
 
@@ -328,7 +328,7 @@ class Fleet:
 def _takes_precedence(other: Object, pod: Object) -> bool:
     if other["metadata"]["uid"] == pod["metadata"]["uid"] or is_finished(other):
         return False
-    first, second = ((each["metadata"]["creationTimestamp"], each["metadata"]["uid"]) for each in (other, pod))
+    first, second = ((rival["metadata"]["creationTimestamp"], rival["metadata"]["uid"]) for rival in (other, pod))
     return (other.get("status") or {}).get("phase") == "Running" or first < second
 
 

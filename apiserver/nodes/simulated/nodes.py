@@ -167,15 +167,15 @@ class SimulatedNodes:
     def node_specs(self) -> list[NodeSpec]:
         """Returns the specs of the nodes with their current devices, for `replace` in another fleet."""
         return [
-            NodeSpec(each.name, each.index, each.labels, each.capacity, copy(each.devices))
-            for each in self._nodes.values()
+            NodeSpec(node.name, node.index, node.labels, node.capacity, copy(node.devices))
+            for node in self._nodes.values()
         ]
 
     def replace(self, node_specs: Iterable[NodeSpec]) -> None:
         """Replaces the initial nodes with these, before they are registered."""
         self._nodes.clear()
-        for each in node_specs:
-            self._add(replace(each, devices=copy(each.devices)))
+        for spec in node_specs:
+            self._add(replace(spec, devices=copy(spec.devices)))
 
     def find_present(self, name: str) -> SimulatedNode | None:
         """Returns the node if it belongs to the fleet and its Node object exists, or else None."""
@@ -215,7 +215,7 @@ class SimulatedNodes:
         if self.find_present(name) is not None:
             raise ValueError(f"node {name!r} already exists")
         known = self._nodes.get(name)
-        index = known.index if known is not None else 1 + max((each.index for each in self._nodes.values()), default=-1)
+        index = known.index if known is not None else 1 + max((node.index for node in self._nodes.values()), default=-1)
         await self._register(self._add(self._build_spec(name, index, labels, capacity)))
 
     async def register_if_deleted(self, name: str) -> None:

@@ -76,7 +76,7 @@ class SimulatedPods:
 
         return {
             (pod["metadata"]["namespace"], pod["metadata"]["name"]): {
-                each["name"]: measure(pod, each) for each in pod["spec"]["containers"]
+                container["name"]: measure(pod, container) for container in pod["spec"]["containers"]
             }
             for pod in running
         }

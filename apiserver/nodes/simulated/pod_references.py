@@ -52,8 +52,8 @@ class PodReferenceChecker:
         """Returns whether the container's environment refers to other objects, or its mounts use subPathExpr."""
         return (
             bool(container.get("envFrom"))
-            or any("valueFrom" in each for each in container.get("env") or ())
-            or any("subPathExpr" in each for each in container.get("volumeMounts") or ())
+            or any("valueFrom" in variable for variable in container.get("env") or ())
+            or any("subPathExpr" in mount for mount in container.get("volumeMounts") or ())
         )
 
     async def check_env_references(self, pod: Object, container: Object, on_change: Callable[[], object]) -> None:
@@ -61,9 +61,9 @@ class PodReferenceChecker:
 
         Raises RuntimeFailure if an object is missing, and calls `on_change` when it appears.
         """
-        mounts = [each for each in container.get("volumeMounts") or () if "subPathExpr" in each]
+        mounts = [mount for mount in container.get("volumeMounts") or () if "subPathExpr" in mount]
         services = (await self._client.list_all("services"))[0] if mounts else ()
-        env = [_stub_file_key_ref(each) for each in container.get("env") or ()]
+        env = [_stub_file_key_ref(variable) for variable in container.get("env") or ()]
         find = self._finder(pod, on_change)
         variables = await build_environment(_downward_source(pod), {**container, "env": env}, services, find)
         for mount in mounts:
@@ -75,7 +75,7 @@ class PodReferenceChecker:
         """Returns whether the pod has devices, or volumes whose contents come from other objects."""
         if pod["spec"].get("resourceClaims") or "extendedResourceClaimStatus" in (pod.get("status") or {}):
             return True
-        return any(_is_checked(each) for each in pod["spec"].get("volumes") or ())
+        return any(_is_checked(volume) for volume in pod["spec"].get("volumes") or ())
 
     async def check_volumes(
         self, pod: Object, node: SimulatedNode, on_change: Callable[[], object]
@@ -111,20 +111,24 @@ class PodReferenceChecker:
             async for name, claim in read_claims(pod, partial(self._client.get, CLAIMS)):
                 devices[name] = claim_devices(claim)
                 for driver in {device["driver"] for device in devices[name]} - node.devices.drivers:
-                    found, _ = await self._client.list_all(SLICES, field_selector=f"spec.driver={driver}")
-                    if not found:
+                    slices, _ = await self._client.list_all(SLICES, field_selector=f"spec.driver={driver}")
+                    if not slices:
                         raise ClaimRejectedError(f"DRA driver {driver} is not registered")
         except ClaimRejectedError as rejection:
             message = f"Failed to prepare dynamic resources: prepare dynamic resources: {rejection}"
             raise RuntimeFailure("FailedPrepareDynamicResources", message) from None
-        return {each["name"]: _describe(each, devices) for each in pod["spec"]["containers"]} if devices else {}
+        return (
+            {container["name"]: _describe(container, devices) for container in pod["spec"]["containers"]}
+            if devices
+            else {}
+        )
 
     def _finder(self, pod: Object, on_change: Callable[[], object]) -> Find:
         uid = pod["metadata"]["uid"]
 
         async def find(resource: str, namespace: str, name: str) -> Object | None:
-            found = await self._sources.find(resource, namespace, name)
-            return found or await self._sources.get_and_watch(uid, on_change, resource, namespace, name)
+            cached = await self._sources.find(resource, namespace, name)
+            return cached or await self._sources.get_and_watch(uid, on_change, resource, namespace, name)
 
         return find
 

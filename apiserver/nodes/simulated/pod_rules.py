@@ -365,7 +365,7 @@ def _validate_exit_code(exit_code: int) -> int:
 
 
 def _names(spec: Object) -> list[str]:
-    return [each["name"] for field in ("initContainers", "containers") for each in spec.get(field) or ()]
+    return [container["name"] for field in ("initContainers", "containers") for container in spec.get(field) or ()]
 
 
 def add_rules(file: Path, select: Callable[..., PodSelection]) -> None:

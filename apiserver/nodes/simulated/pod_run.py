@@ -152,7 +152,11 @@ class PodRun:
         self._sandboxes = [
             Sandbox(uid, metadata["name"], metadata["namespace"], uid, address, True, self.state_machine.started_s)
         ]
-        known = {each["name"]: each for field in STATUS_FIELDS for each in status.get(field) or ()}
+        known = {
+            container_status["name"]: container_status
+            for field in STATUS_FIELDS
+            for container_status in status.get(field) or ()
+        }
         for tracker in self.state_machine.trackers.values():
             if tracker.current is not None:
                 image, image_id = known[tracker.name].get("image", ""), known[tracker.name].get("imageID", "")
@@ -161,7 +165,9 @@ class PodRun:
                 if container.state == "running" and not known[tracker.name]["ready"]:
                     self._unready.add(tracker.name)
         self._devices = {
-            name: each["allocatedResourcesStatus"] for name, each in known.items() if "allocatedResourcesStatus" in each
+            name: container_status["allocatedResourcesStatus"]
+            for name, container_status in known.items()
+            if "allocatedResourcesStatus" in container_status
         }
         self.state_machine.has_volumes = True
         self._report_containers(self._context.clock.now_s())
@@ -244,7 +250,7 @@ class PodRun:
     @property
     def _start_delay_s(self) -> float:
         """How long the pod waits before its containers are created; inf while a rule holds them."""
-        return max(each.start_s for each in self._behaviors.values())
+        return max(behavior.start_s for behavior in self._behaviors.values())
 
     def _advance(self, now_s: float) -> bool:
         """Runs the next step. Returns whether there was one."""
@@ -253,8 +259,8 @@ class PodRun:
         for name, tracker in machine.trackers.items():
             if not tracker.image and self._behaviors[name].pull_failure is None:
                 tracker.image = f"{RUNTIME}://{tracker.spec.get('image', '')}"
-        hooks = [each for each in self._hooks if each[0] <= now_s]
-        self._hooks = [each for each in self._hooks if each[0] > now_s]
+        hooks = [hook for hook in self._hooks if hook[0] <= now_s]
+        self._hooks = [hook for hook in self._hooks if hook[0] > now_s]
         for _, action, result in hooks:
             machine.finish(action, now_s, result)
         if self._mount is not None and (machine.is_deleted or now_s >= machine.started_s + self._start_delay_s):
@@ -273,7 +279,7 @@ class PodRun:
         self._timers = []
         due = list(self._due(now_s))
         for is_routine, clock in ((False, self._context.clock), (True, self._context.clock.routine)):
-            first_s = min((each.at_s for each in due if each.is_routine == is_routine), default=inf)
+            first_s = min((deadline.at_s for deadline in due if deadline.is_routine == is_routine), default=inf)
             if first_s < inf:
                 self._timers.append(clock.call_later(first_s - now_s, self.settle))
 
@@ -308,8 +314,8 @@ class PodRun:
 
     def _exit_containers(self, now_s: float) -> bool:
         """Marks the containers whose exit time has come as exited. Returns whether there were any."""
-        running = [each for each in self._containers.values() if each.state == "running"]
-        exited = [(each, *end[1:]) for each in running if (end := self._exit_of(each))[0] <= now_s]
+        running = [container for container in self._containers.values() if container.state == "running"]
+        exited = [(container, *end[1:]) for container in running if (end := self._exit_of(container))[0] <= now_s]
         message = annotation_of(self.state_machine.pod, TERMINATION_MESSAGE) if exited else ""
         for container, exit_code, reason in exited:
             self._containers[container.id] = container._replace(
@@ -321,7 +327,7 @@ class PodRun:
         if exited:
             self._behaviors = self._find_behaviors(self.state_machine.pod)
             self._report_containers(now_s)
-            if any(self.state_machine.trackers[each.name].may_start for each, _, _ in exited):
+            if any(self.state_machine.trackers[container.name].may_start for container, _, _ in exited):
                 self._restart_not_before_s = now_s + EXIT_VISIBLE_S
         return bool(exited)
 
@@ -331,7 +337,7 @@ class PodRun:
         for name, tracker in self.state_machine.trackers.items():
             if tracker.is_running:
                 is_ready = self._behaviors[name].is_ready
-                if is_ready and any(_find_unknown_port(tracker.spec, each.kind) for each in tracker.probes):
+                if is_ready and any(_find_unknown_port(tracker.spec, probe.kind) for probe in tracker.probes):
                     continue  # The state machine runs the probe and gets the error.
                 tracker.set_probe_results(is_ready=is_ready)
                 if not is_ready and name not in self._unready:
@@ -372,7 +378,8 @@ class PodRun:
                 return
             case "stop_sandbox" | "remove_sandbox":
                 self._sandboxes = [
-                    each._replace(is_ready=each.is_ready and each.id != action.id) for each in self._sandboxes
+                    sandbox._replace(is_ready=sandbox.is_ready and sandbox.id != action.id)
+                    for sandbox in self._sandboxes
                 ]
             case "remove_container":
                 del self._containers[action.id]
@@ -489,13 +496,13 @@ class PodRun:
             return written
         status = build_status(self.state_machine, HostInfo(self._node.address, RUNTIME), self._context.clock.now_s())
         if self._devices and "containerStatuses" in status and is_enabled("ResourceHealthStatus"):
-            found = [
-                {**each, "allocatedResourcesStatus": self._devices[each["name"]]}
-                if self._devices.get(each["name"])
-                else each
-                for each in status["containerStatuses"]
+            statuses = [
+                {**container_status, "allocatedResourcesStatus": self._devices[container_status["name"]]}
+                if self._devices.get(container_status["name"])
+                else container_status
+                for container_status in status["containerStatuses"]
             ]
-            status["containerStatuses"] = self._node.devices.with_health(found)
+            status["containerStatuses"] = self._node.devices.with_health(statuses)
         preserve_timestamps(status, written)
         return status
 

@@ -125,12 +125,13 @@ class PodRuns:
         if status.get("phase") != "Running" or is_stale(pod) or spec.get("activeDeadlineSeconds") is not None:
             return False
         behaviors = self._find_behaviors(pod, self._done.get(pod["metadata"]["uid"], ()))
-        containers = [each for field in STATUS_FIELDS[:2] for each in status.get(field) or ()]
+        containers = [container_status for field in STATUS_FIELDS[:2] for container_status in status.get(field) or ()]
         return all(
-            each["ready"] == behaviors[each["name"]].is_ready and behaviors[each["name"]].end.after_s == inf
-            if "running" in each["state"]
-            else "terminated" in each["state"] and each["ready"]
-            for each in containers
+            container_status["ready"] == behaviors[container_status["name"]].is_ready
+            and behaviors[container_status["name"]].end.after_s == inf
+            if "running" in container_status["state"]
+            else "terminated" in container_status["state"] and container_status["ready"]
+            for container_status in containers
         )
 
 

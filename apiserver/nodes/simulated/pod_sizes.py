@@ -48,7 +48,7 @@ class PodSizes:
 
     def _try_admit_resize(self, pod: Object) -> ResizeRejection | None:
         uid, node = pod["metadata"]["uid"], pod["spec"]["nodeName"]
-        others = [each for each in self._pods_on(node) if each["metadata"]["uid"] != uid and not is_finished(each)]
+        others = [other for other in self._pods_on(node) if other["metadata"]["uid"] != uid and not is_finished(other)]
         rejection = find_resize_rejection(pod, map(self._allocated, others), self._allocatable(node))
         self._waiting.pop(uid, None)
         if rejection is None:
@@ -72,11 +72,11 @@ class PodSizes:
         """Retries the deferred resizes on this node."""
         if not self._waiting:
             return
-        waiting = [each for each in self._pods_on(node) if each["metadata"]["uid"] in self._waiting]
-        for each in sorted(waiting, key=resize_rank):
-            before = self._waiting[each["metadata"]["uid"]]
-            if self._try_admit_resize(each) != before:
-                self._resume(each)
+        waiting = [pod for pod in self._pods_on(node) if pod["metadata"]["uid"] in self._waiting]
+        for pod in sorted(waiting, key=resize_rank):
+            before = self._waiting[pod["metadata"]["uid"]]
+            if self._try_admit_resize(pod) != before:
+                self._resume(pod)
 
     def _allocated(self, pod: Object) -> Object:
         return self._granted.get(pod["metadata"]["uid"]) or {**pod, "spec": allocated_spec(pod)}

@@ -20,10 +20,10 @@ _STABILITY = {"": 3, "beta": 2, "alpha": 1}
 
 def version_order(name: str) -> tuple[Any, ...]:
     """Returns the sort key of a version. The preferred version sorts first."""
-    found = _KUBE_LIKE.fullmatch(name)
-    if found is None:
+    match = _KUBE_LIKE.fullmatch(name)
+    if match is None:
         return (1, name)
-    return (0, -_STABILITY[found.group(2) or ""], -int(found.group(1)), -int(found.group(3) or 0))
+    return (0, -_STABILITY[match.group(2) or ""], -int(match.group(1)), -int(match.group(3) or 0))
 
 
 GROUPS = {
@@ -88,13 +88,17 @@ class Catalog:
         for resource in custom_resources:
             if not self.serves(resource.group, resource.version):
                 by_kind.setdefault((resource.group, resource.version, resource.kind), resource)
-        found = {(each.group, each.version, each.plural): each for each in reversed(by_kind.values())}
-        custom = sorted(found.values(), key=lambda each: (each.group, version_order(each.version), each.plural))
+        by_path = {
+            (resource.group, resource.version, resource.plural): resource for resource in reversed(by_kind.values())
+        }
+        custom = sorted(
+            by_path.values(), key=lambda resource: (resource.group, version_order(resource.version), resource.plural)
+        )
         return Catalog((*self._resources, *custom), self.disabled.values())
 
     def without(self, resources: Collection[Resource]) -> Catalog:
         """Returns a catalog in which these resources are disabled."""
-        served = (each for each in self._resources if each not in resources)
+        served = (resource for resource in self._resources if resource not in resources)
         return Catalog(served, (*self.disabled.values(), *resources))
 
     def find(self, group: str, version: str, plural: str) -> Resource | None:
@@ -115,7 +119,12 @@ class Catalog:
         """Returns all resources, or those of a group or group version, ordered by group, version and name."""
         if version is not None:
             return self._by_group_version.get((group or "", version), ())
-        return [each for (name, _), found in self._by_group_version.items() if group in (None, name) for each in found]
+        return [
+            resources
+            for (name, _), resource in self._by_group_version.items()
+            if group in (None, name)
+            for resources in resource
+        ]
 
     def groups(self) -> Sequence[tuple[str, tuple[str, ...]]]:
         """Returns (group, versions) for each group, in Kubernetes' order. The first version is the preferred one."""

@@ -147,11 +147,14 @@ def _problems(unknown: list[str], parsed: Decoded | tuple[str, ...], *, is_custo
         duplicates = parsed.duplicates if isinstance(parsed, Decoded) else parsed
         return [f'duplicate field "{path}"' for path in duplicates] + [f'unknown field "{path}"' for path in unknown]
     key_positions = parsed.key_positions
-    found = [(key_positions.get(path, 0), f'unknown field "{path}"') for path in unknown]
+    problems = [(key_positions.get(path, 0), f'unknown field "{path}"') for path in unknown]
     for path in parsed.duplicates:
-        if not any(path == each or path.startswith((f"{each}.", f"{each}[")) for each in unknown):
-            found.append((key_positions[f"{path} again"], f'duplicate field "{path}"'))
-    return [message for _, message in sorted(found)]
+        if not any(
+            path == unknown_path or path.startswith((f"{unknown_path}.", f"{unknown_path}["))
+            for unknown_path in unknown
+        ):
+            problems.append((key_positions[f"{path} again"], f'duplicate field "{path}"'))
+    return [message for _, message in sorted(problems)]
 
 
 def _decode(

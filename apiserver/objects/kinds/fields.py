@@ -82,7 +82,7 @@ def optional(value: Any, path: str, check: Callable[[str], list[str]]) -> list[C
     return check_all(value, path, check) if value else []
 
 
-def each(items: Iterable[Any] | None, path: str, check: Callable[[Any, str], Causes]) -> list[Cause]:
+def check_each(items: Iterable[Any] | None, path: str, check: Callable[[Any, str], Causes]) -> list[Cause]:
     """Validates each item of a list. check(item, path of the item) returns the item's errors."""
     return [cause for index, item in enumerate(items or ()) for cause in check(item, f"{path}[{index}]")]
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.errors import MAX_CAUSES, Cause, Causes
-from apiserver.objects.kinds.fields import each
+from apiserver.objects.kinds.fields import check_each
 from apiserver.objects.meta import (
     MAX_ANNOTATIONS_BYTES,
     Object,
@@ -68,7 +68,7 @@ class Validator:
         metadata = obj.get("metadata") or {}
         causes = validate_metadata(metadata, check_name, self._namespaced)
         if metadata.get("finalizers") and not self._any_finalizer:
-            causes += each(metadata["finalizers"], "metadata.finalizers", _validate_finalizer_domain)
+            causes += check_each(metadata["finalizers"], "metadata.finalizers", _validate_finalizer_domain)
         return causes
 
 

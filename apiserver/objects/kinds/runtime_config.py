@@ -47,7 +47,7 @@ def _check_key(key: str, catalog: Catalog, features: FeatureSet) -> None:
     if key.count("/") not in (1, 2):
         raise ConfigError(f"runtime-config invalid key {key}")
     group, version, *plural = key.split("/")
-    known = {each.version for each in catalog.resources() if each.group == group}
+    known = {resource.version for resource in catalog.resources() if resource.group == group}
     known.update(find_prereleases(features.version, group))
     if not known:
         raise ConfigError(f"unknown api groups {group}")
@@ -71,7 +71,9 @@ def find_unserved_versions(config: Mapping[str, bool]) -> list[str]:
 def disable_resources(catalog: Catalog, config: Mapping[str, bool], features: FeatureSet) -> Catalog:
     """Returns a catalog that does not serve the resources which the runtime config or a feature gate disables."""
     gated = {plural for name, gate in GATES.items() if not features.enabled[name] for plural in gate.resources.split()}
-    disabled = [each for each in catalog.resources() if each.plural in gated or not _is_enabled(each, config)]
+    disabled = [
+        resource for resource in catalog.resources() if resource.plural in gated or not _is_enabled(resource, config)
+    ]
     return catalog.without(disabled) if disabled else catalog
 
 

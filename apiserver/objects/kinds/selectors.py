@@ -6,7 +6,7 @@ Upstream: apimachinery/pkg/apis/meta/v1/validation, pkg/apis/core/validation.
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes, StatusError
-from apiserver.objects.kinds.fields import dns_subdomain, each, label_name, label_value
+from apiserver.objects.kinds.fields import check_each, dns_subdomain, label_name, label_value
 from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.meta import NOTHING, LabelSelector, Object, forbidden, invalid, label_selector_of, missing
 
@@ -40,7 +40,7 @@ def node_selector(selector: Object, path: str) -> list[Cause]:
     terms = selector.get("nodeSelectorTerms") or ()
     if not terms:
         return [missing(where, "must have at least one node selector term")]
-    return each(terms, where, node_term)
+    return check_each(terms, where, node_term)
 
 
 def node_term(term: Object, path: str, *, any_value: bool = False) -> Causes:
@@ -49,7 +49,7 @@ def node_term(term: Object, path: str, *, any_value: bool = False) -> Causes:
         yield from _validate_expression(
             expression, f"{path}.matchExpressions[{index}]", ("Gt", "Lt"), any_value=any_value
         )
-    yield from each(term.get("matchFields"), f"{path}.matchFields", _validate_node_field)
+    yield from check_each(term.get("matchFields"), f"{path}.matchFields", _validate_node_field)
 
 
 def _validate_expression(

@@ -26,8 +26,8 @@ def _validate(migration: Object) -> list[Cause]:
 
 
 def _is_true(migration: Object, condition_type: str) -> bool:
-    found = nested(migration, "status").get("conditions") or ()
-    return any((each.get("type"), each.get("status")) == (condition_type, "True") for each in found)
+    reported = nested(migration, "status").get("conditions") or ()
+    return any((condition.get("type"), condition.get("status")) == (condition_type, "True") for condition in reported)
 
 
 def _validate_status(migration: Object, old: Object) -> Causes:

@@ -51,7 +51,9 @@ def validate_selector_and_template(spec: Object, kind: str, empty_message: str, 
         selector, causes = parse_selector(given)
         if causes:
             fields = {name: given[name] for name in ("matchLabels", "matchExpressions") if given.get(name)}
-            expressions = [{"key": "", "operator": "", **each} for each in fields.get("matchExpressions") or ()]
+            expressions = [
+                {"key": "", "operator": "", **expression} for expression in fields.get("matchExpressions") or ()
+            ]
             shown = fields | ({"matchExpressions": expressions} if expressions else {})
             cause = invalid("spec.selector", shown, invalid_message)
             return [*causes, cause._replace(message=cause.message.removesuffix(": "))]

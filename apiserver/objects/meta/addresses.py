@@ -54,24 +54,24 @@ def parse_cidr(text: str) -> IPv4Interface | IPv6Interface:
 def ip_error(text: str, *, is_canonical: bool = False) -> str:
     """Returns the validation error of an IP address, or "". `is_canonical` requires canonical form, as newer kinds do."""
     try:
-        found = parse_ip(text)
+        address = parse_ip(text)
     except ValueError:
         return STRICT_ERRORS[0] if _is_valid_without_zeros(text, parse_ip) else INVALID_IP
-    if isinstance(found, IPv6Address) and found.ipv4_mapped:
+    if isinstance(address, IPv6Address) and address.ipv4_mapped:
         return STRICT_ERRORS[1]
-    return f'must be in canonical form ("{found}")' if is_canonical and str(found) != text else ""
+    return f'must be in canonical form ("{address}")' if is_canonical and str(address) != text else ""
 
 
 def cidr_error(text: str, *, is_canonical: bool = False) -> str:
     try:
-        found = parse_cidr(text)
+        interface = parse_cidr(text)
     except ValueError:
         return STRICT_ERRORS[2] if _is_valid_without_zeros(text, parse_cidr) else INVALID_CIDR
-    if isinstance(found.ip, IPv6Address) and found.ip.ipv4_mapped:
+    if isinstance(interface.ip, IPv6Address) and interface.ip.ipv4_mapped:
         return STRICT_ERRORS[3]
-    if found.ip != found.network.network_address:
+    if interface.ip != interface.network.network_address:
         return STRICT_ERRORS[4]
-    return f'must be in canonical form ("{found}")' if is_canonical and str(found) != text else ""
+    return f'must be in canonical form ("{interface}")' if is_canonical and str(interface) != text else ""
 
 
 def strip_leading_zeros(text: str) -> str:
@@ -81,16 +81,16 @@ def strip_leading_zeros(text: str) -> str:
 
 def parse_legacy_ip(text: str) -> IPv4Address | IPv6Address:
     """Parses an address that may have leading zeros or be IPv4-mapped, and normalizes it. Raises ValueError."""
-    found = parse_ip(strip_leading_zeros(text))
-    return found.ipv4_mapped or found if isinstance(found, IPv6Address) else found
+    address = parse_ip(strip_leading_zeros(text))
+    return address.ipv4_mapped or address if isinstance(address, IPv6Address) else address
 
 
 def parse_legacy_cidr(text: str) -> IPv4Interface | IPv6Interface:
     """Parses a CIDR as `parse_legacy_ip` parses an address. Raises ValueError."""
-    found = parse_cidr(strip_leading_zeros(text))
-    if isinstance(found, IPv6Interface) and found.ipv4_mapped and found.network.prefixlen >= _MAPPED_PREFIX:
-        return IPv4Interface((found.ipv4_mapped, found.network.prefixlen - _MAPPED_PREFIX))
-    return found
+    interface = parse_cidr(strip_leading_zeros(text))
+    if isinstance(interface, IPv6Interface) and interface.ipv4_mapped and interface.network.prefixlen >= _MAPPED_PREFIX:
+        return IPv4Interface((interface.ipv4_mapped, interface.network.prefixlen - _MAPPED_PREFIX))
+    return interface
 
 
 def _invalid_phrase() -> str:
@@ -115,14 +115,14 @@ def cidr_warnings(text: str) -> list[str]:
     error = cidr_error(text)
     if error == INVALID_CIDR:
         return []
-    found, warnings = parse_legacy_cidr(text), []
-    if found.ip != found.network.network_address:
-        meanings = f'"{found.network}" or "{found.ip}/{found.max_prefixlen}"'
+    interface, warnings = parse_legacy_cidr(text), []
+    if interface.ip != interface.network.network_address:
+        meanings = f'"{interface.network}" or "{interface.ip}/{interface.max_prefixlen}"'
         warnings.append(f'CIDR value "{text}" is ambiguous in this context (should be {meanings}?)')
     if error in STRICT_ERRORS[2:4]:
-        warnings.append(f'non-standard CIDR value "{text}" {_invalid_phrase()}: use "{found.network}"')
-    if not warnings and str(found) != text:
-        warnings.append(f'IPv6 CIDR value "{text}" {_NOT_CANONICAL} ("{found}")')
+        warnings.append(f'non-standard CIDR value "{text}" {_invalid_phrase()}: use "{interface.network}"')
+    if not warnings and str(interface) != text:
+        warnings.append(f'IPv6 CIDR value "{text}" {_NOT_CANONICAL} ("{interface}")')
     return warnings
 
 

@@ -138,11 +138,11 @@ def _check_fields(shape: Shape, value: dict[str, Any], allow_duplicates: bool) -
     for key, inner in value.items():
         below = shape.fields.get(key, shape.item)
         if below is None:
-            found = [("", "field not declared in schema")] if _is_closed(shape) else []
+            field_errors = [("", "field not declared in schema")] if _is_closed(shape) else []
         else:
-            found = _check(below, inner, allow_duplicates)
-        if found:
-            errors += _prefix_paths(f".{key}", found)
+            field_errors = _check(below, inner, allow_duplicates)
+        if field_errors:
+            errors += _prefix_paths(f".{key}", field_errors)
             if len(errors) >= MAX_ERRORS:
                 break
     return errors
@@ -162,8 +162,8 @@ def _check_items(shape: Shape, items: list[Any], allow_duplicates: bool) -> list
             if label in seen:
                 errors.append(("", f"duplicate entries for key {render_step(label)}"))
             seen.add(label)
-        if found := _check(shape.item or UNKNOWN, item, allow_duplicates):
-            errors += _prefix_paths(render_step(shape.label_of(item)) if is_associative else f"[{index}]", found)
+        if item_errors := _check(shape.item or UNKNOWN, item, allow_duplicates):
+            errors += _prefix_paths(render_step(shape.label_of(item)) if is_associative else f"[{index}]", item_errors)
     return errors
 
 

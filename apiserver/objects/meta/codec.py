@@ -87,9 +87,9 @@ def check_object_count(value: Any, bound: int) -> None:
         return
     left, stack = MAX_OBJECTS, [value]
     while stack:
-        each = stack.pop()
-        inner = each.values() if isinstance(each, dict) else each
-        left -= isinstance(each, dict)
+        container = stack.pop()
+        inner = container.values() if isinstance(container, dict) else container
+        left -= isinstance(container, dict)
         if left < 0:
             raise too_large(f"Request entity too large: limit is {MAX_OBJECTS} objects")
         stack += [one for one in inner if isinstance(one, dict | list)]
@@ -136,10 +136,10 @@ def _shorten_floats(obj: Any, encoded: bytes) -> None:
         return
     stack: list[Any] = [obj]
     while stack:
-        each = stack.pop()
-        for key, value in each.items() if isinstance(each, dict) else enumerate(each):
+        container = stack.pop()
+        for key, value in container.items() if isinstance(container, dict) else enumerate(container):
             if isinstance(value, float) or (isinstance(value, int) and value >= _MAX_INTEGER // 2):
-                each[key] = go_float(value)
+                container[key] = go_float(value)
             elif isinstance(value, dict | list):
                 stack.append(value)
 
@@ -267,7 +267,9 @@ def load_documents(text: bytes) -> list[Any]:
     from apiserver.objects.meta.yaml_reader import describe_yaml_error, read_documents
 
     try:
-        return [orjson.loads(orjson.dumps(each, option=orjson.OPT_NON_STR_KEYS)) for each in read_documents(text)]
+        return [
+            orjson.loads(orjson.dumps(document, option=orjson.OPT_NON_STR_KEYS)) for document in read_documents(text)
+        ]
     except (yaml.YAMLError, orjson.JSONEncodeError) as error:
         raise ValueError(describe_yaml_error(error)) from None
 
@@ -329,11 +331,11 @@ def _go_syntax_error(body: bytes, problem: orjson.JSONDecodeError) -> str:
     text = body.decode("utf-8", "replace")
     try:
         json.loads(text)
-    except json.JSONDecodeError as found:
-        rest = text[found.pos :].lstrip()
-        if not rest or "Unterminated string" in found.msg:
+    except json.JSONDecodeError as error:
+        rest = text[error.pos :].lstrip()
+        if not rest or "Unterminated string" in error.msg:
             return "unexpected end of JSON input"
-        place = "after top-level value" if found.msg == "Extra data" else "looking for beginning of value"
+        place = "after top-level value" if error.msg == "Extra data" else "looking for beginning of value"
         return f"invalid character {rest[0]!r} {place}"
     except RecursionError:
         return "exceeded max depth"
@@ -360,15 +362,15 @@ def _with_duplicates(body: bytes, value: dict[str, Any]) -> Decoded:
     if not _may_have_duplicates(body, value):
         return Decoded(value)
     try:
-        found, key_positions = _find_duplicates(body)
+        duplicates, key_positions = _find_duplicates(body)
     except RecursionError:  # the nesting is in a value that a later duplicate key replaces
         raise bad_request("json: exceeded max depth") from None
-    return Decoded(value, tuple(found), key_positions)
+    return Decoded(value, tuple(duplicates), key_positions)
 
 
 def _find_duplicates(body: bytes) -> tuple[list[str], dict[str, int]]:
     """Returns `Decoded.duplicates` and `Decoded.key_positions`. Reads each object as a tuple of (key, value) pairs."""
-    found: list[str] = []
+    duplicates: list[str] = []
     key_positions: dict[str, int] = {}
     chars = 0  # the total length of the paths
 
@@ -381,8 +383,8 @@ def _find_duplicates(body: bytes) -> tuple[list[str], dict[str, int]]:
                     return
                 inner_path = f"{path}.{key}" if path else key
                 chars += len(inner_path)
-                if key in seen and inner_path not in found and len(found) < MAX_DUPLICATES:
-                    found.append(inner_path)
+                if key in seen and inner_path not in duplicates and len(duplicates) < MAX_DUPLICATES:
+                    duplicates.append(inner_path)
                     key_positions[f"{inner_path} again"] = len(key_positions)
                 seen.add(key)
                 key_positions.setdefault(inner_path, len(key_positions))
@@ -395,4 +397,4 @@ def _find_duplicates(body: bytes) -> tuple[list[str], dict[str, int]]:
                     walk(inner, f"{path}[{index}]")
 
     walk(json.loads(body, object_pairs_hook=tuple), "")
-    return found, key_positions
+    return duplicates, key_positions

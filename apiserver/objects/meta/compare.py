@@ -104,10 +104,10 @@ def _item_fields(shape: Shape, values: list[Any]) -> Node:
 
 
 def _by_label(shape: Shape, items: list[Any]) -> dict[str, list[Any]]:
-    found: dict[str, list[Any]] = {}
+    by_label: dict[str, list[Any]] = {}
     for item in items:
-        found.setdefault(shape.label_of(item), []).append(item)
-    return found
+        by_label.setdefault(shape.label_of(item), []).append(item)
+    return by_label
 
 
 def fields_of(shape: Shape, value: Any) -> Node:

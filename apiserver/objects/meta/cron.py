@@ -135,8 +135,8 @@ def _parse_field(text: str, low: int, high: int, names: dict[str, int]) -> tuple
     values: set[int] = set()
     star = False
     for spec in text.split(","):
-        found, is_star = _parse_range(spec, low, high, names)
-        values |= found
+        range_values, is_star = _parse_range(spec, low, high, names)
+        values |= range_values
         star = star or is_star
     return frozenset(values), star
 

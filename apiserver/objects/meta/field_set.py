@@ -151,10 +151,10 @@ def has(left: Node, path: tuple[str, ...]) -> bool:
     """Whether a path is a member."""
     node = left
     for label in path:
-        found = node.get(label)
-        if found is None:
+        child = node.get(label)
+        if child is None:
             return False
-        node = found
+        node = child
     return bool(path) and is_member(node)
 
 

@@ -79,7 +79,11 @@ def prune(
     pruned = remove(shape, start, last)
     # Kubernetes visits the other versions in random order. The order here is the one that fails most often.
     for other, owned in sorted(
-        owned_by_version, key=lambda each: (each[0].name != version.name, each[0].name == result.name)
+        owned_by_version,
+        key=lambda version_and_fields: (
+            version_and_fields[0].name != version.name,
+            version_and_fields[0].name == result.name,
+        ),
     ):
         with wrap_errors(f"failed add back owned items: failed to convert merged object at version {other.name}"):
             whole = other.convert(whole)

@@ -454,7 +454,11 @@ def _prune(shape: Shape, merged: Object, last: Owned, owners: Managed, writer: W
     held: dict[str, Node] = {}
     for owned in owners.values():
         held[owned.api_version] = union(held.get(owned.api_version, LEAF), owned.fields)
-    versions = {name: each for name in (last.api_version, *held) if (each := _find_version(shape, writer, name))}
+    versions = {
+        name: known_version
+        for name in (last.api_version, *held)
+        if (known_version := _find_version(shape, writer, name))
+    }
     by_version = [(versions[name], fields) for name, fields in held.items()]
     return prune(merged, versions[last.api_version], last.fields, by_version, versions[writer.api_version])
 
@@ -494,23 +498,25 @@ class _ConflictsError(Exception):
         return not self.fields
 
     def status(self) -> StatusError:
-        found = [
+        conflicts = [
             (manager, path)
             for manager, fields in sorted(self.fields.items(), key=lambda item: format_manager(item[0]))
             for path in paths(fields)
         ]
         causes = [
             {"reason": "FieldManagerConflict", "message": f"conflict with {format_manager(manager)}", "field": path}
-            for manager, path in found
+            for manager, path in conflicts
         ]
-        if len(found) == 1:
-            message = f"Apply failed with 1 conflict: conflict with {format_manager(found[0][0])}: {found[0][1]}"
+        if len(conflicts) == 1:
+            message = (
+                f"Apply failed with 1 conflict: conflict with {format_manager(conflicts[0][0])}: {conflicts[0][1]}"
+            )
         else:
             lines: list[str] = []
-            for manager in dict.fromkeys(manager for manager, _ in found):
+            for manager in dict.fromkeys(manager for manager, _ in conflicts):
                 lines.append(f"conflicts with {format_manager(manager)}:")
-                lines += [f"- {path}" for other, path in found if other == manager]
-            message = f"Apply failed with {len(found)} conflicts: " + "\n".join(lines)
+                lines += [f"- {path}" for other, path in conflicts if other == manager]
+            message = f"Apply failed with {len(conflicts)} conflicts: " + "\n".join(lines)
         return StatusError(409, "Conflict", message, {"causes": causes})
 
 

@@ -77,7 +77,7 @@ def set_condition(status: Object, condition: Object, now: str, *stamps: str) -> 
         return False
     since = old.get("lastTransitionTime") if old.get("status") == condition["status"] else None
     new = {**condition, **dict.fromkeys(stamps, now), "lastTransitionTime": since or now}
-    status["conditions"] = [new if each is old else each for each in conditions] if old else [*conditions, new]
+    status["conditions"] = [new if other is old else other for other in conditions] if old else [*conditions, new]
     return True
 
 

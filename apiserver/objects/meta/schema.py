@@ -127,9 +127,9 @@ class Types:
 
     def get(self, name: str) -> Type:
         """Returns the type with this name. Raises KeyError."""
-        found = self._types.get(name)
-        if found is not None:
-            return found
+        cached = self._types.get(name)
+        if cached is not None:
+            return cached
         if name in PRIMITIVES:
             kind = PRIMITIVES[PRIMITIVES.index(name)]  # the constant, because kinds are compared by identity
             made = Type(kind, kind, _GO_NAMES.get(kind, kind))

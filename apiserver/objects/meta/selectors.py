@@ -89,8 +89,8 @@ class LabelSelector(NamedTuple):
         """Returns whether the selector matches these labels. None means no labels."""
         if self.is_nothing:
             return False
-        found = labels or {}
-        return all(requirement.matches(found) for requirement in self.requirements)
+        present = labels or {}
+        return all(requirement.matches(present) for requirement in self.requirements)
 
     def __str__(self) -> str:
         return ",".join(str(requirement) for requirement in self.requirements)
@@ -244,9 +244,11 @@ def format_label_selector(selector: Mapping[str, Any] | None) -> str:
         return "nil"
     labels = "".join(f"{name}: {value}," for name, value in sorted((selector.get("matchLabels") or {}).items()))
     expressions = ""
-    for each in selector.get("matchExpressions") or ():
-        values = " ".join(each.get("values") or ())
-        expressions += f"LabelSelectorRequirement{{Key:{each['key']},Operator:{each['operator']},Values:[{values}],}},"
+    for expression in selector.get("matchExpressions") or ():
+        values = " ".join(expression.get("values") or ())
+        expressions += (
+            f"LabelSelectorRequirement{{Key:{expression['key']},Operator:{expression['operator']},Values:[{values}],}},"
+        )
     return (
         f"&LabelSelector{{MatchLabels:map[string]string{{{labels}}},"
         f"MatchExpressions:[]LabelSelectorRequirement{{{expressions}}},}}"

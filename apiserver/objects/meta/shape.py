@@ -80,9 +80,9 @@ class Shape:
 
     def field(self, name: str) -> Shape:
         """Returns the shape of a field of a STRUCT, or of a value in a MAP."""
-        found = self.fields.get(name)
-        if found is not None:
-            return found
+        declared = self.fields.get(name)
+        if declared is not None:
+            return declared
         return self.item if self.item is not None else UNKNOWN
 
     def find_step(self, name: str) -> tuple[str, Shape]:
@@ -211,8 +211,8 @@ def field_set_of(shape: Shape, value: Any) -> Node:
 def _items_added(shape: Shape, items: list[Any]) -> Node:
     item = shape.item
     node: Node = {SELF: LEAF_NODE}
-    for each in items:
-        node[shape.label_of(each)] = LEAF_NODE if item is None else field_set_of(item, each)
+    for member in items:
+        node[shape.label_of(member)] = LEAF_NODE if item is None else field_set_of(item, member)
     return node
 
 

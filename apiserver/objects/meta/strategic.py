@@ -220,10 +220,10 @@ def _key_of(value: Any, key: str) -> Any:
     """Returns the merge key of an item. Raises 500, as kube-apiserver does, if the item has none."""
     if not isinstance(value, dict) or key not in value:
         raise StatusError(500, "", f"map: {go_format(value)} does not contain declared merge key: {key}")
-    found = value[key]
-    if isinstance(found, dict | list):
+    merge_key = value[key]
+    if isinstance(merge_key, dict | list):
         raise bad_request(f"the merge key {key} of an item must be a scalar")
-    return found
+    return merge_key
 
 
 def _set_order(

@@ -156,9 +156,9 @@ def _decode_with_spec(obj: dict[str, Any], type_: Type, spec_type: Type, unknown
         spec.clear()
         spec.update(orjson.loads(known))
     else:
-        found = len(unknown)
+        unknown_before = len(unknown)
         _decode_struct(spec, spec_type, (None, "spec"), type_, unknown)
-        if len(unknown) == found < MAX_UNKNOWN and key is not None:
+        if len(unknown) == unknown_before < MAX_UNKNOWN and key is not None:
             _specs.put(key, shrink_to_fit(orjson.dumps(spec)))
     status = obj.pop("status", None)
     obj["spec"] = spec

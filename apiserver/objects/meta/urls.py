@@ -52,8 +52,8 @@ def parse_url(text: str) -> Url:
     """Parses an absolute URL or path with an optional fragment. Raises ValueError. Upstream: Parse."""
     start, _, fragment = text.partition("#")
     url = _parse(start, is_request=False)
-    if found := _BAD_ESCAPE.search(fragment):
-        raise ValueError(f"parse {go_quote(text)}: invalid URL escape {go_quote(found[0])}")
+    if match := _BAD_ESCAPE.search(fragment):
+        raise ValueError(f"parse {go_quote(text)}: invalid URL escape {go_quote(match[0])}")
     return url._replace(fragment=_escape(fragment, "?!()*"))
 
 
@@ -77,9 +77,9 @@ def _split(text: str, is_request: bool) -> Url:
         raise ValueError("missing protocol scheme" if text else "empty url")
     if text == "*":
         return Url(path=text)
-    found = _SCHEME.match(text)
-    scheme = found[1].lower() if found else ""
-    rest, mark, query = text[found.end() if found else 0 :].partition("?")
+    match = _SCHEME.match(text)
+    scheme = match[1].lower() if match else ""
+    rest, mark, query = text[match.end() if match else 0 :].partition("?")
     if not rest.startswith("/"):
         if not scheme:
             raise ValueError("invalid URI for request")
@@ -98,11 +98,11 @@ def _split(text: str, is_request: bool) -> Url:
 
 
 def _check(text: str, forbidden: re.Pattern[str]) -> None:
-    found = forbidden.search(text)
-    if found is not None:
-        shown = go_quote(found[0])
+    match = forbidden.search(text)
+    if match is not None:
+        shown = go_quote(match[0])
         raise ValueError(
-            f"invalid URL escape {shown}" if found[0][0] == "%" else f"invalid character {shown} in host name"
+            f"invalid URL escape {shown}" if match[0][0] == "%" else f"invalid character {shown} in host name"
         )
 
 
@@ -140,9 +140,9 @@ def split_host(url: Url) -> tuple[str, str]:
 
 def parse_query(url: Url) -> dict[str, list[str]]:
     """Parses the query. Like Go, it drops parameters with a semicolon or an invalid escape."""
-    found: dict[str, list[str]] = {}
+    parameters: dict[str, list[str]] = {}
     for parameter in url.query[1:].split("&"):
         if parameter and ";" not in parameter and not _BAD_ESCAPE.search(parameter):
             name, _, value = parameter.partition("=")
-            found.setdefault(unquote_plus(name), []).append(unquote_plus(value))
-    return found
+            parameters.setdefault(unquote_plus(name), []).append(unquote_plus(value))
+    return parameters

@@ -177,7 +177,7 @@ class _Reader:
         key = parent.key
         if key is _MERGE:
             parent.merged += value if isinstance(value, list) else [value]
-            if not all(isinstance(each, dict) for each in parent.merged):
+            if not all(isinstance(mapping, dict) for mapping in parent.merged):
                 raise ValueError("map merge requires map or sequence of maps as the value")
             return
         if key in parent.value:

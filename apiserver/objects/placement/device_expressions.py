@@ -79,26 +79,26 @@ def _quantity(value: Any) -> Quantity:
 
 
 def _by_domain(driver: str, values: Object, convert: Callable[[Object], Any]) -> _Domains:
-    found = _Domains()
+    by_domain = _Domains()
     for name, value in values.items():
         domain, slash, local = name.partition("/")
         if not slash:
             domain, local = driver, name
-        if domain not in found:
-            found[domain] = {}
+        if domain not in by_domain:
+            by_domain[domain] = {}
         try:
-            found[domain][local] = convert(value)
+            by_domain[domain][local] = convert(value)
         except ValueError as error:
             raise ValueError(f"attribute {name}: {error}") from None
-    return found
+    return by_domain
 
 
 def _attribute(value: Object) -> Any:
-    for kind, found in value.items():
+    for kind, content in value.items():
         if kind == "version":
-            return _version(found)
+            return _version(content)
         if kind in ("string", "int", "bool"):
-            return found
+            return content
     raise ValueError("unsupported attribute value")
 
 
@@ -124,12 +124,12 @@ class CompiledSelector:
             "allowMultipleAllocations": bool(device.get("allowMultipleAllocations")),
         }
         try:
-            found = self._compiled.evaluate({"device": values}, Budget(self._max_cost))
+            outcome = self._compiled.evaluate({"device": values}, Budget(self._max_cost))
         except (CostError, EvaluationError) as error:
             raise ValueError(str(error)) from None
-        if found.__class__ is not bool:
-            raise ValueError(f"CEL result of type {class_type(found.__class__)} could not be converted to bool")
-        return found is True
+        if outcome.__class__ is not bool:
+            raise ValueError(f"CEL result of type {class_type(outcome.__class__)} could not be converted to bool")
+        return outcome is True
 
 
 def _find_size(path: list[str]) -> int | None:

@@ -18,7 +18,9 @@ PORT_CONFLICT = ("NodePorts", "Predicate NodePorts failed: node(s) didn't have f
 
 def host_ports(spec: Object) -> tuple[HostPort, ...]:
     """Returns the host ports of a pod's containers and sidecars."""
-    sidecars = (each for each in spec.get("initContainers") or () if each.get("restartPolicy") == "Always")
+    sidecars = (
+        container for container in spec.get("initContainers") or () if container.get("restartPolicy") == "Always"
+    )
     return tuple(
         (port.get("hostIP") or ANY_ADDRESS, port.get("protocol") or "TCP", int(port["hostPort"]))
         for container in (*(spec.get("containers") or ()), *sidecars)

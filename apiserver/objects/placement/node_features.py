@@ -36,14 +36,17 @@ def features_to_resize(old: Object, new: Object) -> list[str]:
     if _resources(old) != _resources(new):
         needed.append(RESIZE_POD_LEVEL)
     pairs = zip(old.get("initContainers") or (), new.get("initContainers") or (), strict=False)
-    if any(each.get("restartPolicy") != "Always" and _resources(each) != _resources(other) for each, other in pairs):
+    if any(
+        container.get("restartPolicy") != "Always" and _resources(container) != _resources(other)
+        for container, other in pairs
+    ):
         needed.append(RESIZE_INIT_CONTAINERS)
     return needed
 
 
 def missing_features(node: Object, needed: Iterable[str]) -> list[str]:
     declared = (node.get("status") or {}).get("declaredFeatures") or ()
-    return [each for each in needed if each not in declared]
+    return [feature for feature in needed if feature not in declared]
 
 
 def _resources(holder: Object) -> Object:

@@ -36,8 +36,8 @@ def topology_labels(labels: Mapping[str, str]) -> dict[str, str]:
     return {label: labels[label] for label in TOPOLOGY_LABELS if label in labels}
 
 
-def _compare(found: str, wanted: str, greater: bool) -> bool:
-    number, bound = find_integer(found), find_integer(wanted)
+def _compare(actual: str, wanted: str, greater: bool) -> bool:
+    number, bound = find_integer(actual), find_integer(wanted)
     if number is None or bound is None:
         return False
     return number > bound if greater else number < bound
@@ -47,18 +47,18 @@ def _requirement_matches(requirement: Object, labels: dict[str, str]) -> bool:
     key = requirement.get("key", "")
     operator = requirement["operator"]
     values = requirement.get("values") or []
-    found = labels.get(key)
+    actual = labels.get(key)
     match operator:
         case "In":
-            return found in values
+            return actual in values
         case "NotIn":
-            return found not in values
+            return actual not in values
         case "Exists":
-            return found is not None
+            return actual is not None
         case "DoesNotExist":
-            return found is None
+            return actual is None
         case "Gt" | "Lt":
-            return found is not None and len(values) == 1 and _compare(found, values[0], operator == "Gt")
+            return actual is not None and len(values) == 1 and _compare(actual, values[0], operator == "Gt")
     return False
 
 

@@ -161,7 +161,10 @@ def _device_usage(claim: Object, devices: DeviceObjects, now_s: float) -> Object
     if not is_enabled("DRAExtendedResource"):
         return used
     counted = _usage_of_owner(claim, devices, now_s)
-    names = {each["metadata"]["name"]: each["spec"].get("extendedResourceName") for each in devices.classes}
+    names = {
+        device_class["metadata"]["name"]: device_class["spec"].get("extendedResourceName")
+        for device_class in devices.classes
+    }
     extended: Counter[str] = Counter()
     for class_name, number in by_class.items():
         extended[f"requests.{CLASS_RESOURCES}{class_name}"] += number
@@ -181,7 +184,7 @@ def _usage_of_owner(claim: Object, devices: DeviceObjects, now_s: float) -> Mapp
         return {}
     first = extended_resource_claim(pod)
     if not first:
-        made = [each for each in devices.claims if _is_for_extended_resources(each) and is_owned_by_pod(each, pod)]
+        made = [other for other in devices.claims if _is_for_extended_resources(other) and is_owned_by_pod(other, pod)]
         first = min((*made, claim), key=_by_age)["metadata"]["name"]
     return usage_of("pods", pod, now_s) if first == claim["metadata"]["name"] else {}
 

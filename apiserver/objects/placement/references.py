@@ -217,7 +217,10 @@ def _build_reference(field: _Field, label: str, name: str, parent: Object, names
         name=name,
         need=field.need,
         is_optional=bool(parent.get("optional")),
-        keys=(*field.keys, *(each["key"] for each in (parent, *(parent.get("items") or ())) if each.get("key"))),
+        keys=(
+            *field.keys,
+            *(selector["key"] for selector in (parent, *(parent.get("items") or ())) if selector.get("key")),
+        ),
         types=field.types,
         port=(port.get("name") or port.get("number")) if isinstance(port, dict) else port,
     )
@@ -228,12 +231,12 @@ def objects_of_pod(pod: Object) -> set[ObjectKey]:
     metadata = pod["metadata"]
     status = pod.get("status") or {}
     named: list[tuple[str, str | None]] = [
-        (_KUBELET_RESOURCES[each.kind], each.name)
-        for each in find_references("Pod", pod)
-        if each.kind in _KUBELET_RESOURCES and each.group is None  # a data source may name any kind
+        (_KUBELET_RESOURCES[reference.kind], reference.name)
+        for reference in find_references("Pod", pod)
+        if reference.kind in _KUBELET_RESOURCES and reference.group is None  # a data source may name any kind
     ]
     volumes = pod["spec"].get("volumes") or ()
     named += [("persistentvolumeclaims", pvc_name_of(volume, metadata["name"])) for volume in volumes]
     generated = [*(status.get("resourceClaimStatuses") or ()), status.get("extendedResourceClaimStatus") or {}]
-    named += [("resourceclaims", each.get("resourceClaimName")) for each in generated]
+    named += [("resourceclaims", claim_status.get("resourceClaimName")) for claim_status in generated]
     return {(plural, metadata["namespace"], name) for plural, name in named if name}

@@ -27,10 +27,10 @@ def reserved_requests(pod: Object, defaults: Resources | None = None) -> Resourc
     # Only a resize, an ephemeral container or another change of the spec increases the generation.
     if pod["metadata"].get("generation", 1) == 1 or not spec.get("nodeName"):
         return wanted
-    found = allocated_spec(pod), _actual_spec(pod)
-    if found == (spec, spec):
+    resized_specs = allocated_spec(pod), _actual_spec(pod)
+    if resized_specs == (spec, spec):
         return wanted
-    allocated, actual = (pod_requests(each, defaults) for each in found)
+    allocated, actual = (pod_requests(resized_spec, defaults) for resized_spec in resized_specs)
     total = dict(allocated if _is_infeasible(pod) else wanted)
     for other in (allocated, actual):
         for name, amount in other.items():
@@ -40,7 +40,9 @@ def reserved_requests(pod: Object, defaults: Resources | None = None) -> Resourc
 
 def _is_infeasible(pod: Object) -> bool:
     conditions = (pod.get("status") or {}).get("conditions") or ()
-    return any(each["type"] == RESIZE_PENDING and each.get("reason") == INFEASIBLE for each in conditions)
+    return any(
+        condition["type"] == RESIZE_PENDING and condition.get("reason") == INFEASIBLE for condition in conditions
+    )
 
 
 def allocated_spec(pod: Object) -> Object:
@@ -57,9 +59,11 @@ def _with_requests(pod: Object, requests_of: Callable[[Object], Object | None]) 
     spec, status = pod["spec"], pod.get("status") or {}
     changed: Object = {}
     for field, statuses in _STATUSES:
-        known = {each["name"]: requests_of(each) for each in status.get(statuses) or ()}
+        known = {
+            container_status["name"]: requests_of(container_status) for container_status in status.get(statuses) or ()
+        }
         if any(known.values()):
-            changed[field] = [_resized(each, known.get(each["name"])) for each in spec.get(field) or ()]
+            changed[field] = [_resized(container, known.get(container["name"])) for container in spec.get(field) or ()]
     requests = requests_of(status)
     if (spec.get("resources") or {}).get("requests") and requests is not None:
         changed["resources"] = _resized(spec, requests)["resources"]

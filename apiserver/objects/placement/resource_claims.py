@@ -43,16 +43,16 @@ def pod_claims(pod: Object) -> list[PodClaim]:
     if not entries:
         return []
     statuses = {entry["name"]: entry for entry in (pod.get("status") or {}).get("resourceClaimStatuses") or ()}
-    found = []
+    claims = []
     for entry in entries:
         name, template_name = entry["name"], entry.get("resourceClaimTemplateName") or ""
         if not template_name:
-            found.append(PodClaim(name, entry["resourceClaimName"], ""))
+            claims.append(PodClaim(name, entry["resourceClaimName"], ""))
         elif name not in statuses:
-            found.append(PodClaim(name, "", template_name))
+            claims.append(PodClaim(name, "", template_name))
         elif statuses[name].get("resourceClaimName"):  # without a name, the pod does not need this claim
-            found.append(PodClaim(name, statuses[name]["resourceClaimName"], template_name))
-    return found
+            claims.append(PodClaim(name, statuses[name]["resourceClaimName"], template_name))
+    return claims
 
 
 def extended_resource_claim(pod: Object) -> str:

@@ -34,4 +34,6 @@ def should_restart(container: Object, exit_code: int, pod_policy: str) -> bool:
 def can_restart_all(spec: Object) -> bool:
     """Whether a container of the pod has a rule with the action RESTART_ALL."""
     containers = (*spec["containers"], *(spec.get("initContainers") or ()))
-    return any(rule["action"] == RESTART_ALL for each in containers for rule in each.get("restartPolicyRules") or ())
+    return any(
+        rule["action"] == RESTART_ALL for container in containers for rule in container.get("restartPolicyRules") or ()
+    )

@@ -82,7 +82,7 @@ def has_access_modes(volume: Object, claim: Object) -> bool:
 
 
 def _has_attributes_class(volume: Object, claim: Object) -> bool:
-    offered, wanted = (each["spec"].get("volumeAttributesClassName") or "" for each in (volume, claim))
+    offered, wanted = (obj["spec"].get("volumeAttributesClassName") or "" for obj in (volume, claim))
     return offered == wanted
 
 

@@ -80,14 +80,14 @@ _readers: dict[str, dict[str, Reader]] = {version: {} for version in RELEASES}
 def reader(name: str) -> Reader:
     """Returns the cached reader of the message `name`. Also builds the readers of the messages in its fields."""
     readers = _readers[current_features().version]
-    found = readers.get(name)
-    if found is None:
+    read_message = readers.get(name)
+    if read_message is None:
         fields = fields_of(name)
         entries: _Entries = {}
         # The reader is cached before its entries are filled, because messages can be recursive.
-        found = readers[name] = _reader(entries, fields)
+        read_message = readers[name] = _reader(entries, fields)
         _fill(entries, fields)
-    return found
+    return read_message
 
 
 def _reader_of(*fields: WireField) -> Reader:
@@ -301,9 +301,9 @@ _INTEGERS: dict[str, Callable[[int], int]] = {"int32": _int32, "int64": _int64}
 
 
 def _value_reader(kind: str) -> ValueReader:
-    found = _VALUE_READERS.get(kind)
-    if found is not None:
-        return found
+    known_reader = _VALUE_READERS.get(kind)
+    if known_reader is not None:
+        return known_reader
     read = reader(kind)
 
     def read_value(data: bytes, at: int, end: int, depth: int) -> Object:
@@ -390,18 +390,18 @@ def _int_or_string(data: bytes, at: int, end: int, depth: int) -> int | str:
 
 def _raw(data: bytes, at: int, end: int, depth: int) -> Any:
     """Reads a message with one field of JSON (RawExtension, FieldsV1, JSON). Returns None if it is empty."""
-    found = b""
+    content = b""
     while at < end:
         tag, at = read_varint(data, at)
         if tag == 0x0A:
             begin, at = read_length(data, at, end)
-            found = data[begin:at]
+            content = data[begin:at]
         else:
             at = skip(data, at, end, tag)
-    if not found:
+    if not content:
         return None
     try:
-        return orjson.loads(found)
+        return orjson.loads(content)
     except orjson.JSONDecodeError as problem:
         raise ProtobufError(f"json: {problem}") from None
 
@@ -447,14 +447,16 @@ _VALUE_READERS: dict[str, ValueReader] = {
     "schema-or-array": _schema_or(
         1,
         WireField("array", 2, "[apiextensions.v1.JSONSchemaProps]", False, False),
-        lambda found: found["array"] if "array" in found else found.get("schema"),
+        lambda fields: fields["array"] if "array" in fields else fields.get("schema"),
     ),
     "schema-or-bool": _schema_or(
         2,
         WireField("allows", 1, "boolean", False, False),
-        lambda found: found.get("schema", found.get("allows", False)),
+        lambda fields: fields.get("schema", fields.get("allows", False)),
     ),
     "schema-or-strings": _schema_or(
-        1, WireField("property", 2, "[string]", False, False), lambda found: found.get("schema", found.get("property"))
+        1,
+        WireField("property", 2, "[string]", False, False),
+        lambda fields: fields.get("schema", fields.get("property")),
     ),
 }

@@ -49,17 +49,17 @@ _writers: dict[str, dict[str, Body]] = {version: {} for version in RELEASES}
 def writer(name: str) -> Body:
     """Returns the cached encoder of the message `name`. Also builds the encoders of the messages in its fields."""
     writers = _writers[current_features().version]
-    found = writers.get(name)
-    if found is None:
+    write_message = writers.get(name)
+    if write_message is None:
         fields = fields_of(name)
         entries: dict[str, _Entry] = {}
         inlines: list[tuple[int, Body]] = []
         has_inlines = any(field.inline for field in fields)
         # The encoder is cached before its fields are built, because messages can be recursive.
-        found = writers[name] = _writer(entries, inlines if has_inlines else None)
+        write_message = writers[name] = _writer(entries, inlines if has_inlines else None)
         entries.update((field.name, _entry(field)) for field in fields if not field.inline)
         inlines += [(field.number, writer(field.type)) for field in fields if field.inline]
-    return found
+    return write_message
 
 
 def _writer(entries: dict[str, _Entry], inlines: list[tuple[int, Body]] | None) -> Body:
@@ -204,8 +204,8 @@ def _put_string_map(number: int) -> Put:
 
 def value_encoder(kind: str) -> Body:
     """Returns the function that encodes the values of a type."""
-    found = _BODIES.get(kind)
-    return found if found is not None else writer(kind)
+    encode_body = _BODIES.get(kind)
+    return encode_body if encode_body is not None else writer(kind)
 
 
 def _quantity(value: str | int | float) -> bytes:

@@ -130,7 +130,9 @@ def _conditions(request: Object) -> list[Object]:
 
 async def _set_condition_times(attributes: Attributes) -> None:
     now = format_time(attributes.objects.clock.now_s())
-    before = {(each.get("type"), each.get("status")): each for each in _conditions(attributes.old or {})}
+    before = {
+        (condition.get("type"), condition.get("status")): condition for condition in _conditions(attributes.old or {})
+    }
     for condition in _conditions(attributes.obj):
         if not condition.get("lastUpdateTime"):
             condition["lastUpdateTime"] = now

@@ -189,8 +189,12 @@ class Chain(dict[tuple[str, Resource, str], Steps]):
 
     def __missing__(self, key: tuple[str, Resource, str]) -> Steps:
         def select(phase: str) -> tuple[Step, ...]:
-            steps = [each for plugin in self._plugins for each in getattr(plugin, phase)]
-            return tuple(each.step for each in steps if each.is_for(*key) and not self._is_empty(each.only_if_exists))
+            steps = [registered for plugin in self._plugins for registered in getattr(plugin, phase)]
+            return tuple(
+                registered.step
+                for registered in steps
+                if registered.is_for(*key) and not self._is_empty(registered.only_if_exists)
+            )
 
         steps = self[key] = Steps(*map(select, Steps._fields))
         return steps

@@ -21,11 +21,11 @@ def _build(
         annotations = obj["metadata"].get("annotations") or {}
         if (obj.get("spec") or {}).get(field) is not None or old_annotation in annotations:
             return
-        candidates = [each["metadata"] for each in await attributes.objects.list_cached(classes)]
+        candidates = [obj["metadata"] for obj in await attributes.objects.list_cached(classes)]
         defaults = [
-            each
-            for each in candidates
-            if any((each.get("annotations") or {}).get(key) == "true" for key in default_annotations)
+            candidate
+            for candidate in candidates
+            if any((candidate.get("annotations") or {}).get(key) == "true" for key in default_annotations)
         ]
         defaults.sort(key=lambda metadata: str(metadata["name"]))
         defaults.sort(key=lambda metadata: str(metadata.get("creationTimestamp", "")), reverse=True)

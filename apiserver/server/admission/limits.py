@@ -20,13 +20,17 @@ _LISTS = {"containers": "container", "initContainers": "init container"}
 
 async def _limit_range_items(attributes: Attributes) -> list[list[Object]]:
     """Returns spec.limits of each LimitRange in the namespace."""
-    found = await attributes.objects.list_cached(RANGES, attributes.namespace)
-    return [(each.get("spec") or {}).get("limits") or [] for each in found]
+    limit_ranges = await attributes.objects.list_cached(RANGES, attributes.namespace)
+    return [(limit_range.get("spec") or {}).get("limits") or [] for limit_range in limit_ranges]
 
 
 def _containers(pod: Object) -> list[tuple[str, Object]]:
     """Returns the containers of a pod, each with its type: "container" or "init container"."""
-    return [(container_type, each) for field, container_type in _LISTS.items() for each in pod["spec"].get(field) or ()]
+    return [
+        (container_type, container)
+        for field, container_type in _LISTS.items()
+        for container in pod["spec"].get(field) or ()
+    ]
 
 
 # Defaults -------------------------------------------------------------------------------------------------------------
@@ -34,7 +38,7 @@ def _containers(pod: Object) -> list[tuple[str, Object]]:
 
 async def _set_defaults(attributes: Attributes) -> None:
     pod = attributes.obj
-    lists = {field: [dict(each) for each in pod["spec"][field]] for field in _LISTS if pod["spec"].get(field)}
+    lists = {field: [dict(container) for container in pod["spec"][field]] for field in _LISTS if pod["spec"].get(field)}
     pod["spec"] = {**pod["spec"], **lists}  # a resized pod shares its containers with the stored one
     for limits in await _limit_range_items(attributes):
         defaults: dict[str, Object] = {"requests": {}, "limits": {}}
@@ -71,7 +75,7 @@ def _apply_defaults(container_type: str, container: Object, defaults: dict[str, 
 
 async def _check_pod(attributes: Attributes) -> None:
     pod = attributes.obj
-    consumers = {"Container": [each.get("resources") or {} for _, each in _containers(pod)]}
+    consumers = {"Container": [container.get("resources") or {} for _, container in _containers(pod)]}
     for limits in await _limit_range_items(attributes):
         if any(limit.get("type") == "Pod" for limit in limits):
             consumers["Pod"] = [{field: pod_quantities(pod["spec"], field) for field in ("requests", "limits")}]
@@ -146,8 +150,8 @@ def _ratio_violations(kind: str, name: str, ratio: str, request: str | None, lim
         yield f"{prefix}, but no request is specified or request is 0"
     elif limit is None or not parse_quantity(limit):
         yield f"{prefix}, but no limit is specified or limit is 0"
-    elif (found := parse_quantity(limit) / parse_quantity(request)) > parse_quantity(ratio):
-        yield f"{prefix}, but provided ratio is {found:.6f}"
+    elif (actual := parse_quantity(limit) / parse_quantity(request)) > parse_quantity(ratio):
+        yield f"{prefix}, but provided ratio is {actual:.6f}"
 
 
 LIMIT_RANGER = Plugin(

@@ -117,7 +117,7 @@ class AdmissionMatcher:
         requested, name = attributes.requested, attributes.name
         versions = [requested]
         if not self._is_exact:
-            versions += [each for each in attributes.objects.versions_of(requested) if each is not requested]
+            versions += [version for version in attributes.objects.versions_of(requested) if version is not requested]
         for version in versions:
             for rule in rules:
                 if rule.names and name not in rule.names:
@@ -188,13 +188,13 @@ async def evaluate_with_budget(evaluate: Callable[[Any], T]) -> T:
 
     quick = Budget(MAX_INLINE_COST)
     try:
-        found = evaluate(quick)
+        outcome = evaluate(quick)
     except Exception:
         if quick.left >= 0:
             raise
     else:
         if quick.left >= 0:
-            return found
+            return outcome
     return await offload(LARGE_BYTES + 1, evaluate, Budget())
 
 

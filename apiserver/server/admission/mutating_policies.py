@@ -120,21 +120,21 @@ def patch(policy: AdmissionPolicy, mutation: Object, version: Resource, data: Ob
 
     expression = mutation[PATCHES[mutation["patchType"]][0]]["expression"]
     try:
-        found = policy.compile(expression).evaluate(with_variables(policy, data, budget), budget)
+        evaluated = policy.compile(expression).evaluate(with_variables(policy, data, budget), budget)
         if mutation["patchType"] == "JSONPatch":
-            return _apply_operations(data["object"], found, budget)
-        return _apply_fields(version, data["object"], found, budget)
+            return _apply_operations(data["object"], evaluated, budget)
+        return _apply_fields(version, data["object"], evaluated, budget)
     except (ValueError, CostError) as error:
         raise MutationError(f"expression '{expression}' resulted in error: {error}") from None
 
 
-def _apply_fields(version: Resource, obj: Object, found: Any, budget: Any) -> Object:
+def _apply_fields(version: Resource, obj: Object, configuration: Any, budget: Any) -> Object:
     from apiserver.objects.kinds.admissionregistration.policy_expressions import to_json
 
     if obj["apiVersion"] != version.api_version:  # such as a Scale, which is not in the OpenAPI document of its group
         why = f"no corresponding type for {obj['apiVersion']}, Kind={obj['kind']}"
         raise MutationError(f"error applying patch: failed to convert patch object to typed object: {why}")
-    fields = {**to_json(found, "Object", budget), "apiVersion": obj["apiVersion"], "kind": obj["kind"]}
+    fields = {**to_json(configuration, "Object", budget), "apiVersion": obj["apiVersion"], "kind": obj["kind"]}
     try:
         # The result is copied because defaults are set in it, and `obj` may share fields with the stored object.
         return deep_copy(overlay(version.shape, obj, fields))
@@ -142,10 +142,10 @@ def _apply_fields(version: Resource, obj: Object, found: Any, budget: Any) -> Ob
         raise MutationError(f"error applying patch: {error}") from None
 
 
-def _apply_operations(obj: Object, found: list[Any], budget: Any) -> Object:
+def _apply_operations(obj: Object, patches: list[Any], budget: Any) -> Object:
     from apiserver.objects.kinds.admissionregistration.policy_expressions import to_json
 
-    operations = [to_json(operation, "", budget) for operation in found]
+    operations = [to_json(operation, "", budget) for operation in patches]
     try:
         return json_patch(obj, operations)
     except PatchError as error:

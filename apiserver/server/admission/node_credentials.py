@@ -178,8 +178,8 @@ async def _get_referenced(attributes: Attributes, field: str, plural: str, names
     retry.
     """
     name, uid = (attributes.obj["spec"].get(field + suffix, "") for suffix in ("Name", "UID"))
-    found = await attributes.objects.find_cached(plural, namespace, name)
-    if found is None or found["metadata"]["uid"] != uid:
+    referenced = await attributes.objects.find_cached(plural, namespace, name)
+    if referenced is None or referenced["metadata"]["uid"] != uid:
         message = f'the PodCertificateRequest names {field} "{name}" with UID "{uid}", which does not exist'
         raise StatusError(500, "InternalError", message)
-    return found
+    return referenced

@@ -35,7 +35,7 @@ _OWN_DOMAINS = ("kubelet.kubernetes.io", "node.kubernetes.io")
 
 def _is_in_domains(label: str, domains: Collection[str]) -> bool:
     domain = label.rpartition("/")[0]
-    return any(domain == each or domain.endswith(f".{each}") for each in domains)
+    return any(domain == parent or domain.endswith(f".{parent}") for parent in domains)
 
 
 def _is_reserved(label: str) -> bool:
@@ -231,11 +231,11 @@ def _is_field_changed(attributes: Attributes, section: str, field: str) -> bool:
 
 async def get_cached(attributes: Attributes, resource_name: str, namespace: str, name: str) -> Object:
     """Returns an object. Raises NotFound, which names the resource in the singular, as the listers of Kubernetes do."""
-    found = await attributes.objects.find_cached(resource_name, namespace, name)
-    if found is None:
+    obj = await attributes.objects.find_cached(resource_name, namespace, name)
+    if obj is None:
         plural, _, group = resource_name.partition(".")
         raise not_found(group, plural.removesuffix("s"), name)
-    return found
+    return obj
 
 
 def restrict_nodes(checks: Mapping[str, Check]) -> Plugin:

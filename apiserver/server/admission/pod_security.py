@@ -45,7 +45,7 @@ class Standard(NamedTuple):
         return ", ".join(f"{reason} ({detail})" for reason, detail in violations(self.level, self._with_version(pod)))
 
     def reasons(self, pod: Object) -> str:
-        return ", ".join(found.reason for found in violations(self.level, self._with_version(pod)))
+        return ", ".join(violation.reason for violation in violations(self.level, self._with_version(pod)))
 
     def _with_version(self, pod: Object) -> Pod:
         """Returns the pod with the version of the standards, which is at most the version of the cluster."""
@@ -89,7 +89,7 @@ async def _check_pod(attributes: Attributes) -> None:
 def _images(pod: Object) -> list[str]:
     """Returns the images of a pod. An update that does not change them is not checked again."""
     fields = ("initContainers", "containers", "ephemeralContainers")
-    return [each.get("image", "") for field in fields for each in pod["spec"].get(field) or ()]
+    return [container.get("image", "") for field in fields for container in pod["spec"].get(field) or ()]
 
 
 async def _check_template(attributes: Attributes) -> None:
@@ -122,16 +122,16 @@ async def _check_namespace(attributes: Attributes) -> None:
         return
     if new.version == before.version and LEVELS.index(new.level) <= LEVELS.index(before.level):
         return
-    found: dict[str, list[str]] = {}
+    pods_by_reasons: dict[str, list[str]] = {}
     for pod in await attributes.objects.list_cached("pods", attributes.name):
-        found.setdefault(new.reasons(pod), []).append(pod["metadata"]["name"])
-    found.pop("", None)
-    if found:
+        pods_by_reasons.setdefault(new.reasons(pod), []).append(pod["metadata"]["name"])
+    pods_by_reasons.pop("", None)
+    if pods_by_reasons:
         attributes.options.warn(
             f'existing pods in namespace "{attributes.name}" violate the new PodSecurity enforce level "{new}"'
         )
     for warning in sorted(
-        f"{min(names)}{_other_pods_suffix(len(names) - 1)}: {reasons}" for reasons, names in found.items()
+        f"{min(names)}{_other_pods_suffix(len(names) - 1)}: {reasons}" for reasons, names in pods_by_reasons.items()
     ):
         attributes.options.warn(warning)
 

@@ -60,7 +60,7 @@ class Pod(NamedTuple):
 
     def security_context_values(self, field: str) -> Iterator[tuple[str, Any]]:
         """Yields (name, value) for each container that sets securityContext.`field`. The name is "" for the pod."""
-        for name, owner in (("", self.spec), *((each["name"], each) for each in self.containers())):
+        for name, owner in (("", self.spec), *((container["name"], container) for container in self.containers())):
             value = (owner.get("securityContext") or {}).get(field)
             if value is not None:
                 yield name, value
@@ -114,7 +114,7 @@ def _added_capabilities(pod: Pod, allowed: frozenset[str]) -> str:
     """Describes the containers that add forbidden capabilities. Returns "" if there are none."""
     added = [(name, (value.get("add") or ())) for name, value in pod.security_context_values("capabilities")]
     bad = [name for name, names in added if not allowed.issuperset(names)]
-    forbidden = sorted({each for _, names in added for each in names} - allowed)
+    forbidden = sorted({capability for _, names in added for capability in names} - allowed)
     return (
         f"{_format_names('container', bad)} must not include {quoted(forbidden)} in securityContext.capabilities.add"
         if bad
@@ -137,16 +137,16 @@ def _host_paths(pod: Pod) -> PodViolation | None:
     return PodViolation("hostPath volumes", _format_names("volume", names)) if names else None
 
 
-def _format_uses(what: str, found: dict[str, set[str]], show: Callable[[Iterable[str]], str]) -> str:
-    """Formats a phrase such as `uses hostPort 80`. `found` has the values of each container or volume."""
-    used = sorted(set().union(*found.values()))
-    return f"{'use' if len(found) > 1 else 'uses'} {what}{'s' if len(used) > 1 else ''} {show(used)}"
+def _format_uses(what: str, values_by_name: dict[str, set[str]], show: Callable[[Iterable[str]], str]) -> str:
+    """Formats a phrase such as `uses hostPort 80`. `values_by_name` has the values of each container or volume."""
+    used = sorted(set().union(*values_by_name.values()))
+    return f"{'use' if len(values_by_name) > 1 else 'uses'} {what}{'s' if len(used) > 1 else ''} {show(used)}"
 
 
 def _host_ports(pod: Pod) -> PodViolation | None:
     ports = {
-        each["name"]: {str(port["hostPort"]) for port in each.get("ports") or () if port.get("hostPort")}
-        for each in pod.containers()
+        container["name"]: {str(port["hostPort"]) for port in container.get("ports") or () if port.get("hostPort")}
+        for container in pod.containers()
     }
     bad = {name: used for name, used in ports.items() if used}
     return (
@@ -161,7 +161,9 @@ def _probed_hosts(pod: Pod) -> PodViolation | None:
     for container in pod.containers():
         handlers = [container.get(probe) or {} for probe in ("livenessProbe", "readinessProbe", "startupProbe")]
         handlers += [(container.get("lifecycle") or {}).get(hook) or {} for hook in ("postStart", "preStop")]
-        hosts = {(each.get(action) or {}).get("host") or "" for each in handlers for action in ("httpGet", "tcpSocket")}
+        hosts = {
+            (handler.get(action) or {}).get("host") or "" for handler in handlers for action in ("httpGet", "tcpSocket")
+        }
         if hosts - {"", "127.0.0.1", "::1"}:
             bad[container["name"]] = hosts - {"", "127.0.0.1", "::1"}
     if not bad:
@@ -208,13 +210,19 @@ def _selinux(pod: Pod) -> PodViolation | None:
         "container_kvm_t",
         *(["container_engine_t"] if pod.version >= 31 else []),
     )
-    found = list(pod.security_context_values("seLinuxOptions"))
-    types = sorted({value.get("type", "") for _, value in found} - set(allowed))
+    options_by_owner = list(pod.security_context_values("seLinuxOptions"))
+    types = sorted({value.get("type", "") for _, value in options_by_owner} - set(allowed))
     forbidden_options = [f"type{'s' if len(types) > 1 else ''} {quoted(types)}"] if types else []
     forbidden_options += [
-        f"{field} may not be set" for field in ("user", "role") if any(value.get(field) for _, value in found)
+        f"{field} may not be set"
+        for field in ("user", "role")
+        if any(value.get(field) for _, value in options_by_owner)
     ]
-    names = [name for name, each in found if each.get("type", "") in types or each.get("user") or each.get("role")]
+    names = [
+        name
+        for name, options in options_by_owner
+        if options.get("type", "") in types or options.get("user") or options.get("role")
+    ]
     detail = f"{_format_subjects(names)} set forbidden securityContext.seLinuxOptions: {'; '.join(forbidden_options)}"
     return PodViolation("seLinuxOptions", detail) if forbidden_options else None
 
@@ -231,7 +239,7 @@ def _seccomp(pod: Pod) -> PodViolation | None:
 
 
 def _sysctls(pod: Pod) -> PodViolation | None:
-    names = [each["name"] for each in (pod.spec.get("securityContext") or {}).get("sysctls") or ()]
+    names = [sysctl["name"] for sysctl in (pod.spec.get("securityContext") or {}).get("sysctls") or ()]
     bad = [name for name in names if _SYSCTLS.get(name, LATEST + 1) > pod.version]
     return PodViolation("forbidden sysctls", ", ".join(bad)) if bad else None
 
@@ -251,7 +259,7 @@ def _is_windows(pod: Pod) -> bool:
 
 def _privilege_escalation(pod: Pod) -> PodViolation | None:
     good = {name for name, value in pod.security_context_values("allowPrivilegeEscalation") if value is False}
-    bad = [each["name"] for each in pod.containers() if each["name"] not in good]
+    bad = [container["name"] for container in pod.containers() if container["name"] not in good]
     if not bad or _is_windows(pod):
         return None
     detail = f"{_format_names('container', bad)} must set securityContext.allowPrivilegeEscalation=false"
@@ -260,7 +268,7 @@ def _privilege_escalation(pod: Pod) -> PodViolation | None:
 
 def _restricted_capabilities(pod: Pod) -> PodViolation | None:
     good = {name for name, value in pod.security_context_values("capabilities") if "ALL" in (value.get("drop") or ())}
-    bad = [each["name"] for each in pod.containers() if each["name"] not in good]
+    bad = [container["name"] for container in pod.containers() if container["name"] not in good]
     details = [f'{_format_names("container", bad)} must set securityContext.capabilities.drop=["ALL"]'] if bad else []
     details += filter(None, [_added_capabilities(pod, frozenset(("NET_BIND_SERVICE",)))])
     return PodViolation("unrestricted capabilities", "; ".join(details)) if details and not _is_windows(pod) else None
@@ -278,7 +286,11 @@ def _volume_types(pod: Pod) -> PodViolation | None:
 def _containers_without(pod: Pod, field: str) -> list[str]:
     """Returns the containers that do not set securityContext.`field`, or [] if the pod sets that field."""
     setter_names = {name for name, _ in pod.security_context_values(field)}
-    return [] if "" in setter_names else [each["name"] for each in pod.containers() if each["name"] not in setter_names]
+    return (
+        []
+        if "" in setter_names
+        else [container["name"] for container in pod.containers() if container["name"] not in setter_names]
+    )
 
 
 def _run_as_non_root(pod: Pod) -> PodViolation | None:
@@ -357,5 +369,5 @@ def violations(level: str, pod: Pod) -> list[PodViolation]:
     checks: tuple[Check, ...] = _BASELINE_CHECKS
     if level == RESTRICTED:
         checks = (*(check for check in _BASELINE_CHECKS if not check.is_overridden), *_RESTRICTED_CHECKS)
-    found = (check.find(pod) for check in checks if pod.version >= check.since)
-    return [each for each in found if each is not None]
+    outcomes = (check.find(pod) for check in checks if pod.version >= check.since)
+    return [violation for violation in outcomes if violation is not None]

@@ -141,8 +141,8 @@ PREEMPT = "PreemptLowerPriority"
 
 async def _set_priority(attributes: Attributes) -> None:
     spec = attributes.obj["spec"]
-    found = await _find_priority_class(attributes, spec)
-    priority, policy = found.get("value", 0), found.get("preemptionPolicy") or PREEMPT
+    priority_class = await _find_priority_class(attributes, spec)
+    priority, policy = priority_class.get("value", 0), priority_class.get("preemptionPolicy") or PREEMPT
     for field, value, what in (
         ("priority", priority, "integer value of priority"),
         ("preemptionPolicy", policy, "string value of PreemptionPolicy"),
@@ -160,14 +160,18 @@ async def _find_priority_class(attributes: Attributes, spec: Object) -> Object:
     """Returns the pod's PriorityClass. If the pod names none, sets and returns the default class, or returns {}."""
     name = spec.get("priorityClassName")
     if name:
-        found = await attributes.objects.find_cached(PRIORITY_CLASSES, "", name)
-        if found is None:
+        named = await attributes.objects.find_cached(PRIORITY_CLASSES, "", name)
+        if named is None:
             raise reject(attributes, f"no PriorityClass with name {name} was found")
-        return found
-    defaults = [each for each in await attributes.objects.list_cached(PRIORITY_CLASSES) if each.get("globalDefault")]
+        return named
+    defaults = [
+        candidate
+        for candidate in await attributes.objects.list_cached(PRIORITY_CLASSES)
+        if candidate.get("globalDefault")
+    ]
     if not defaults:
         return {}
-    lowest = min(defaults, key=lambda each: int(each.get("value", 0)))
+    lowest = min(defaults, key=lambda candidate: int(candidate.get("value", 0)))
     spec["priorityClassName"] = lowest["metadata"]["name"]
     return lowest
 
@@ -231,13 +235,13 @@ RUNTIME_CLASSES = "runtimeclasses.node.k8s.io"
 async def _apply_runtime_class(attributes: Attributes) -> None:
     spec = attributes.obj["spec"]
     name = spec.get("runtimeClassName")
-    found: Object = {}
+    runtime_class: Object = {}
     if name:
         known = await attributes.objects.find_cached(RUNTIME_CLASSES, "", name)
         if known is None:
             raise reject(attributes, f'pod rejected: RuntimeClass "{name}" not found')
-        found = known
-    overhead = (found.get("overhead") or {}).get("podFixed")
+        runtime_class = known
+    overhead = (runtime_class.get("overhead") or {}).get("podFixed")
     if overhead:
         if spec.get("overhead") and not _is_same_resource_list(spec["overhead"], overhead):
             raise reject(attributes, "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead")
@@ -245,8 +249,8 @@ async def _apply_runtime_class(attributes: Attributes) -> None:
     elif spec.get("overhead"):
         message = "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead"
         raise reject(attributes, message)
-    if found.get("scheduling"):
-        _merge_scheduling(attributes, spec, found["scheduling"])
+    if runtime_class.get("scheduling"):
+        _merge_scheduling(attributes, spec, runtime_class["scheduling"])
 
 
 def _is_same_resource_list(one: Object, other: Object) -> bool:
@@ -266,7 +270,9 @@ def _merge_scheduling(attributes: Attributes, spec: Object, scheduling: Object) 
     if selector:
         spec["nodeSelector"] = selector
     tolerations = list(spec.get("tolerations") or [])
-    tolerations += [dict(each) for each in scheduling.get("tolerations") or () if each not in tolerations]
+    tolerations += [
+        dict(toleration) for toleration in scheduling.get("tolerations") or () if toleration not in tolerations
+    ]
     if tolerations:
         spec["tolerations"] = tolerations
 

@@ -104,12 +104,12 @@ class Policies:
 
     def configure(self, policies: Iterable[Object]) -> None:
         """Replaces all policies. Call `Chain.clear` afterwards."""
-        self._sources = sorted(policies, key=lambda each: str(each["metadata"]["name"]))
+        self._sources = sorted(policies, key=lambda policy: str(policy["metadata"]["name"]))
         self._combine()
 
     def configure_bindings(self, bindings: Iterable[Object]) -> None:
         """Replaces all bindings. Call `Chain.clear` afterwards."""
-        self._bindings = sorted(map(Binding, bindings), key=lambda each: each.name)
+        self._bindings = sorted(map(Binding, bindings), key=lambda binding: binding.name)
         self._combine()
 
     def _combine(self) -> None:
@@ -121,7 +121,7 @@ class Policies:
         return any(policy.matcher.may_match(operation, versions, subresource) for policy in self._policies)
 
     async def find_invocations(self, attributes: Attributes) -> list[PolicyInvocation]:
-        found: list[PolicyInvocation] = []
+        invocations: list[PolicyInvocation] = []
         for policy in self._policies:
             version = await policy.matcher.find_version(attributes)
             if version is None:
@@ -129,7 +129,9 @@ class Policies:
             try:
                 kind = _find_kind(policy, attributes)
             except ConfigurationError as error:
-                found.append(PolicyInvocation(policy, version, None, error=f"failed to configure policy: {error}"))
+                invocations.append(
+                    PolicyInvocation(policy, version, None, error=f"failed to configure policy: {error}")
+                )
                 continue
             for binding in policy.bindings:
                 if binding.matcher is not None and await binding.matcher.find_version(attributes) is None:
@@ -137,12 +139,12 @@ class Policies:
                 try:
                     params = await _find_params(binding, kind, attributes)
                 except ConfigurationError as error:
-                    found.append(
+                    invocations.append(
                         PolicyInvocation(policy, version, binding, error=f"failed to configure binding: {error}")
                     )
                     continue
-                found += [PolicyInvocation(policy, version, binding, each) for each in params]
-        return found
+                invocations += [PolicyInvocation(policy, version, binding, param) for param in params]
+        return invocations
 
 
 # Parameters -----------------------------------------------------------------------------------------------------------
@@ -153,12 +155,12 @@ def _find_kind(policy: AdmissionPolicy, attributes: Attributes) -> Resource | No
     kind = policy.parameter_kind
     if kind is None:
         return None
-    found = attributes.objects.find_kind(kind["apiVersion"], kind["kind"])
-    if found is None:
+    resource = attributes.objects.find_kind(kind["apiVersion"], kind["kind"])
+    if resource is None:
         group, version = split_api_version(kind["apiVersion"])
         gvk = f"{group}/{version}, Kind={kind['kind']}"
         raise ConfigurationError(f"failed to find resource referenced by paramKind: '{gvk}'")
-    return found
+    return resource
 
 
 async def _find_params(binding: Binding, kind: Resource | None, attributes: Attributes) -> list[Object | None]:
@@ -181,14 +183,14 @@ async def _find_params(binding: Binding, kind: Resource | None, attributes: Attr
     objects = attributes.objects
     if reference.get("name"):
         one = await objects.find_cached(kind.full_name, namespace, reference["name"])
-        found = [] if one is None else [one]
+        params = [] if one is None else [one]
     else:
         selector = label_selector_of(reference.get("selector") or {})
         known = await objects.list_cached(kind.full_name, namespace)
-        found = [each for each in known if selector.matches(each["metadata"].get("labels") or {})]
-    if not found and reference.get("parameterNotFoundAction") == "Deny":
+        params = [param for param in known if selector.matches(param["metadata"].get("labels") or {})]
+    if not params and reference.get("parameterNotFoundAction") == "Deny":
         raise ConfigurationError("no params found for policy binding with `Deny` parameterNotFoundAction")
-    return [await objects.convert(each, kind.stored, kind) for each in found]
+    return [await objects.convert(param, kind.stored, kind) for param in params]
 
 
 # Expressions ----------------------------------------------------------------------------------------------------------
@@ -202,7 +204,7 @@ async def build_activation(attributes: Attributes, version: Resource, decide: De
         user = attributes.options.user if account is None else service_account_user(*account)
         return CheckResult(*decide(AuthorizationRequest(user, **fields)))
 
-    obj, old = (as_review_object(attributes, each, version) for each in await objects_in(version, attributes))
+    obj, old = (as_review_object(attributes, converted, version) for converted in await objects_in(version, attributes))
     resource = attributes.resource
     return {
         "object": obj,
@@ -226,14 +228,14 @@ async def _find_namespace(attributes: Attributes) -> Object | None:
         return None
     from apiserver.objects.meta.cel import parse_timestamp
 
-    found = await attributes.find_namespace()
-    if found is None:
+    namespace = await attributes.find_namespace()
+    if namespace is None:
         return None
-    metadata = {("UID" if key == "uid" else key): value for key, value in found["metadata"].items()}
+    metadata = {("UID" if key == "uid" else key): value for key, value in namespace["metadata"].items()}
     for field in ("creationTimestamp", "deletionTimestamp"):
         if metadata.get(field):
             metadata[field] = parse_timestamp(metadata[field])
-    return {**found, "metadata": metadata}
+    return {**namespace, "metadata": metadata}
 
 
 class Variables(dict[str, Any]):

@@ -64,7 +64,7 @@ def _applies_to(quota: Object, name: str, attributes: Attributes) -> bool:
 
     Raises Forbidden if the object omits a required quantity, or the quota's usage is unknown.
     """
-    limited = sorted(each for each in _hard_limits(quota) if name in counted_resources(each))
+    limited = sorted(resource_name for resource_name in _hard_limits(quota) if name in counted_resources(resource_name))
     if not limited or not is_in_scope(quota, name, attributes.obj):
         return False
     if name == "pods" and not attributes.subresource and _was_in_scope(quota, name, attributes):
@@ -72,10 +72,12 @@ def _applies_to(quota: Object, name: str, attributes: Attributes) -> bool:
     quota_name = quota["metadata"]["name"]
     missing = missing_quantities(attributes.obj, limited) if name == "pods" else {}
     if missing:
-        details = "; ".join(f"{each} for: {','.join(sorted(names))}" for each, names in sorted(missing.items()))
+        details = "; ".join(
+            f"{resource_name} for: {','.join(sorted(names))}" for resource_name, names in sorted(missing.items())
+        )
         raise reject(attributes, f"failed quota: {quota_name}: must specify {details}")
     used = quota["status"].get("used") or {}
-    if any(each not in used for each in limited):
+    if any(resource_name not in used for resource_name in limited):
         raise reject(attributes, f"status unknown for quota: {quota_name}, resources: {','.join(limited)}")
     return True
 
@@ -90,10 +92,13 @@ async def _usages(name: str, attributes: Attributes) -> tuple[Object, Object]:
 
 def _usage_increase(usage: Object, before: Object) -> Object:
     """Returns the increase in usage."""
-    delta = {each: parse_quantity(quantity) - parse_quantity(before.get(each, "0")) for each, quantity in usage.items()}
+    delta = {
+        resource_name: parse_quantity(quantity) - parse_quantity(before.get(resource_name, "0"))
+        for resource_name, quantity in usage.items()
+    }
     return {
-        each: format_quantity(quantity, quantity_format(usage[each]))
-        for each, quantity in delta.items()
+        resource_name: format_quantity(quantity, quantity_format(usage[resource_name]))
+        for resource_name, quantity in delta.items()
         if quantity > 0
     }
 

@@ -50,8 +50,8 @@ def _resource(resource: Resource) -> Object:
 
 def find_subresource_with_own_kind(version: Resource, subresource: str) -> Subresource | None:
     """Returns the subresource if its body has a different kind than the resource, such as Scale or Eviction."""
-    found = version.find_subresource(subresource)
-    return None if found is None or found.kind == version.kind else found
+    declared = version.find_subresource(subresource)
+    return None if declared is None or declared.kind == version.kind else declared
 
 
 def request_kind(resource: Resource, subresource: str) -> Object:
@@ -178,7 +178,7 @@ def _read_patch(encoded: str) -> Any:
     except (binascii.Error, TypeError, ValueError, StatusError) as error:
         raise UndecodablePatchError(str(error)) from None
     if operations is not None and not (
-        isinstance(operations, list) and all(isinstance(each, dict) for each in operations)
+        isinstance(operations, list) and all(isinstance(operation, dict) for operation in operations)
     ):
         raise UndecodablePatchError("json: cannot unmarshal it into Go value of type jsonpatch.Patch")
     return operations

@@ -35,8 +35,8 @@ async def _check_resize(attributes: Attributes) -> None:
     if find_field(old, "status.phase") != "Bound":
         raise reject(attributes, "Only bound persistent volume claims can be expanded")
     name = storage_class_of(pvc)
-    found = await attributes.objects.find_cached("storageclasses.storage.k8s.io", "", name) if name else None
-    if found is None or not found.get("allowVolumeExpansion"):
+    storage_class = await attributes.objects.find_cached("storageclasses.storage.k8s.io", "", name) if name else None
+    if storage_class is None or not storage_class.get("allowVolumeExpansion"):
         message = (
             "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support "
             "resize"

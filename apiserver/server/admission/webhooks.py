@@ -67,7 +67,9 @@ class Webhook:
         self._timeout_s = float(source.get("timeoutSeconds") or 10)
         self._may_fail = source.get("failurePolicy") == "Ignore"
         self._has_side_effects = source.get("sideEffects") not in ("None", "NoneOnDryRun")
-        self._review_version = next(each for each in source["admissionReviewVersions"] if each in VERSIONS)
+        self._review_version = next(
+            review_version for review_version in source["admissionReviewVersions"] if review_version in VERSIONS
+        )
 
     async def invoke(
         self, call: Call, attributes: Attributes, *, may_patch: bool
@@ -83,7 +85,9 @@ class Webhook:
         if attributes.options.dry_run and self._has_side_effects:
             raise bad_request(f'admission webhook "{self.name}" does not support dry run')
         uid = str(uuid4())
-        obj, old = (as_review_object(attributes, each, version) for each in await objects_in(version, attributes))
+        obj, old = (
+            as_review_object(attributes, converted, version) for converted in await objects_in(version, attributes)
+        )
         try:
             review = build_review(build_request(attributes, version, uid), self._review_version, obj, old)
             body = await call(self._client, review, self._timeout_s)
@@ -131,9 +135,11 @@ class Webhooks:
 
     def configure(self, configurations: Iterable[Object]) -> None:
         """Replaces all webhooks. Call `Chain.clear` afterwards."""
-        ordered = sorted(configurations, key=lambda each: str(each["metadata"]["name"]))
+        ordered = sorted(configurations, key=lambda configuration: str(configuration["metadata"]["name"]))
         self._webhooks = tuple(
-            Webhook(each, source, self._decide) for each in ordered for source in each.get("webhooks") or ()
+            Webhook(configuration, source, self._decide)
+            for configuration in ordered
+            for source in configuration.get("webhooks") or ()
         )
 
     def may_apply(self, operation: str, resource: Resource, subresource: str) -> bool:
@@ -144,9 +150,9 @@ class Webhooks:
 
     async def validate(self, attributes: Attributes) -> None:
         calls = [webhook.invoke(self._call, attributes, may_patch=False) for webhook in self._webhooks]
-        for found in await asyncio.gather(*calls, return_exceptions=True):
-            if isinstance(found, BaseException):
-                raise found
+        for outcome in await asyncio.gather(*calls, return_exceptions=True):
+            if isinstance(outcome, BaseException):
+                raise outcome
 
     # ---- mutating ----
 

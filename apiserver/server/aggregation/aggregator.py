@@ -76,8 +76,8 @@ class _Remote:
             self.availability = Availability(condition["status"] == "True", *reason_and_message, known)
 
     def describe(self) -> Extension:
-        spec, found = self.spec, self.availability
-        resources = found.resources if found is not None and found.is_available else None
+        spec, availability = self.spec, self.availability
+        resources = availability.resources if availability is not None and availability.is_available else None
         return Extension(
             spec["group"], spec["version"], spec["versionPriority"], resources, self.openapi_url, self.openapi
         )
@@ -119,7 +119,7 @@ class ApiAggregator:
                 wanted[service["metadata"]["name"]] = service
         before = self._remotes
         self._remotes = {
-            name: each for name, each in before.items() if name in wanted and wanted[name]["spec"] == each.spec
+            name: remote for name, remote in before.items() if name in wanted and wanted[name]["spec"] == remote.spec
         }
         for name, remote in before.items():
             if name not in self._remotes:
@@ -150,14 +150,14 @@ class ApiAggregator:
         while True:
             try:
                 if self._serves(remote.spec):
-                    found = Availability(True, "Local", "Local APIServices are always available")
+                    availability = Availability(True, "Local", "Local APIServices are always available")
                 else:
-                    found = await check_availability(self._registry, self._addresses, remote.spec, remote.tls)
-                remote.availability = found
-                if found.resources is not None and found.resources != described:
-                    described = found.resources
+                    availability = await check_availability(self._registry, self._addresses, remote.spec, remote.tls)
+                remote.availability = availability
+                if availability.resources is not None and availability.resources != described:
+                    described = availability.resources
                     await self._read_openapi(remote)
-                await self._write_condition(name, found)
+                await self._write_condition(name, availability)
             except (StatusError, OSError) as error:
                 log.warning("API service %s: %s", name, error)
             except Exception:
@@ -168,22 +168,22 @@ class ApiAggregator:
     async def _read_openapi(self, remote: _Remote) -> None:
         """Reads the server's OpenAPI documents, which most small servers do not have."""
         service, path = remote.spec["service"], f"apis/{remote.spec['group']}/{remote.spec['version']}"
-        url, found = "", None
+        url, openapi = "", None
         try:
             upstream = await self._addresses.resolve(service["namespace"], service["name"], service.get("port", 443))
             index = await read_json(upstream, "/openapi/v3", remote.tls)
             url = find_openapi_url(index, path)
             document = await read_json(upstream, "/openapi/v2", remote.tls)
-            found = await asyncio.to_thread(read_openapi, document)  # the document may be large
+            openapi = await asyncio.to_thread(read_openapi, document)  # the document may be large
         except (ConnectionError, StatusError):
             pass
-        remote.openapi_url, remote.openapi = url, found
+        remote.openapi_url, remote.openapi = url, openapi
 
-    async def _write_condition(self, name: str, found: Availability) -> None:
+    async def _write_condition(self, name: str, availability: Availability) -> None:
         """Writes the condition Available, if it has changed."""
         resource = self._registry.catalog.builtin(GROUP, "v1", "apiservices")
-        value = "True" if found.is_available else "False"
-        wanted = {"type": "Available", "status": value, "reason": found.reason, "message": found.message}
+        value = "True" if availability.is_available else "False"
+        wanted = {"type": "Available", "status": value, "reason": availability.reason, "message": availability.message}
 
         def change(service: Object) -> None:
             set_condition(service.setdefault("status", {}), wanted, format_time(self._registry.clock.now_s()))
@@ -207,14 +207,14 @@ class ApiAggregator:
                 return Response(200, {"Content-Type": AGGREGATED_MEDIA_TYPE, "Vary": "Accept"}, encode(document))
             case ["apis"]:
                 return object_response(request, await self._list_groups(own, extensions))
-            case ["apis", group] if any(each.group == group for each in extensions):
+            case ["apis", group] if any(extension.group == group for extension in extensions):
                 groups = (await self._list_groups(own, extensions))["groups"]
-                found = next(each for each in groups if each["name"] == group)
-                return object_response(request, {"kind": "APIGroup", "apiVersion": "v1", **found})
+                api_group = next(candidate for candidate in groups if candidate["name"] == group)
+                return object_response(request, {"kind": "APIGroup", "apiVersion": "v1", **api_group})
             case ["openapi", "v3"]:
                 document = add_openapi_index(await _read(own, "/openapi/v3"), extensions)
                 return Response(200, {"Content-Type": _JSON, "Vary": "Accept"}, encode(document))
-            case ["openapi", "v2"] if any(each.openapi for each in extensions):
+            case ["openapi", "v2"] if any(extension.openapi for extension in extensions):
                 return openapi_v2_response(request, await self._merge_openapi(own, extensions))
             case ["apis", group, version, *_] | ["openapi", "v3", "apis", group, version]:
                 remote = self._remotes.get(f"{version}.{group}")
@@ -229,7 +229,7 @@ class ApiAggregator:
         changes.
         """
         local = (await _get(own, "/openapi/v2")).body
-        sources: list[object] = [local, *(each.openapi for each in extensions)]
+        sources: list[object] = [local, *(extension.openapi for extension in extensions)]
         if len(sources) != len(self._merged_sources) or any(map(operator.is_not, sources, self._merged_sources)):
             body = encode(add_openapi(orjson.loads(local), extensions))
             self._merged = OpenApiDocument(body, sha512(body).hexdigest().upper(), [])

@@ -44,7 +44,9 @@ async def check_availability(
         service = await registry.find_cached("services", namespace, name)
         if service is None:
             return Availability(False, "ServiceNotFound", f"{subject} is not present")
-        ports = {each["port"]: each.get("name", "") for each in service["spec"].get("ports") or ()}
+        ports = {
+            service_port["port"]: service_port.get("name", "") for service_port in service["spec"].get("ports") or ()
+        }
         if port not in ports and service["spec"].get("type") != "ExternalName":
             return Availability(False, "ServicePortError", f"{subject} is not listening on port {port}")
     try:
@@ -54,10 +56,10 @@ async def check_availability(
         return Availability(False, "MissingEndpoints", message)
     url = f"{upstream.url}/apis/{spec['group']}/{spec['version']}"
     try:
-        found = await read_json(upstream, f"/apis/{spec['group']}/{spec['version']}", tls)
+        resource_list = await read_json(upstream, f"/apis/{spec['group']}/{spec['version']}", tls)
     except ConnectionError as error:
         return Availability(False, "FailedDiscoveryCheck", f"failing or missing response from {url}: {error}")
-    return Availability(True, "Passed", "all checks passed", read_resources(found))
+    return Availability(True, "Passed", "all checks passed", read_resources(resource_list))
 
 
 async def read_json(upstream: Upstream, path: str, tls: SSLContext) -> Any:

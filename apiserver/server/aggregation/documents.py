@@ -32,7 +32,7 @@ class Extension(NamedTuple):
 def add_groups(document: Object, extensions: Sequence[Extension], priorities: Mapping[str, int]) -> Object:
     """Adds the groups of extension servers to an APIGroupList, sorted by descending group priority."""
     groups = {group["name"]: group for group in document["groups"]}
-    for group in dict.fromkeys(each.group for each in extensions):
+    for group in dict.fromkeys(extension.group for extension in extensions):
         versions = list((groups.get(group) or {}).get("versions") or ())
         versions += [
             {"groupVersion": f"{group}/{version}", "version": version} for version in _versions(extensions, group)
@@ -42,8 +42,11 @@ def add_groups(document: Object, extensions: Sequence[Extension], priorities: Ma
 
 
 def _versions(extensions: Sequence[Extension], group: str) -> list[str]:
-    found = [each for each in extensions if each.group == group]
-    return [each.version for each in sorted(found, key=lambda each: (-each.priority, each.version))]
+    of_group = [extension for extension in extensions if extension.group == group]
+    return [
+        extension.version
+        for extension in sorted(of_group, key=lambda extension: (-extension.priority, extension.version))
+    ]
 
 
 def _sorted(groups: Mapping[str, Object], priorities: Mapping[str, int]) -> list[Object]:
@@ -53,8 +56,8 @@ def _sorted(groups: Mapping[str, Object], priorities: Mapping[str, int]) -> list
 def add_discovery(document: Object, extensions: Sequence[Extension], priorities: Mapping[str, int]) -> Object:
     """Adds the resources of extension servers to the APIGroupDiscoveryList of all named groups."""
     groups = {group["metadata"]["name"]: group for group in document["items"]}
-    known = {(each.group, each.version): each.resources for each in extensions}
-    for group in dict.fromkeys(each.group for each in extensions):
+    known = {(extension.group, extension.version): extension.resources for extension in extensions}
+    for group in dict.fromkeys(extension.group for extension in extensions):
         versions = list((groups.get(group) or {}).get("versions") or ())
         for version in _versions(extensions, group):
             resources = known[group, version]
@@ -69,9 +72,9 @@ def add_discovery(document: Object, extensions: Sequence[Extension], priorities:
 def add_openapi_index(document: Object, extensions: Iterable[Extension]) -> Object:
     """Adds the documents of extension servers to the index of /openapi/v3."""
     paths = {
-        f"apis/{each.group}/{each.version}": {"serverRelativeURL": each.openapi_url}
-        for each in extensions
-        if each.openapi_url
+        f"apis/{extension.group}/{extension.version}": {"serverRelativeURL": extension.openapi_url}
+        for extension in extensions
+        if extension.openapi_url
     }
     return {**document, "paths": {**document["paths"], **paths}}
 
@@ -79,23 +82,23 @@ def add_openapi_index(document: Object, extensions: Iterable[Extension]) -> Obje
 def add_openapi(document: Object, extensions: Iterable[Extension]) -> Object:
     """Merges extension servers into an OpenAPI v2 document. If two schemas have the same name, the local one wins."""
     paths, definitions = dict(document["paths"]), dict(document["definitions"])
-    for each in extensions:
-        own = f"/apis/{each.group}/{each.version}/"
-        if each.openapi is not None:
-            paths |= {path: item for path, item in each.openapi["paths"].items() if f"{path}/".startswith(own)}
-            definitions = {**each.openapi["definitions"], **definitions}
+    for extension in extensions:
+        own = f"/apis/{extension.group}/{extension.version}/"
+        if extension.openapi is not None:
+            paths |= {path: item for path, item in extension.openapi["paths"].items() if f"{path}/".startswith(own)}
+            definitions = {**extension.openapi["definitions"], **definitions}
     return {**document, "paths": paths, "definitions": definitions}
 
 
 # Documents of extension servers -------------------------------------------------------------------------------------------
 
 
-def read_resources(found: Any) -> list[Object] | None:
+def read_resources(document: Any) -> list[Object] | None:
     """Returns the entries of an APIResourceList, or None if it is invalid.
 
     One faulty server must not break discovery for all API groups.
     """
-    entries = found.get("resources") if isinstance(found, dict) else None
+    entries = document.get("resources") if isinstance(document, dict) else None
     if not isinstance(entries, list):
         return None
     is_valid = all(
@@ -112,15 +115,17 @@ def find_openapi_url(index: Any, path: str) -> str:
     return index if isinstance(index, str) else ""
 
 
-def read_openapi(found: Any) -> Object | None:
-    """Returns `found` if it is an OpenAPI v2 document, otherwise None.
+def read_openapi(document: Any) -> Object | None:
+    """Returns `document` if it is an OpenAPI v2 document, otherwise None.
 
     The document must be encodable in protobuf, which some clients request.
     """
-    if not isinstance(found, dict) or not all(isinstance(found.get(key), dict) for key in ("paths", "definitions")):
+    if not isinstance(document, dict) or not all(
+        isinstance(document.get(key), dict) for key in ("paths", "definitions")
+    ):
         return None
     try:
-        encode_openapi_v2(found)
+        encode_openapi_v2(document)
     except Exception:  # a value has the wrong type
         return None
-    return found
+    return document

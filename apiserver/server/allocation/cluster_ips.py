@@ -88,7 +88,9 @@ class ClusterIpAllocator:
         for service_cidr in (await self._registry.cache(self._resource("servicecidrs"))).objects():
             if _is_ready(service_cidr):
                 added += [
-                    each for each in networks_of(service_cidr) if each.version == 4 or each.prefixlen >= MIN_IPV6_PREFIX
+                    network
+                    for network in networks_of(service_cidr)
+                    if network.version == 4 or network.prefixlen >= MIN_IPV6_PREFIX
                 ]
             elif service_cidr["metadata"]["name"] == DEFAULT_SERVICE_CIDR:
                 configured = ()

@@ -110,7 +110,10 @@ class NodePortAllocator:
         size = len(self.ports)
         start = zlib.crc32(seed.encode()) % size
         offsets = ((start + step) % size for step in range(size))
-        chosen = [self.ports[offset] for offset in islice((each for each in offsets if not bits >> each & 1), count)]
+        chosen = [
+            self.ports[offset]
+            for offset in islice((candidate for candidate in offsets if not bits >> candidate & 1), count)
+        ]
         if len(chosen) < count:
             raise internal_error("failed to allocate a nodePort: range is full")
         return chosen
@@ -138,11 +141,11 @@ class NodePortAllocator:
         raise internal_error("failed to allocate a nodePort: too many concurrent allocations")
 
     async def _read(self) -> None:
-        found = (await read_with_retries(lambda: self._kv.get(KEY))).kv
-        if found is None:
+        kv = (await read_with_retries(lambda: self._kv.get(KEY))).kv
+        if kv is None:
             self._bits, self._revision = self._mask(await self._find_used()), 0
         else:
-            self._bits, self._revision = _decode(found.value), found.mod_revision
+            self._bits, self._revision = _decode(kv.value), kv.mod_revision
 
     def _encode(self, bits: int) -> bytes:
         data = b64encode(bits.to_bytes((bits.bit_length() + 7) // 8, "big")).decode()

@@ -62,10 +62,10 @@ class ServiceRanges(NamedTuple):
 
     def parse_networks(self) -> tuple[Network, ...]:
         """Parses the networks. Raises ValueError for an invalid one, and for two of the same IP family."""
-        found = tuple(ipaddress.ip_network(cidr) for cidr in self.networks)
-        if not found or len({network.version for network in found}) != len(found):
+        networks = tuple(ipaddress.ip_network(cidr) for cidr in self.networks)
+        if not networks or len({network.version for network in networks}) != len(networks):
             raise ValueError("at least one Service CIDR is required, and at most one per IP family")
-        return found
+        return networks
 
 
 @dataclass
@@ -136,7 +136,7 @@ class ServiceAllocator:
         """Returns whether the watch caches show missing or stale IPAddresses. A pending write may cause a false
         positive.
         """
-        addresses, services = [await self._registry.cache(self._resource(*each)) for each in (_ADDRESSES, _SERVICES)]
+        addresses, services = [await self._registry.cache(self._resource(*name)) for name in (_ADDRESSES, _SERVICES)]
         return any(self._addresses.plan_repairs(addresses.page().items, _cluster_ips_by_service(services.objects())))
 
     async def repair_addresses(self) -> None:
@@ -151,7 +151,7 @@ class ServiceAllocator:
         return self._registry.catalog.builtin(group, "v1", plural)
 
     async def _list_services(self) -> list[Object]:
-        return [each.obj for each in (await self._registry.store(self._resource(*_SERVICES)).list()).items]
+        return [stored.obj for stored in (await self._registry.store(self._resource(*_SERVICES)).list()).items]
 
     # ---- addresses ----
 
@@ -179,9 +179,9 @@ class ServiceAllocator:
         for index, family in enumerate(spec["ipFamilies"]):
             wanted = addresses[index] if index < len(addresses) else ""
             if not wanted:
-                found = await self._addresses.allocate_next(service, int(family[3]), reservation.dry_run)
-                reservation.allocated_addresses.append(found)
-                addresses[index:] = [found]
+                allocated = await self._addresses.allocate_next(service, int(family[3]), reservation.dry_run)
+                reservation.allocated_addresses.append(allocated)
+                addresses[index:] = [allocated]
             elif wanted not in old_values:
                 await self._allocate_address(service, wanted, reservation)
         spec["clusterIP"], spec["clusterIPs"] = addresses[0] if addresses else "", addresses
@@ -258,12 +258,12 @@ class ServiceAllocator:
         needed = _ports_to_allocate(spec) if needs_node_ports else []
         needs_health = checks_health and not spec.get("healthCheckNodePort")
         try:
-            found = await self._allocate_ports(service, named, len(needed) + needs_health, reservation)
+            numbers = await self._allocate_ports(service, named, len(needed) + needs_health, reservation)
         except PortTakenError as error:
             raise _port_invalid(service, error) from None
         if needs_health:
-            spec["healthCheckNodePort"] = found.pop()
-        for (first_index, same), number in zip(needed, found, strict=True):
+            spec["healthCheckNodePort"] = numbers.pop()
+        for (first_index, same), number in zip(needed, numbers, strict=True):
             for index in (first_index, *same):
                 spec["ports"][index]["nodePort"] = number
         now = _port_numbers(spec)
@@ -306,10 +306,10 @@ def _cluster_ips_by_service(services: Iterable[Object]) -> ClusterIpsByService:
 
 def _port_numbers(spec: Object) -> list[int]:
     """Returns the node ports of a service, each once."""
-    found = [port["nodePort"] for port in spec.get("ports") or () if port.get("nodePort")]
+    numbers = [port["nodePort"] for port in spec.get("ports") or () if port.get("nodePort")]
     if spec.get("healthCheckNodePort"):
-        found.append(spec["healthCheckNodePort"])
-    return list(dict.fromkeys(found))
+        numbers.append(spec["healthCheckNodePort"])
+    return list(dict.fromkeys(numbers))
 
 
 def _ports_to_allocate(spec: Object) -> list[tuple[int, list[int]]]:

@@ -53,14 +53,14 @@ async def bootstrap(registry: Registry, kv: Client, objects: Iterable[InitialObj
 async def _update(registry: Registry, resource: Resource, initial: InitialObject) -> bool:
     """Updates the stored object if necessary. Returns False if it does not exist."""
     namespace, name = initial.obj["metadata"].get("namespace", ""), initial.obj["metadata"]["name"]
-    found = await registry.store(resource).find(namespace, name)
-    if found is None:
+    stored = await registry.store(resource).find(namespace, name)
+    if stored is None:
         return False
     if initial.update is None:
         return True
     wanted, update = _decode(resource, initial.obj), initial.update
     resource.defaults(wanted)
-    if update(wanted, found.obj) is not None:
+    if update(wanted, stored.obj) is not None:
         await registry.update(Write(resource, namespace, name, lambda old: deep_copy(update(wanted, old) or old)))
     return True
 

@@ -53,23 +53,23 @@ class CertDir:
 
     def supplied_serving_files(self, ca: KeyPair) -> tuple[Path, Path] | None:
         """Returns the paths of the serving certificate and its key, if the user has supplied them."""
-        found = self._find(SERVING)
-        return None if found is None or is_generated(found, ca) else self._files(SERVING)
+        pair = self._find(SERVING)
+        return None if pair is None or is_generated(pair, ca) else self._files(SERVING)
 
     def ensure_serving(self, ca: KeyPair, names: Sequence[str]) -> KeyPair:
         """Returns the serving certificate. It is generated if it is missing.
 
         A generated certificate is also replaced if it does not cover all `names` or expires soon.
         """
-        found = self._find(SERVING)
-        if found is not None and (not is_generated(found, ca) or is_valid_for(found, names)):
-            return found
+        existing = self._find(SERVING)
+        if existing is not None and (not is_generated(existing, ca) or is_valid_for(existing, names)):
+            return existing
         return self._write(SERVING, issue_serving(ca, names))
 
     def server_name(self, host: str) -> str:
         """Returns the tls-server-name for clients of `host`; "" if they need none, or there is no serving certificate."""
-        found = self._find(SERVING)
-        return "" if found is None else choose_server_name(found.certificate, host)
+        pair = self._find(SERVING)
+        return "" if pair is None else choose_server_name(pair.certificate, host)
 
     def ca_bundle(self, ca: KeyPair) -> bytes:
         """Returns the certificates that clients must trust, in PEM: the cluster CA and any user-supplied certificates."""
@@ -86,13 +86,13 @@ class CertDir:
         return name if certificate.exists() == key.exists() else f"kvcluster-{name}"
 
     def _find(self, name: str) -> KeyPair | None:
-        found = find_pair(self._path, name)
-        if found is not None:
+        pair = find_pair(self._path, name)
+        if pair is not None:
             try:
-                load_pair(found)
+                load_pair(pair)
             except PkiError as error:
                 raise PkiError(f"{self._path / name}.crt and {name}.key: {error}") from error
-        return found
+        return pair
 
     def _write(self, name: str, pair: KeyPair) -> KeyPair:
         self._path.mkdir(parents=True, exist_ok=True, mode=0o700)

@@ -165,7 +165,7 @@ class InProcessTransport:
 
     def _sweep(self) -> None:
         """Times out the requests that are past their deadline."""
-        for limit in [each for each in self._limits if each.expires_s <= self.loop.time()]:
+        for limit in [pending for pending in self._limits if pending.expires_s <= self.loop.time()]:
             limit.expire()
         self._sweeper = self.loop.call_later(SWEEP_S, self._sweep) if self._limits else None
 

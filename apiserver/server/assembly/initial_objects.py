@@ -106,19 +106,19 @@ def initial_roles(*, for_node_join: bool) -> Iterator[InitialObject]:
         yield InitialObject("rbac.authorization.k8s.io", f"{obj['kind'].lower()}s", obj, reconcile)
 
 
-def merge(wanted: Object, found: Object) -> Object | None:
+def merge(wanted: Object, stored: Object) -> Object | None:
     """Merges `wanted` into the stored object, keeping additional fields. Returns None if nothing changes."""
-    merged: Object = merge_patch(found, {key: value for key, value in wanted.items() if key != "metadata"})
-    return None if merged == found else merged
+    merged: Object = merge_patch(stored, {key: value for key, value in wanted.items() if key != "metadata"})
+    return None if merged == stored else merged
 
 
-def _merge_slice(wanted: Object, found: Object) -> Object | None:
+def _merge_slice(wanted: Object, stored: Object) -> Object | None:
     """Merges an EndpointSlice, unless the stored slice has a different IP family and thus belongs to another server."""
-    return merge(wanted, found) if found.get("addressType") == wanted["addressType"] else None
+    return merge(wanted, stored) if stored.get("addressType") == wanted["addressType"] else None
 
 
-def _merge_ports(wanted: Object, found: Object) -> Object | None:
-    return merge({"spec": {"ports": wanted["spec"]["ports"]}}, found)
+def _merge_ports(wanted: Object, stored: Object) -> Object | None:
+    return merge({"spec": {"ports": wanted["spec"]["ports"]}}, stored)
 
 
 def _config_map(name: str, data: Mapping[str, str]) -> Object:

@@ -65,9 +65,9 @@ def _renewal(manager: str, now_s: float) -> Callable[[bytes], bytes]:
         if value.count(b'"manager":') != 1:
             return b""
         for name, time in fields:
-            head, found, tail = value.partition(name)
+            head, separator, tail = value.partition(name)
             old = tail[: len(time)]
-            if not found or name in tail or old.count(b'"') != 2 or not old.endswith(b'"'):
+            if not separator or name in tail or old.count(b'"') != 2 or not old.endswith(b'"'):
                 return b""
             value = b"".join((head, name, time, tail[len(time) :]))
         return value

@@ -63,13 +63,13 @@ class RepairLoop:
     async def run(self, objects: Sequence[InitialObject]) -> None:
         """Repairs until cancelled. Existing objects are not updated, because another server may have written them."""
         recreated = [initial._replace(update=None) for initial in objects if initial.plural in RECREATED]
-        watched = {("networking.k8s.io", "ipaddresses"), *((each.group, each.plural) for each in recreated)}
+        watched = {("networking.k8s.io", "ipaddresses"), *((initial.group, initial.plural) for initial in recreated)}
         while True:
             self._wakeup.clear()
             if not self._is_address_written:
                 await self._wait(REPAIR_S)
             try:
-                await self._repair_until_changed(recreated, [await self._cache(*each) for each in sorted(watched)])
+                await self._repair_until_changed(recreated, [await self._cache(*name) for name in sorted(watched)])
             except (StatusError, KvClusterError, OSError, TimeoutError) as error:
                 self._is_address_written = False
                 log.warning("repairing the initial objects and IPAddresses: %s", error)
@@ -109,7 +109,7 @@ class RepairLoop:
         is_written, self._is_address_written = self._is_address_written, False
         if is_written or await self._services.needs_repair():  # the caches may not have the write yet
             await self._services.repair_addresses()
-        await bootstrap(self._registry, self._kv, [each for each in objects if await self._is_missing(each)])
+        await bootstrap(self._registry, self._kv, [initial for initial in objects if await self._is_missing(initial)])
 
     async def _is_missing(self, initial: InitialObject) -> bool:
         cache, metadata = await self._cache(initial.group, initial.plural), initial.obj["metadata"]

@@ -128,7 +128,7 @@ def _serving_names(host: str, addresses: Sequence[str]) -> list[str]:
 def _own_addresses() -> list[str]:
     """Returns the addresses that the hostname resolves to."""
     try:
-        found = socket.getaddrinfo(socket.gethostname(), None, type=socket.SOCK_STREAM)
+        entries = socket.getaddrinfo(socket.gethostname(), None, type=socket.SOCK_STREAM)
     except OSError:
         return []
-    return list(dict.fromkeys(str(address[0]).partition("%")[0] for *_, address in found))
+    return list(dict.fromkeys(str(address[0]).partition("%")[0] for *_, address in entries))

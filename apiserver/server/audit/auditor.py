@@ -153,15 +153,15 @@ class _RequestEvents:
     def _decode_body(self, body: bytes, media_type: str) -> Any:
         """Decodes a body. Returns None if it is not an object, for example a container log."""
         try:
-            found = decode_content(body, media_type)
+            decoded = decode_content(body, media_type)
         except Exception:  # the server has rejected such a body already
             return None
-        if self._rule.omits_managed_fields and isinstance(found, dict):
-            items = found.get("items")
-            for obj in (found, *(items if isinstance(items, list) else ())):
+        if self._rule.omits_managed_fields and isinstance(decoded, dict):
+            items = decoded.get("items")
+            for obj in (decoded, *(items if isinstance(items, list) else ())):
                 if isinstance(obj, dict) and isinstance(obj.get("metadata"), dict):
                     obj["metadata"].pop("managedFields", None)
-        return found
+        return decoded
 
 
 class _AuditedStream:
@@ -187,11 +187,11 @@ class _AuditedStream:
 
 def _reference(request: Request) -> Object:
     info = request.info
-    found = {
+    fields = {
         "resource": info.resource, "namespace": info.namespace, "name": info.name, "apiGroup": info.group,
         "apiVersion": info.version, "subresource": info.subresource,
     }  # fmt: skip
-    return {name: value for name, value in found.items() if value}
+    return {name: value for name, value in fields.items() if value}
 
 
 def _status(response: Response | None) -> Object:

@@ -94,9 +94,9 @@ class LogFile:
             path.parent.glob(f"{glob.escape(path.stem)}-{_STAMP_GLOB}{glob.escape(path.suffix)}"), reverse=True
         )
         oldest_s = time.time() - self._config.max_age_days * DAY_S if self._config.max_age_days else 0.0
-        for number, each in enumerate(old):
-            if each.stat().st_mtime < oldest_s or 0 < self._config.max_backups <= number:
-                each.unlink()
+        for number, old_file in enumerate(old):
+            if old_file.stat().st_mtime < oldest_s or 0 < self._config.max_backups <= number:
+                old_file.unlink()
 
     # ---- failures ----
 

@@ -83,7 +83,7 @@ class AuditRule(NamedTuple):
             return True
         if not info.version or (self.namespaces and info.namespace not in self.namespaces):
             return False
-        return not self.resources or any(each.covers(request) for each in self.resources)
+        return not self.resources or any(resource.covers(request) for resource in self.resources)
 
 
 def _covers_path(pattern: str, path: str) -> bool:
@@ -155,7 +155,9 @@ def _parse_rule(document: Any, field_path: str, stages: tuple[str, ...], omits_m
         known["users"],
         known["userGroups"],
         known["verbs"],
-        tuple(_parse_resource(each, f"{field_path}.resources[{index}]") for index, each in enumerate(resources)),
+        tuple(
+            _parse_resource(resource, f"{field_path}.resources[{index}]") for index, resource in enumerate(resources)
+        ),
         known["namespaces"],
         paths,
         frozenset((*stages, *known["omitStages"])),
@@ -164,13 +166,13 @@ def _parse_rule(document: Any, field_path: str, stages: tuple[str, ...], omits_m
 
 
 def _parse_resource(document: Any, field_path: str) -> GroupResources:
-    found = _fields(document, ("group", "resources", "resourceNames"), field_path)
-    group = found.get("group") or ""
+    fields = _fields(document, ("group", "resources", "resourceNames"), field_path)
+    group = fields.get("group") or ""
     special = ("", "*") if is_enabled("AuditGroupWildcard") else ("",)
     if not isinstance(group, str) or (group not in special and check_dns1123_subdomain(group)):
         raise AuditPolicyError(f"{field_path}.group: {group!r} is not the name of an API group; omit the version")
-    resources = _strings(found, "resources", f"{field_path}.resources")
-    names = _strings(found, "resourceNames", f"{field_path}.resourceNames")
+    resources = _strings(fields, "resources", f"{field_path}.resources")
+    names = _strings(fields, "resourceNames", f"{field_path}.resourceNames")
     if names and not resources:
         raise AuditPolicyError(f"{field_path}.resourceNames: needs at least one resource")
     return GroupResources(group, resources, names)

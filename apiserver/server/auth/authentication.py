@@ -135,7 +135,7 @@ class Authenticator:
         if user is None and self._bootstrap is not None:
             user = await self._bootstrap.find_user(token)
         if user is not None:
-            common = tuple(each for each in wanted if each in own)
+            common = tuple(audience for audience in wanted if audience in own)
             return TokenResult(user, common) if common else TokenResult(None)
         if not self._accounts.has_known_issuer(token):
             return TokenResult(None, error=INVALID_BEARER)

@@ -132,22 +132,22 @@ def read_default_role(name: str) -> list[PolicyRule]:
     return _parse_rules(json.loads(_TABLE.read_text(encoding="utf-8"))["clusterRoles"][name])
 
 
-def reconcile(wanted: Object, found: Object) -> Object | None:
-    """Returns a copy of `found` with the missing rules, subjects and metadata of `wanted`; None if nothing changes."""
-    metadata = found["metadata"]
+def reconcile(wanted: Object, stored: Object) -> Object | None:
+    """Returns a copy of `stored` with the missing rules, subjects and metadata of `wanted`; None if nothing changes."""
+    metadata = stored["metadata"]
     if (metadata.get("annotations") or {}).get(AUTOUPDATE) == "false":
         return None
-    result = {**found, "metadata": {**metadata}}
+    result = {**stored, "metadata": {**metadata}}
     for field in ("labels", "annotations"):
         result["metadata"][field] = {**(metadata.get(field) or {}), **wanted["metadata"][field]}
     if wanted.get("rules"):
-        result["rules"] = (found.get("rules") or []) + find_missing(found.get("rules") or [], wanted["rules"])
+        result["rules"] = (stored.get("rules") or []) + find_missing(stored.get("rules") or [], wanted["rules"])
     for field in ("aggregationRule", "roleRef"):
         if field in wanted:
             result[field] = wanted[field]
     if "roleRef" in wanted:
-        known = found.get("subjects") or []
+        known = stored.get("subjects") or []
         result["subjects"] = known + [subject for subject in wanted.get("subjects") or () if subject not in known]
         if not result["subjects"]:
             del result["subjects"]
-    return None if result == found else result
+    return None if result == stored else result

@@ -87,7 +87,7 @@ _CSV_LINE = re.compile(f"{_CSV_FIELD}(?:,{_CSV_FIELD})*")
 
 def parse_tokens(content: str, path: str = "") -> dict[str, User]:
     """Parses a token file. As in upstream's tokenfile.NewCSV, spaces are part of the fields. Raises TokenFileError."""
-    found: dict[str, User] = {}
+    users: dict[str, User] = {}
     for number, line in enumerate(content.splitlines(), 1):
         if not line:
             continue
@@ -103,8 +103,8 @@ def parse_tokens(content: str, path: str = "") -> dict[str, User]:
         if not token:
             continue
         groups = tuple(group for group in record[3].split(",") if group) if len(record) > 3 else ()
-        found[token] = User(name, uid, groups)
-    return found
+        users[token] = User(name, uid, groups)
+    return users
 
 
 # Client certificates ---------------------------------------------------------------------------------------------------

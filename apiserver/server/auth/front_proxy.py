@@ -80,8 +80,8 @@ class FrontProxies:
         name = next((headers[header] for header in self._headers.user if headers.get(header)), "")
         if not name:
             return None
-        found = self._find_issuers(der)
-        if not found.is_from_proxy_ca or (self._allowed and found.common_name not in self._allowed):
+        issuers = self._find_issuers(der)
+        if not issuers.is_from_proxy_ca or (self._allowed and issuers.common_name not in self._allowed):
             return None
         groups = [group for header in self._headers.group for group in headers.get(header, "").split("\n") if group]
         uid = next((headers[header] for header in self._headers.uid if headers.get(header)), "")
@@ -100,7 +100,7 @@ def _find_issuers(der: bytes, proxies: Sequence[Any], clients: Sequence[Any]) ->
 
     try:
         certificate = x509.load_der_x509_certificate(der)
-        names = [str(each.value) for each in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
+        names = [str(attribute.value) for attribute in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
     except ValueError:
         return _Issuers(False, False, "")
     return _Issuers(

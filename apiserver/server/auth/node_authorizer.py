@@ -56,9 +56,9 @@ class NodeGraph:
             claim_ref = spec.get("claimRef") or {}
             parent = ("persistentvolumeclaims", claim_ref.get("namespace") or "", claim_ref.get("name") or "")
             self._needs[key] = {
-                ("secrets", each.namespace or parent[1], each.name)
-                for each in find_references("PersistentVolume", obj)
-                if each.kind == "Secret"
+                ("secrets", reference.namespace or parent[1], reference.name)
+                for reference in find_references("PersistentVolume", obj)
+                if reference.kind == "Secret"
             }
         elif plural == "pods" and MIRROR not in (obj["metadata"].get("annotations") or {}):
             self._needs[key] = objects_of_pod(obj)
@@ -77,8 +77,8 @@ class NodeGraph:
         return self._has_path("nodes", "", node, wanted)
 
     def _has_path(self, plural: str, namespace: str, name: str, wanted: ObjectKey) -> bool:
-        found = self._needs.get((plural, namespace, name), ())
-        return wanted in found or any(self._has_path(*each, wanted) for each in found)
+        parents = self._needs.get((plural, namespace, name), ())
+        return wanted in parents or any(self._has_path(*parent, wanted) for parent in parents)
 
 
 class NodeAuthorizer:

@@ -104,7 +104,7 @@ class Grants:
         if path:
             if (verb, path) in self._exact or ("*", path) in self._exact:
                 return True
-            if any(each in (verb, "*") and path.startswith(prefix) for each, prefix in self._prefixes):
+            if any(allowed_verb in (verb, "*") and path.startswith(prefix) for allowed_verb, prefix in self._prefixes):
                 return True
             return any(_allows(rule, access) for rule in self._large)
         tables = self._resources
@@ -113,8 +113,8 @@ class Grants:
             table = tables.get(key)
             if table is None:
                 continue
-            for each in (full, "*", f"*/{subresource}") if subresource else (full, "*"):
-                names = table.get(each, NO_NAMES)
+            for resource_name in (full, "*", f"*/{subresource}") if subresource else (full, "*"):
+                names = table.get(resource_name, NO_NAMES)
                 if names is None or access.name in names:
                     return True
         return bool(self._large) and any(_allows(rule, access) for rule in self._large)
@@ -134,12 +134,12 @@ class _UserRoles(NamedTuple):
     """The roles of a user in a namespace.
 
     Attributes:
-        found: For each role: its binding, the index of the user among the binding's subjects, and its rules.
+        bound: For each role: its binding, the index of the user among the binding's subjects, and its rules.
         grants: The rules of all roles.
         errors: A message for each bound role that does not exist.
     """
 
-    found: tuple[tuple[_Binding, int, Grants], ...]
+    bound: tuple[tuple[_Binding, int, Grants], ...]
     grants: Grants
     errors: tuple[str, ...]
 
@@ -209,7 +209,7 @@ class RoleIndex:
         return applied
 
     def _find_roles(self, user: User, namespace: str) -> _UserRoles:
-        found: list[tuple[_Binding, int, Grants]] = []
+        bound: list[tuple[_Binding, int, Grants]] = []
         errors: list[str] = []
         wanted = (("User", user.name), *(("Group", group) for group in user.groups))
         for scope in ("", namespace) if namespace else ("",):
@@ -226,9 +226,9 @@ class RoleIndex:
                     kind = binding.role_kind.lower()
                     errors.append(f'{kind}.{GROUP} "{binding.role_name}" not found')
                 else:
-                    found.append((binding, keys[key], grants))
-        merged = Grants([rule for _, _, grants in found for rule in grants.rules], self._max_indexed)
-        return _UserRoles(tuple(found), merged, tuple(dict.fromkeys(errors)))
+                    bound.append((binding, keys[key], grants))
+        merged = Grants([rule for _, _, grants in bound for rule in grants.rules], self._max_indexed)
+        return _UserRoles(tuple(bound), merged, tuple(dict.fromkeys(errors)))
 
     def allows(self, access: AuthorizationRequest) -> bool:
         if is_superuser(access.user):
@@ -239,7 +239,7 @@ class RoleIndex:
         if is_superuser(access.user):
             return Decision(True)
         applied = self._resolve(access.user, "" if access.path else access.namespace)
-        for binding, subject_index, grants in applied.found:
+        for binding, subject_index, grants in applied.bound:
             if grants.allows(access):
                 return Decision(
                     True, f"RBAC: allowed by {_describe(binding)} to {binding.subject_descriptions[subject_index]}"
@@ -254,7 +254,7 @@ class RoleIndex:
 
 def _mappings(value: Any) -> list[Any]:
     """Returns the dicts in a list, skipping invalid rules and subjects that were written directly to the store."""
-    return [each for each in value if isinstance(each, dict)] if isinstance(value, list) else []
+    return [member for member in value if isinstance(member, dict)] if isinstance(value, list) else []
 
 
 def _aggregate(errors: tuple[str, ...]) -> str:

@@ -181,7 +181,7 @@ class ServiceAccountTokens:
         if claims.get("nbf", 0) > now + 1:
             raise InvalidTokenError("service account token is not valid yet")
         claimed = self.audiences if is_legacy else _audiences_of(claims)
-        common = tuple(each for each in audiences if each in claimed)
+        common = tuple(audience for audience in audiences if audience in claimed)
         if not common:
             raise InvalidTokenError(
                 f"token audiences {_format_list(claimed)} is invalid for the target audiences {_format_list(audiences)}"
@@ -232,21 +232,21 @@ class ServiceAccountTokens:
         return service_account_user(namespace, name, uid, extra)
 
     async def _check_account(self, namespace: str, name: str, uid: str) -> Object:
-        found = await self._lookup("serviceaccounts", namespace, name)
-        if found is None:
+        account = await self._lookup("serviceaccounts", namespace, name)
+        if account is None:
             raise InvalidTokenError(f'serviceaccounts "{name}" not found')
-        if self._is_deleted(found):
+        if self._is_deleted(account):
             raise InvalidTokenError(f"service account {namespace}/{name} has been deleted")
-        actual_uid = found["metadata"].get("uid", "")
+        actual_uid = account["metadata"].get("uid", "")
         if actual_uid != uid:
             raise InvalidTokenError(f"service account UID ({actual_uid}) does not match claim ({uid})")
-        return found
+        return account
 
     async def _check_bound(self, field: str, plural: str, namespace: str, reference: Object) -> None:
-        found = await self._lookup(plural, namespace, str(reference.get("name", "")))
-        if found is None or self._is_deleted(found):
+        bound = await self._lookup(plural, namespace, str(reference.get("name", "")))
+        if bound is None or self._is_deleted(bound):
             raise InvalidTokenError(INVALIDATED)
-        actual_uid, claimed = found["metadata"].get("uid", ""), reference.get("uid", "")
+        actual_uid, claimed = bound["metadata"].get("uid", ""), reference.get("uid", "")
         if actual_uid != claimed:
             raise InvalidTokenError(
                 f"{field} UID ({actual_uid}) does not match service account {field} ref claim ({claimed})"
@@ -317,7 +317,7 @@ def _extra(field: str, reference: Object) -> dict[str, tuple[str, ...]]:
 
 def _audiences_of(claims: Claims) -> list[str]:
     claimed = claims.get("aud") or []
-    return [claimed] if isinstance(claimed, str) else [str(each) for each in claimed]
+    return [claimed] if isinstance(claimed, str) else [str(audience) for audience in claimed]
 
 
 def _format_list(values: Sequence[str]) -> str:

@@ -123,21 +123,21 @@ def _load_public(path: str) -> list[PublicKey]:
     from cryptography import x509
     from cryptography.hazmat.primitives import serialization
 
-    found: list[PublicKey] = []
+    keys: list[PublicKey] = []
     for block in _PEM_BLOCK.findall(_read(path)):
         try:
             if b"PRIVATE KEY" in block:
                 key: Any = serialization.load_pem_private_key(block, None)
-                found.append(PublicKey(key.public_key()))
+                keys.append(PublicKey(key.public_key()))
             elif b"CERTIFICATE" in block:
-                found.append(PublicKey(x509.load_pem_x509_certificate(block).public_key()))
+                keys.append(PublicKey(x509.load_pem_x509_certificate(block).public_key()))
             else:
-                found.append(PublicKey(serialization.load_pem_public_key(block)))
+                keys.append(PublicKey(serialization.load_pem_public_key(block)))
         except (ValueError, TypeError) as error:
             raise KeyFileError(f"{path}: {error}") from error
-    if not found:
+    if not keys:
         raise KeyFileError(f"{path}: no public or private key in PEM")
-    return found
+    return keys
 
 
 def _algorithm(key: Any) -> str:

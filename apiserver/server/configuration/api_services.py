@@ -37,8 +37,8 @@ async def sync_api_services(registry: Registry, catalog: Catalog, *, is_starting
     """
     managed = (ALWAYS, ON_START) if is_starting else (ALWAYS,)
     resource = registry.catalog.builtin(GROUP, "v1", "apiservices")
-    wanted = {each["metadata"]["name"]: each for each in _desired_services(catalog)}
-    known = {each.obj["metadata"]["name"]: each.obj for each in (await registry.list(resource)).items}
+    wanted = {api_service["metadata"]["name"]: api_service for api_service in _desired_services(catalog)}
+    known = {stored.obj["metadata"]["name"]: stored.obj for stored in (await registry.list(resource)).items}
     missing = [service for name, service in wanted.items() if name not in known]
     await asyncio.gather(*(_create(registry, resource, service) for service in missing))
     for name, service in known.items():

@@ -49,16 +49,16 @@ def build_authorizer(modes: Sequence[str], registry: Registry) -> tuple[Authoriz
     if "AlwaysAllow" in modes:
         return ALWAYS_ALLOW, []
     indexes: list[StoredIndex] = []
-    found: list[Authorizer] = []
+    authorizers: list[Authorizer] = []
     for mode in modes:
         if mode == "AlwaysDeny":
-            found.append(ALWAYS_DENY)
+            authorizers.append(ALWAYS_DENY)
             continue
         build = _build_node_authorizer if mode == "Node" else _build_rbac_authorizer
         authorizer, index = build(registry)
-        found.append(authorizer)
+        authorizers.append(authorizer)
         indexes.append(index)
-    return found[0] if len(found) == 1 else _union(found), indexes
+    return authorizers[0] if len(authorizers) == 1 else _union(authorizers), indexes
 
 
 def _build_rbac_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]:
@@ -99,19 +99,21 @@ def _build_node_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]
 def _union(authorizers: Sequence[Authorizer]) -> Authorizer:
     def decide(access: AuthorizationRequest) -> Decision:
         reasons = []
-        for each in authorizers:
-            decision = each.decide(access)
+        for authorizer in authorizers:
+            decision = authorizer.decide(access)
             if decision.allowed:
                 return decision
             reasons.append(decision.reason)
         return Decision(False, "\n".join(filter(None, reasons)))
 
     def rules(user: User, namespace: str) -> ResolvedRules:
-        found = [each.rules(user, namespace) for each in authorizers]
-        errors = [each.error for each in found if each.error]
+        resolutions = [authorizer.rules(user, namespace) for authorizer in authorizers]
+        errors = [resolved.error for resolved in resolutions if resolved.error]
         error = errors[0] if len(errors) == 1 else f"[{', '.join(errors)}]" if errors else ""
         return ResolvedRules(
-            [rule for each in found for rule in each.rules], error, any(each.is_incomplete for each in found)
+            [rule for resolved in resolutions for rule in resolved.rules],
+            error,
+            any(resolved.is_incomplete for resolved in resolutions),
         )
 
-    return Authorizer(lambda access: any(each.allows(access) for each in authorizers), decide, rules)
+    return Authorizer(lambda access: any(authorizer.allows(access) for authorizer in authorizers), decide, rules)

@@ -131,7 +131,7 @@ class CrdController:
         """Reconciles names, catalog and statuses with the CRDs, and starts deletions."""
         crds = self._crds
         wanted = self._statuses(crds)
-        is_changed = await self._publish([{**each, "status": wanted[each["metadata"]["uid"]]} for each in crds])
+        is_changed = await self._publish([{**crd, "status": wanted[crd["metadata"]["uid"]]} for crd in crds])
         rejected: StatusError | None = None
         for crd in crds:
             metadata = crd["metadata"]
@@ -174,7 +174,7 @@ class CrdController:
             statuses[metadata["uid"]] = status
             if status == crd.get("status") and is_condition_true(crd, "NamesAccepted"):
                 self._settled[metadata["uid"]] = metadata["resourceVersion"]
-        self._structural = {uid: found for uid, found in self._structural.items() if uid in statuses}
+        self._structural = {uid: check for uid, check in self._structural.items() if uid in statuses}
         self._settled = {uid: version for uid, version in self._settled.items() if uid in statuses}
         return statuses
 
@@ -260,7 +260,7 @@ class CrdController:
                 await asyncio.sleep(RETRY_S)
 
     async def _delete_remaining(self, resource: Resource) -> bool:
-        if resource.stored not in {each.stored for each in self._registry.catalog.resources(resource.group)}:
+        if resource.stored not in {served.stored for served in self._registry.catalog.resources(resource.group)}:
             return True  # another server has deleted the objects
         page = await self._registry.list(resource)
         if page.items:
@@ -274,7 +274,7 @@ class CrdController:
     def _remove_finalizer(self, crd: Object) -> None:
         self._set_condition(crd, DELETION_DONE)
         metadata = crd["metadata"]
-        metadata["finalizers"] = [each for each in metadata.get("finalizers") or () if each != FINALIZER]
+        metadata["finalizers"] = [finalizer for finalizer in metadata.get("finalizers") or () if finalizer != FINALIZER]
         if not metadata["finalizers"]:
             del metadata["finalizers"]
 
@@ -288,7 +288,7 @@ def _build_resources(crd: Object, depends_on: Any, known: tuple[Any, list[Resour
     try:
         resources = declare_custom(crd)
         if is_terminating and not resources:  # no version is served, but the objects have to be deleted
-            versions = [{**each, "served": each.get("storage", False)} for each in crd["spec"]["versions"]]
+            versions = [{**version, "served": version.get("storage", False)} for version in crd["spec"]["versions"]]
             resources = declare_custom({**crd, "spec": {**crd["spec"], "versions": versions}})
     except Exception:  # a newer server may have accepted the CRD
         log.exception("the CRD %s cannot be served", crd["metadata"]["name"])

@@ -64,12 +64,12 @@ class StoredIndex:
             await cancel_tasks([self._listing])
 
     def refresh(self) -> None:
-        for each in self._caches:
-            cache = each.cache
+        for indexed in self._caches:
+            cache = indexed.cache
             if not cache.is_listed:
                 self._relist()
-            elif cache.changed_revision != each.revision or cache.listings != each.listing:
-                self._update_index(each)
+            elif cache.changed_revision != indexed.revision or cache.listings != indexed.listing:
+                self._update_index(indexed)
 
     def _update_index(self, indexed: _IndexedCache) -> None:
         plural, cache = indexed.plural, indexed.cache
@@ -90,7 +90,7 @@ class StoredIndex:
 
     async def _list(self) -> None:
         try:
-            for each in self._caches:
-                await each.cache.start()
+            for indexed in self._caches:
+                await indexed.cache.start()
         except (KvClusterError, StatusError, OSError, TimeoutError):
             pass  # the next decision relists

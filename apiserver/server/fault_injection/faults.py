@@ -84,7 +84,7 @@ class ApiFaults:
         return rule
 
     def _remove_rule(self, rule: FaultRule) -> None:
-        self._rules = tuple(each for each in self._rules if each is not rule)
+        self._rules = tuple(other for other in self._rules if other is not rule)
 
     def _add_trigger(self, title: str, action: FaultAction, requests: FaultMatch) -> FaultRule:
         """Adds a rule for the one request that starts a longer fault: the first that matches, or the `nth`."""
@@ -249,7 +249,7 @@ class ApiFaults:
         return fence
 
     def _remove_fence(self, fence: FaultRule) -> None:
-        self._fenced = {user: each for user, each in self._fenced.items() if each is not fence}
+        self._fenced = {user: other for user, other in self._fenced.items() if other is not fence}
         self._fences.pop(fence).set()
 
     # ---- watch faults ----

@@ -272,7 +272,7 @@ class RequestLog:
         return self._find(RequestMatcher(self._registry.catalog, **match))
 
     def _find(self, matcher: RequestMatcher) -> list[LoggedRequest]:
-        return [each for each in _in_order((*self._requests, *self._own)) if each.matches(matcher)]
+        return [logged for logged in _in_order((*self._requests, *self._own)) if logged.matches(matcher)]
 
     def count(self, **match: Unpack[Match]) -> int:
         """Counts logged requests.
@@ -306,11 +306,13 @@ class RequestLog:
         """
         matcher = RequestMatcher(self._registry.catalog, **match)
         in_flight = [
-            LoggedRequest(number, time_s, 0.0, each, None, self._registry.features)
-            for number, (time_s, each) in self._in_flight.items()
+            LoggedRequest(number, time_s, 0.0, request, None, self._registry.features)
+            for number, (time_s, request) in self._in_flight.items()
         ]
-        found = _in_order([*self._find(matcher), *(each for each in in_flight if each.matches(matcher))])[-count:]
-        rows = [("TIME", "CLIENT", "VERB", "RESOURCE", "NAME", "STATUS", "FAULT"), *(each.cells for each in found)]
+        latest = _in_order([*self._find(matcher), *(logged for logged in in_flight if logged.matches(matcher))])[
+            -count:
+        ]
+        rows = [("TIME", "CLIENT", "VERB", "RESOURCE", "NAME", "STATUS", "FAULT"), *(logged.cells for logged in latest)]
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
 
@@ -332,14 +334,14 @@ class RequestLog:
         matcher = RequestMatcher(self._registry.catalog, **match)
         try:
             async with asyncio.timeout(timeout_s):
-                while len(found := self._find(matcher)) < count:
+                while len(matching := self._find(matcher)) < count:
                     await self._has_grown.wait()
         except TimeoutError:
             raise TimeoutError(
-                f"{len(found)} of {count} requests arrived within {timeout_s:g} s ({matcher.description}). "
+                f"{len(matching)} of {count} requests arrived within {timeout_s:g} s ({matcher.description}). "
                 f"The latest requests of all clients:\n{self.tail(5)}"
             ) from None
-        return found
+        return matching
 
     def clear(self) -> None:
         """Removes all requests from the log."""

@@ -112,11 +112,11 @@ class WatchFaults:
         return rule
 
     def _matching(self, rule: FaultRule) -> list[WatchBody]:
-        found = [watch for watch in self._running if _covers(rule, watch)]
-        rule.hit(len(found))
-        for watch in found:
+        matching = [watch for watch in self._running if _covers(rule, watch)]
+        rule.hit(len(matching))
+        for watch in matching:
             watch.request.faults.append(rule.title)
-        return found
+        return matching
 
     # ---- delays ----
 

@@ -76,23 +76,23 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
     `kind` names the options in errors, such as "CreateOptions".
     """
     query = request.query
-    found = [*causes]
+    all_causes = [*causes]
     manager = query.get("fieldManager", "")
     if manager:
         if len(manager.encode()) > MAX_MANAGER_BYTES:
-            found.append(too_long("fieldManager", MAX_MANAGER_BYTES))
+            all_causes.append(too_long("fieldManager", MAX_MANAGER_BYTES))
         for index, char in enumerate(manager):
             if not char.isprintable():
                 detail = f"invalid character U+{ord(char):04X} (at position {index})"
-                found.append(invalid_value("fieldManager", manager, detail))
+                all_causes.append(invalid_value("fieldManager", manager, detail))
     dry_run = query.get("dryRun", "")
     if dry_run not in ("", "All"):
-        found.append(not_supported("dryRun", [dry_run], ("All",)))
+        all_causes.append(not_supported("dryRun", [dry_run], ("All",)))
     field_validation = query.get("fieldValidation", "")
     if field_validation not in FIELD_VALIDATIONS:
-        found.append(not_supported("fieldValidation", field_validation, FIELD_VALIDATIONS))
-    if found:
-        raise invalid("meta.k8s.io", kind, "", found)
+        all_causes.append(not_supported("fieldValidation", field_validation, FIELD_VALIDATIONS))
+    if all_causes:
+        raise invalid("meta.k8s.io", kind, "", all_causes)
     needs_authorization = request.auth.authorizer is not ALWAYS_ALLOW
     # A PUT or an apply of a missing object creates it, which requires the `create` permission.
     may_create = partial(authorize, request, "create") if needs_authorization and request.method != "POST" else None
@@ -144,12 +144,12 @@ PATCH_TYPES = {
 
 def patch_type(content_type: str, *, is_custom: bool) -> str:
     """Returns "json", "merge", "strategic" (not for custom resources) or "apply". Raises UnsupportedMediaType."""
-    found = PATCH_TYPES.get(content_type.partition(";")[0].strip().lower())
-    if is_custom and found in (None, "strategic"):
+    type_name = PATCH_TYPES.get(content_type.partition(";")[0].strip().lower())
+    if is_custom and type_name in (None, "strategic"):
         raise unsupported_media_type([media for media, kind in PATCH_TYPES.items() if kind != "strategic"])
-    if found is None:
+    if type_name is None:
         raise StatusError(415, "UnsupportedMediaType", "415: Unsupported Media Type", {})
-    return found
+    return type_name
 
 
 # Objects --------------------------------------------------------------------------------------------------------------
@@ -326,7 +326,7 @@ _WHOLE_FLOAT = re.compile(rb"[:\[,]\s*-?[0-9]+(\.0+|[eE]\+?[0-9]+)\s*[,}\]]")
 def _with_integers(value: Any) -> Any:
     """Converts numbers such as 3.0 to integers. This applies only to strategic merge patches."""
     if isinstance(value, dict):
-        return {name: _with_integers(each) for name, each in value.items()}
+        return {name: _with_integers(member) for name, member in value.items()}
     if isinstance(value, list):
         return list(map(_with_integers, value))
     return int(value) if isinstance(value, float) and value.is_integer() else value

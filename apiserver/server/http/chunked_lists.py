@@ -64,14 +64,14 @@ class ChunkedList:
         yield encoding.head
         start = 0
         while start < len(items):
-            found = None if shared is None else shared.find((self._key, start))
-            if found is None:
+            chunk_and_end = None if shared is None else shared.find((self._key, start))
+            if chunk_and_end is None:
                 end = end_of_chunk(items, start, encoding.chunk_bytes)
                 chunk = await encoding.encode(items[start:end])
-                found = (encoding.separator + chunk if start else chunk), end
+                chunk_and_end = (encoding.separator + chunk if start else chunk), end
                 if shared is not None:
-                    shared.put((self._key, start), *found)
-            chunk, start = found
+                    shared.put((self._key, start), *chunk_and_end)
+            chunk, start = chunk_and_end
             yield chunk
         yield encoding.tail
 

@@ -255,7 +255,7 @@ class HttpServer:
         self._enforce_buffer_limit()
 
     def _enforce_buffer_limit(self) -> None:
-        transports = [each.transport for each in self.connections if each.transport is not None]
+        transports = [connection.transport for connection in self.connections if connection.transport is not None]
         unread = [(transport.get_write_buffer_size(), transport) for transport in transports]
         excess = sum(size for size, _ in unread) - MAX_UNREAD_BYTES
         while excess > 0:

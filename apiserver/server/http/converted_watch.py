@@ -43,10 +43,10 @@ async def open_converted_watch(
     revision = requested_revision(query)
     if accepts is not None and revision and not parse_bool(query, "sendInitialEvents"):
         request = PageRequest(revision, is_exact=True)
-        found = await registry.list(
+        page = await registry.list(
             resource, selection.key[0], request, accepts=selection.namespace_filter, accepts_view=accepts
         )
-        known = found.items
+        known = page.items
     response = await open_watch(registry, resource.stored, selection, query, ResponseFormat(OBJECT, JSON))
     translate = _Translator(registry, resource, query.get("includeObject", ""), format, accepts, known)
     headers = {"Content-Type": watch_content_type(format)}

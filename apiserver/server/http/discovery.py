@@ -84,15 +84,15 @@ def find_root(request: Request, catalog: Catalog) -> Response | None:
 
 def _cached(catalog: Catalog, key: str, media: str, build: Callable[[], Object | None]) -> tuple[bytes, str]:
     """Returns the body and ETag of a document, cached per catalog. The body is empty if there is no document."""
-    found = catalog.documents.get(f"{key} {media}")
-    if found is None:
+    cached = catalog.documents.get(f"{key} {media}")
+    if cached is None:
         document = build()
         if document is None:
             return b"", ""
         body = encode_as(media, document)
-        found = catalog.documents[f"{key} {media}"] = (body, f'"{sha512(body).hexdigest().upper()}"')
-    assert isinstance(found, tuple)
-    return found
+        cached = catalog.documents[f"{key} {media}"] = (body, f'"{sha512(body).hexdigest().upper()}"')
+    assert isinstance(cached, tuple)
+    return cached
 
 
 def _not_modified(request: Request, etag: str) -> Response | None:

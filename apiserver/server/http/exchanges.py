@@ -236,9 +236,9 @@ class Exchange:
         transport = self._connection.transport
         if transport is None or transport.is_closing():
             raise ConnectionResetError
-        for each in data:
-            if each:
-                transport.write(each)
+        for piece in data:
+            if piece:
+                transport.write(piece)
         await self._connection.drain()
 
     async def _drain_body(self) -> bool:

@@ -73,14 +73,14 @@ _header_cache: dict[tuple[tuple[bytes, bytes], ...], Headers] = {}
 
 
 def read_headers(raw: tuple[tuple[bytes, bytes], ...]) -> Headers:
-    found = _header_cache.get(raw)
-    if found is None:
-        found = _read_headers(raw)
+    headers = _header_cache.get(raw)
+    if headers is None:
+        headers = _read_headers(raw)
         if sum(len(name) + len(value) for name, value in raw) <= MAX_CACHED_BYTES:
             if len(_header_cache) >= MAX_CACHED:
                 _header_cache.clear()
-            _header_cache[raw] = found
-    return found
+            _header_cache[raw] = headers
+    return headers
 
 
 def read_url(raw: str) -> ParsedUrl:

@@ -132,10 +132,10 @@ class Pipeline:
         try:
             if not try_authenticate_and_authorize(request, self._auth) or not self.in_flight.has_capacity(READ_ONLY):
                 return None
-            found = self._route(request)
-            if found is None or found[0] is not OBJECT_HANDLERS["get"]:
+            route = self._route(request)
+            if route is None or route[0] is not OBJECT_HANDLERS["get"]:
                 return None
-            _, target, counts = found
+            _, target, counts = route
             response = None if target.resource.deprecation else find_object(self.registry, request, target)
         except Exception:  # `handle` will produce the error response
             return None
@@ -206,12 +206,12 @@ class Pipeline:
         started_s = perf_counter()
         counts = None
         try:
-            found = self._route(request)
-            if found is None:
+            route = self._route(request)
+            if route is None:
                 serve = self._serve_non_resource
                 response = await self._extension(request, serve) or await serve(request)
             else:
-                handler, target, counts = found
+                handler, target, counts = route
                 if target.resource.deprecation:
                     request.warnings.append(target.resource.deprecation)
                 response = await handler(self.registry, request, target)

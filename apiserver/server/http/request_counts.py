@@ -99,9 +99,9 @@ class RequestCounts:
 
     def find(self, labels: Labels) -> Series:
         """Returns the counters with these labels."""
-        found = self.series.get(labels)
-        if found is None:
-            found = Series()
+        series = self.series.get(labels)
+        if series is None:
+            series = Series()
             if len(self.series) < MAX_SERIES:
-                self.series[labels] = found
-        return found
+                self.series[labels] = series
+        return series

@@ -257,7 +257,9 @@ class Responder:
             messages = [protobuf_message(resource, stored) for stored in items]
             body = encode_list(resource.api_version, resource.list_kind, metadata, messages)
         elif media == YAML:
-            body = encode_yaml({**_list_head(resource, metadata), "items": [_item(resource, each) for each in items]})
+            body = encode_yaml(
+                {**_list_head(resource, metadata), "items": [_item(resource, stored) for stored in items]}
+            )
         else:
             body = encode(_list_head(resource, metadata))[:-1] + _list_tail(resource, items)
         return Response(200, self._headers, body)

@@ -110,9 +110,9 @@ async def forward(
     """
     dropped = _HOP_BY_HOP_HEADERS | {name.lower() for name, _ in headers}
     kept = [
-        each
-        for each in request.headers.items()
-        if each[0] not in dropped and not each[0].startswith(_CREDENTIAL_PREFIXES)
+        header
+        for header in request.headers.items()
+        if header[0] not in dropped and not header[0].startswith(_CREDENTIAL_PREFIXES)
     ]
     sent = [*kept, *headers]
     try:

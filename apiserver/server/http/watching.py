@@ -143,9 +143,9 @@ class WatchBodyStream:
         shared = page.shared
         start = 0
         while start < len(items):
-            found = None if shared is None else shared.find((render.key, start))
-            if found is not None:
-                data, start = found
+            chunk_and_end = None if shared is None else shared.find((render.key, start))
+            if chunk_and_end is not None:
+                data, start = chunk_and_end
                 yield EncodedLines(page.revision, data, 1)
                 continue
             end = min(end_of_chunk(items, start, INITIAL_BYTES), start + INITIAL_LINES)

@@ -54,7 +54,7 @@ async def _call_webhook(
 ) -> list[Any]:
     """Returns the converted objects (upstream: getConvertedObjectsFromResponse). Raises any error."""
     uid = str(uuid4())
-    version = next(each for each in webhook["conversionReviewVersions"] if each in _VERSIONS)
+    version = next(offered for offered in webhook["conversionReviewVersions"] if offered in _VERSIONS)
     request = {"uid": uid, "desiredAPIVersion": api_version, "objects": list(objects)}
     review: Object = {"kind": "ConversionReview", "apiVersion": f"{GROUP}/{version}", "request": request}
     reply = await call(webhook["clientConfig"], review, TIMEOUT_S)
@@ -106,7 +106,7 @@ def _check_identity(old: Object, new: Any, api_version: str) -> None:
         if new.get(field) != expected:
             raise _failure(f"{prefix} at index 0: invalid {name} (expected {expected}, received {_string(new, field)})")
     for name in ("name", "namespace", "UID"):
-        before, after = (_string(each.get("metadata"), name.lower()) for each in (old, new))
+        before, after = (_string(obj.get("metadata"), name.lower()) for obj in (old, new))
         if before != after:
             raise _failure(f"{prefix}: must have the same {name}: {before} != {after}")
 
@@ -126,8 +126,8 @@ def _restored_metadata(original: Object, new: Object) -> Object:
             raise ValueError(f"invalid metadata.{field} of type {go_type(values)} in converted object")
         for key, value in values.items():
             if not isinstance(value, str):
-                found = go_type(value)
-                raise ValueError(f"metadata.{field}[{key}] must be a string, but is {found} in converted object")
+                type_name = go_type(value)
+                raise ValueError(f"metadata.{field}[{key}] must be a string, but is {type_name} in converted object")
         causes = [] if values == original.get(field) else validate(values, path)
         errors = [f"{cause.field}: {cause.message}" for cause in causes]
         if errors:

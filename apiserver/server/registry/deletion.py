@@ -40,7 +40,7 @@ def parse_delete_options(body: Object) -> DeleteOptions:
         causes.append(invalid_value("propagationPolicy", propagation, message))
     if propagation and propagation not in PROPAGATIONS:
         causes.append(not_supported("propagationPolicy", propagation, (*PROPAGATIONS, "nil")))
-    if dry_run and any(each != "All" for each in dry_run):
+    if dry_run and any(directive != "All" for directive in dry_run):
         causes.append(not_supported("dryRun", dry_run, ("All",)))
     if causes:
         raise invalid("meta.k8s.io", "DeleteOptions", "", causes)

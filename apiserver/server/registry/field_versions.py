@@ -65,7 +65,9 @@ class VersionConverter:
         Kubernetes does not look in other groups either, so an Event loses the managers that used its other API group.
         """
         versions, group = self._registry.versions_of(self._resource), self._resource.group
-        return next((each for each in versions if each.api_version == api_version and each.group == group), None)
+        return next(
+            (version for version in versions if version.api_version == api_version and version.group == group), None
+        )
 
     def _convert_builtin(self, target: Resource, obj: Object) -> Object:
         source = self._find_builtin(obj["apiVersion"])

@@ -237,7 +237,7 @@ def _can_track(resource: Resource, *objects: Object) -> bool:
     If they do not, the write drops all managedFields (upstream: UpdateNoErrors). Only a custom resource can fail to
     fit: it may predate its schema, or have a list of type `set` whose items are objects.
     """
-    return all(resource.conforms(each) or fits_shape(resource.shape, each) for each in objects)
+    return all(resource.conforms(obj) or fits_shape(resource.shape, obj) for obj in objects)
 
 
 def is_unchanged(obj: Object, old: Object) -> bool:

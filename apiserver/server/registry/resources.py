@@ -63,7 +63,7 @@ class ServedResources:
         self.catalog = catalog
         self._versions: dict[Resource, Sequence[Resource]] = {}
         known = (*catalog.resources(), *catalog.disabled.values())
-        stored = {each.stored.storage_prefix: each.stored for each in known if not each.is_virtual}
+        stored = {resource.stored.storage_prefix: resource.stored for resource in known if not resource.is_virtual}
         for prefix, resource in stored.items():
             if prefix not in self._stores:
                 self._stores[prefix] = ObjectStore(self._kv, prefix, self._to_json, self.writers.record)
@@ -161,7 +161,7 @@ class ServedResources:
         items = await self.views(resource, page.items)
         if accepts_view is None:
             return page._replace(items=items)
-        return page._replace(items=[each for each in items if accepts_view(each)], remaining=None, shared=None)
+        return page._replace(items=[view for view in items if accepts_view(view)], remaining=None, shared=None)
 
     async def view(self, resource: Resource, stored: Stored, *, is_fresh: bool = False) -> Stored:
         """Converts a stored object to the version of the resource. Raises the errors of a conversion webhook.
@@ -178,7 +178,7 @@ class ServedResources:
             # The cached views are collected first, because the cache may drop them during the call.
             known = {stored: as_served(resource, stored) for stored in items if stored.has_view(resource)}
             known |= await self._convert_stored(
-                resource, resource.conversion, [each for each in items if each not in known]
+                resource, resource.conversion, [stored for stored in items if stored not in known]
             )
             return [known.get(stored) or as_served(resource, stored) for stored in items]
         return [as_served(resource, stored) for stored in items]
@@ -187,10 +187,10 @@ class ServedResources:
         self, resource: Resource, webhook: Mapping[str, Any], items: Sequence[Stored]
     ) -> dict[Stored, Stored]:
         """Converts the objects that are stored in another version, with one webhook call, and caches the results."""
-        foreign = [each for each in items if each.obj["apiVersion"] != resource.api_version]
+        foreign = [stored for stored in items if stored.obj["apiVersion"] != resource.api_version]
         if not foreign:
             return {}
-        objects = [_prune_and_default(resource, each.obj) for each in foreign]
+        objects = [_prune_and_default(resource, stored.obj) for stored in foreign]
         converted = await self._convert(webhook, objects, resource.api_version)
         for obj in converted:
             resource.prune(obj)
@@ -231,10 +231,12 @@ class ServedResources:
     def versions_of(self, resource: Resource) -> Sequence[Resource]:
         """Returns the resource in every served version."""
         stored = resource.stored
-        found = self._versions.get(stored)
-        if found is None:
-            found = self._versions[stored] = [each for each in self.catalog.resources() if each.stored is stored]
-        return found
+        versions = self._versions.get(stored)
+        if versions is None:
+            versions = self._versions[stored] = [
+                served for served in self.catalog.resources() if served.stored is stored
+            ]
+        return versions
 
     async def convert(self, obj: Object, old: Resource, new: Resource) -> Object:
         """Converts an object to another version of its resource. Raises the errors of a conversion webhook.

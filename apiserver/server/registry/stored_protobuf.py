@@ -45,15 +45,15 @@ def convert_stored(catalog: Catalog, value: bytes) -> bytes | None:
 
 async def find_unreadable(store: Client, catalog: Catalog) -> dict[str, str]:
     """Returns the keys of objects that clients do not see, without "/registry/", and for each the reason."""
-    found: dict[str, str] = {}
+    reasons: dict[str, str] = {}
     start, end = PREFIX, prefix_end(PREFIX)
     while True:
         page = await store.range(start, end, limit=PAGE_KEYS)
         for kv in page.kvs:
             if reason := _find_reason(catalog, kv.value):
-                found[kv.key.removeprefix(PREFIX).decode(errors="replace")] = reason
+                reasons[kv.key.removeprefix(PREFIX).decode(errors="replace")] = reason
         if not page.more:
-            return found
+            return reasons
         start = page.kvs[-1].key + b"\0"
 
 

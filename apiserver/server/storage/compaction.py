@@ -33,9 +33,9 @@ async def compact_once(kv: Client, version: int, revision: int) -> tuple[int, in
         [Compare(KEY, "version", "==", version)], [PutOp(KEY, str(revision).encode())], [RangeOp(KEY)]
     )
     if not response.succeeded:
-        found = response.results[0]
-        assert isinstance(found, RangeResult)
-        return (found.kvs[0].version if found.kvs else 0), response.revision
+        key_range = response.results[0]
+        assert isinstance(key_range, RangeResult)
+        return (key_range.kvs[0].version if key_range.kvs else 0), response.revision
     if revision > 0:
         await kv.compact(revision)
     return version + 1, response.revision

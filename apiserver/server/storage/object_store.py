@@ -103,8 +103,8 @@ class ObjectStore:
     async def find(self, namespace: str, name: str) -> Stored | None:
         """Returns the newest state of an object, or None."""
         key = self.key(namespace, name)
-        found = await read_with_retries(lambda: self.kv.get(key))
-        return None if found.kv is None else self.read(found.kv)
+        response = await read_with_retries(lambda: self.kv.get(key))
+        return None if response.kv is None else self.read(response.kv)
 
     def read(self, kv: KeyValue) -> Stored | None:
         """Returns the object stored under a key, or None if its value cannot be read."""
@@ -261,9 +261,9 @@ async def _write(
         first = error
 
     async def attempt() -> PutIfResult:
-        found = await kv.get(key)
-        result = PutIfResult(False, found.revision, found.kv)
-        if mod_revision == (0 if found.kv is None else found.kv.mod_revision):
+        current = await kv.get(key)
+        result = PutIfResult(False, current.revision, current.kv)
+        if mod_revision == (0 if current.kv is None else current.kv.mod_revision):
             result = await write()
         now = result.kv
         if not result.succeeded and value == (None if now is None else now.value):  # an earlier attempt has succeeded

@@ -197,7 +197,7 @@ class StoreWatch:
         self.revision = revision
         waiting = self._waiting
         if waiting:
-            self._waiting = [each for each in waiting if each[0] > revision]
+            self._waiting = [waiter for waiter in waiting if waiter[0] > revision]
             for wanted, future in waiting:
                 if wanted <= revision and not future.done():
                     future.set_result(None)
@@ -284,7 +284,7 @@ class StoreWatch:
                 return False
             finally:
                 if self.revision < revision or not self.is_open:
-                    self._waiting = [each for each in self._waiting if each[1] is not future]
+                    self._waiting = [waiter for waiter in self._waiting if waiter[1] is not future]
         return True
 
     def is_current(self, key: bytes, revision: int) -> bool:

@@ -330,12 +330,12 @@ class WatchCache:
         items: list[Stored] = []
         left = SELECT_BYTES
         for number in range(range_start, len(all_items)):
-            each = all_items[number]
-            if accepts(each):
-                items.append(each)
+            stored = all_items[number]
+            if accepts(stored):
+                items.append(stored)
                 if len(items) == limit and number + 1 < len(all_items):
-                    return Page(items, revision, _continue_token(revision, prefix, each.key))
-            left -= each.size_bytes
+                    return Page(items, revision, _continue_token(revision, prefix, stored.key))
+            left -= stored.size_bytes
             if left < 0:
                 left = SELECT_BYTES
                 await asyncio.sleep(0)

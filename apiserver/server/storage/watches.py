@@ -301,9 +301,11 @@ class WatchGroup:
             return 0
         lines = join_lines(self._revision, pending)
         pending.clear()
-        for subscriber in [each for each in self.members if not each.deliver(lines)]:
+        for subscriber in [member for member in self.members if not member.deliver(lines)]:
             self.drop(subscriber)
-        for subscriber in [each for each in self.newcomers if not each.is_first and each.after <= lines.revision]:
+        for subscriber in [
+            newcomer for newcomer in self.newcomers if not newcomer.is_first and newcomer.after <= lines.revision
+        ]:
             del self.newcomers[subscriber]
             self.members[subscriber] = None
         return lines.count * len(self.members)

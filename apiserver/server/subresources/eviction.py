@@ -149,11 +149,11 @@ async def _find_pdb(registry: Registry, pod: Object) -> Object | None:
     labels = pod["metadata"].get("labels") or {}
     pdbs = registry.catalog.builtin("policy", "v1", "poddisruptionbudgets")
     page = await registry.list(pdbs, pod["metadata"]["namespace"])
-    found = [stored.obj for stored in page.items if _selects(stored.obj, labels)]
-    if len(found) > 1:
+    selecting = [stored.obj for stored in page.items if _selects(stored.obj, labels)]
+    if len(selecting) > 1:
         message = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support."
         raise StatusError(500, "", message)
-    return found[0] if found else None
+    return selecting[0] if selecting else None
 
 
 def _selects(pdb: Object, labels: Object) -> bool:

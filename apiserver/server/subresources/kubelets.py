@@ -86,16 +86,16 @@ class Kubelets:
     async def find(self, name: str) -> Upstream:
         """Returns the kubelet of a node. Raises NotFound, or InternalError if the Node has no address."""
         nodes = self._registry.catalog.builtin("", "v1", "nodes")
-        found = self.locate((await self._registry.get(nodes, "", name)).obj)
-        if found is None:
+        kubelet = self.locate((await self._registry.get(nodes, "", name)).obj)
+        if kubelet is None:
             raise internal_error(f"no preferred addresses found; known addresses: [] (node {name})")
-        return found
+        return kubelet
 
     def locate(self, node: Object) -> Upstream | None:
         if socket := kubelet_socket_path(node):
             return Upstream(HOST, socket=socket)
         status = node.get("status") or {}
-        addresses = {each["type"]: each["address"] for each in reversed(status.get("addresses") or ())}
+        addresses = {address["type"]: address["address"] for address in reversed(status.get("addresses") or ())}
         host = next((addresses[kind] for kind in self._config.address_types if addresses.get(kind)), "")
         port = ((status.get("daemonEndpoints") or {}).get("kubeletEndpoint") or {}).get("Port") or KUBELET_PORT
         return Upstream(f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}") if host else None

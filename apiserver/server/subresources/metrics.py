@@ -43,10 +43,10 @@ async def get_metrics(kubelets: Kubelets, registry: Registry, request: Request, 
 
 async def list_metrics(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
     accepts = parse_selection(target.resource, target.namespace, "", request.query).accepts
-    found = [
+    metrics = [
         stored for stored in await _collect_metrics(kubelets, registry, target) if accepts is None or accepts(stored)
     ]
-    return Responder(registry, request, target.resource, LIST_FORMS).list(found, {})
+    return Responder(registry, request, target.resource, LIST_FORMS).list(metrics, {})
 
 
 async def _collect_metrics(kubelets: Kubelets, registry: Registry, target: RequestTarget) -> list[Stored]:
@@ -92,15 +92,15 @@ def _key(pod: Object) -> tuple[str, str]:
 def _total_usage(used: Iterable[ContainerUsage]) -> Object:
     used = list(used)
     return {
-        "cpu": f"{sum(each.cpu_nanos for each in used)}n",
-        "memory": f"{sum(each.memory_bytes for each in used) // 1024}Ki",
+        "cpu": f"{sum(usage.cpu_nanos for usage in used)}n",
+        "memory": f"{sum(usage.memory_bytes for usage in used) // 1024}Ki",
     }
 
 
 async def _read_kubelets(kubelets: Kubelets, registry: Registry) -> PodUsage:
     """Collects pod usage from the kubelets. Simulated nodes share one kubelet."""
-    found = {kubelets.locate(node) for node in await registry.list_cached("nodes")}
-    responses = await asyncio.gather(*(_read_kubelet(kubelets, kubelet) for kubelet in found if kubelet is not None))
+    located = {kubelets.locate(node) for node in await registry.list_cached("nodes")}
+    responses = await asyncio.gather(*(_read_kubelet(kubelets, kubelet) for kubelet in located if kubelet is not None))
     return {key: containers for response in responses for key, containers in response.items()}
 
 

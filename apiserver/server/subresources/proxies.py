@@ -48,11 +48,11 @@ def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
     async def proxy(registry: Registry, request: Request, target: RequestTarget) -> Response:
         if request.method not in METHODS:
             raise method_not_allowed()
-        found = _REST.search(request.url)
-        if found is None:
+        match = _REST.search(request.url)
+        if match is None:
             raise bad_request("the path must not be encoded up to the subresource")
-        rest, query = found["rest"], found["query"] or ""
-        prefix = request.url[found.start() : found.start("rest")]
+        rest, query = match["rest"], match["query"] or ""
+        prefix = request.url[match.start() : match.start("rest")]
         key = f"/{backend_key(request.info)}"
         is_from_page = rest.startswith(key)
         if is_from_page:
@@ -111,7 +111,11 @@ def _split_scheme_name_port(target: RequestTarget) -> tuple[str, str, str]:
 
 async def _find_pod(registry: Registry, pod: Object, scheme: str, port: str) -> Upstream:
     """Returns the address of a pod's port. An empty `port` means the first one that a container declares."""
-    named = [each["containerPort"] for container in pod["spec"]["containers"] for each in container.get("ports") or ()]
+    named = [
+        container_port["containerPort"]
+        for container in pod["spec"]["containers"]
+        for container_port in container.get("ports") or ()
+    ]
     number = port or (str(named[0]) if named else "443" if scheme == "https" else "80")
     address = (pod.get("status") or {}).get("podIP", "")
     node = await registry.find_cached("nodes", "", pod["spec"].get("nodeName", ""))

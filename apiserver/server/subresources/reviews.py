@@ -191,16 +191,16 @@ async def review_rules(registry: Registry, request: Request, target: RequestTarg
     namespace = (review.get("spec") or {}).get("namespace") or ""
     if not namespace:
         raise bad_request("no namespace on request")
-    found = request.auth.authorizer.rules(request.user, namespace)
+    resolved = request.auth.authorizer.rules(request.user, namespace)
     status: Object = {
-        "resourceRules": [_pick(rule, ("verbs", "apiGroups", "resources", "resourceNames")) for rule in found.rules
+        "resourceRules": [_pick(rule, ("verbs", "apiGroups", "resources", "resourceNames")) for rule in resolved.rules
                           if rule.get("resources")],
-        "nonResourceRules": [_pick(rule, ("verbs", "nonResourceURLs")) for rule in found.rules
+        "nonResourceRules": [_pick(rule, ("verbs", "nonResourceURLs")) for rule in resolved.rules
                              if rule.get("nonResourceURLs")],
-        "incomplete": found.is_incomplete,
+        "incomplete": resolved.is_incomplete,
     }  # fmt: skip
-    if found.error:
-        status["evaluationError"] = found.error
+    if resolved.error:
+        status["evaluationError"] = resolved.error
     obj = {"kind": target.resource.kind, "apiVersion": target.resource.api_version, "metadata": {}, "spec": {}}
     return _respond(registry, request, target, {**obj, "status": status})
 

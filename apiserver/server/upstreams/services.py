@@ -100,33 +100,43 @@ class ServiceAddresses:
         spec = service["spec"]
         if spec.get("type") == "ExternalName" and not only_in_cluster:
             return Upstream(f"{scheme}://{spec['externalName']}:{port or 443}", f"{name}.{namespace}.svc")
-        ports = [each for each in spec.get("ports") or () if port in (each["port"], each.get("name", ""))]
+        ports = [
+            service_port
+            for service_port in spec.get("ports") or ()
+            if port in (service_port["port"], service_port.get("name", ""))
+        ]
         if not ports and isinstance(port, int):
             raise service_unavailable(f'no service port {port} found for service "{name}"')
         slices = await self._objects.list_cached("endpointslices.discovery.k8s.io", namespace)
-        own = [each for each in slices if (each["metadata"].get("labels") or {}).get(SERVICE_LABEL) == name]
+        own = [
+            endpoint_slice
+            for endpoint_slice in slices
+            if (endpoint_slice["metadata"].get("labels") or {}).get(SERVICE_LABEL) == name
+        ]
         if only_in_cluster:
-            own = [each for each in own if each.get("addressType") != "FQDN"]
+            own = [endpoint_slice for endpoint_slice in own if endpoint_slice.get("addressType") != "FQDN"]
         ready = list(_ready_endpoints(own, ports[0].get("name", ""))) if ports else []
         if not ready:
             raise service_unavailable(f'no endpoints available for service "{name}"')
         endpoint, number = SystemRandom().choice(ready)  # as in kube-apiserver
         host = endpoint["addresses"][0]
-        found = Upstream(
+        upstream = Upstream(
             f"{scheme}://[{host}]:{number}" if ":" in host else f"{scheme}://{host}:{number}", f"{name}.{namespace}.svc"
         )
         target = endpoint.get("targetRef") or {}
         if target.get("kind") != "Pod" or not endpoint.get("nodeName"):
-            return found
+            return upstream
         node = await self._objects.find_cached("nodes", "", endpoint["nodeName"])
         socket = "" if node is None else self._socket_of(node)
-        return found._replace(socket=socket, pod=f"{namespace}/{target['name']}") if socket else found
+        return upstream._replace(socket=socket, pod=f"{namespace}/{target['name']}") if socket else upstream
 
 
 def _ready_endpoints(slices: list[Object], port_name: str) -> Iterator[tuple[Object, int]]:
     """Yields the ready endpoints, with the number of their port."""
-    for each in slices:
-        number = next((port["port"] for port in each.get("ports") or () if port.get("name", "") == port_name), None)
-        for endpoint in each.get("endpoints") or ():
+    for endpoint_slice in slices:
+        number = next(
+            (port["port"] for port in endpoint_slice.get("ports") or () if port.get("name", "") == port_name), None
+        )
+        for endpoint in endpoint_slice.get("endpoints") or ():
             if number and is_endpoint_ready(endpoint):
                 yield endpoint, number

@@ -83,8 +83,8 @@ class ImageArchives:
         return names
 
     def list(self) -> list[StoredImage]:
-        found = [(path, path.stat()) for path in sorted(self._directory.glob("*" + _SUFFIX))]
-        return [StoredImage(unquote(path.stem), stat.st_size, stat.st_mtime) for path, stat in found]
+        archives = [(path, path.stat()) for path in sorted(self._directory.glob("*" + _SUFFIX))]
+        return [StoredImage(unquote(path.stem), stat.st_size, stat.st_mtime) for path, stat in archives]
 
 
 def read_names(file: Path) -> list[str]:

@@ -80,11 +80,11 @@ def _namespaces(config: SandboxConfig) -> pb.NamespaceOption:
     )
 
 
-def read_sandbox(found: pb.PodSandbox, ip: str) -> Sandbox:
-    metadata = found.metadata
+def read_sandbox(sandbox: pb.PodSandbox, ip: str) -> Sandbox:
+    metadata = sandbox.metadata
     return Sandbox(
-        found.id, metadata.name, metadata.namespace, metadata.uid, ip, found.state == 0, found.created_at / 1e9,
-        metadata.attempt, _without(found.labels, NODE_LABEL), _without(found.annotations, CONFIG_ANNOTATION),
+        sandbox.id, metadata.name, metadata.namespace, metadata.uid, ip, sandbox.state == 0, sandbox.created_at / 1e9,
+        metadata.attempt, _without(sandbox.labels, NODE_LABEL), _without(sandbox.annotations, CONFIG_ANNOTATION),
     )  # fmt: skip
 
 
@@ -92,8 +92,8 @@ def _without(entries: Mapping[str, str], own: str) -> dict[str, str]:
     return {name: value for name, value in entries.items() if name != own}
 
 
-def stored_config(found: pb.PodSandbox) -> pb.PodSandboxConfig:
-    return pb.PodSandboxConfig.FromString(base64.b64decode(found.annotations[CONFIG_ANNOTATION]))
+def stored_config(sandbox: pb.PodSandbox) -> pb.PodSandboxConfig:
+    return pb.PodSandboxConfig.FromString(base64.b64decode(sandbox.annotations[CONFIG_ANNOTATION]))
 
 
 def build_container(
@@ -184,20 +184,20 @@ def _profile(profile: SecurityProfile) -> pb.SecurityProfile:
     return pb.SecurityProfile(profile_type=_PROFILES[profile.kind], localhost_ref=profile.name)
 
 
-def read_container(found: pb.CriContainer, status: pb.CriContainerStatus) -> Container:
+def read_container(container: pb.CriContainer, status: pb.CriContainerStatus) -> Container:
     """Converts a CRI container. Drops the reasons "Completed" and "Error", which add nothing to the exit code.
 
     containerd records start times with a delay, so a short-lived process can appear to finish before it started.
     """
     finished_ns = status.finished_at and max(status.started_at, status.finished_at)
     return Container(
-        found.id, found.pod_sandbox_id, found.metadata.name, found.metadata.attempt, _STATES[status.state],  # type: ignore[arg-type]
-        found.image_ref, found.created_at / 1e9, status.started_at / 1e9, finished_ns / 1e9, status.exit_code,
+        container.id, container.pod_sandbox_id, container.metadata.name, container.metadata.attempt, _STATES[status.state],  # type: ignore[arg-type]
+        container.image_ref, container.created_at / 1e9, status.started_at / 1e9, finished_ns / 1e9, status.exit_code,
         "" if status.reason in ("Completed", "Error") else status.reason, status.message,
-        _without(found.labels, NODE_LABEL), _without(found.annotations, STREAMS_ANNOTATION),
+        _without(container.labels, NODE_LABEL), _without(container.annotations, STREAMS_ANNOTATION),
     )  # fmt: skip
 
 
-def read_image(found: pb.CriImage) -> Image:
-    user = found.username or (str(found.uid.value) if found.HasField("uid") else "")
-    return Image(found.id, [*found.repo_tags, *found.repo_digests], found.size, user)
+def read_image(image: pb.CriImage) -> Image:
+    user = image.username or (str(image.uid.value) if image.HasField("uid") else "")
+    return Image(image.id, [*image.repo_tags, *image.repo_digests], image.size, user)

@@ -159,7 +159,11 @@ class CriRuntime:
             response = await self._call("Status", pb.CriId(), pb.CriStatusResponse)
         except RuntimeFailure as failure:
             return [f"The container runtime is not responding: {failure.message}"]
-        return [f"{each.type} is false: {each.message}" for each in response.status.conditions if not each.status]
+        return [
+            f"{condition.type} is false: {condition.message}"
+            for condition in response.status.conditions
+            if not condition.status
+        ]
 
     # Changes ----------------------------------------------------------------------------------------------------------
 
@@ -187,8 +191,8 @@ class CriRuntime:
 
     async def _poll(self) -> None:
         before, now = self._seen, {}
-        for each in await self._containers():
-            now[each.id] = each.pod_sandbox_id, each.state
+        for container in await self._containers():
+            now[container.id] = container.pod_sandbox_id, container.state
         for sandbox in await self._sandboxes():
             now[sandbox.id] = sandbox.id, sandbox.state
         self._seen = now
@@ -235,7 +239,7 @@ class CriRuntime:
         self._addresses.pop(sandbox_id, None)
 
     async def list_sandboxes(self) -> list[Sandbox]:
-        return [messages.read_sandbox(found, await self._address(found.id)) for found in await self._sandboxes()]
+        return [messages.read_sandbox(sandbox, await self._address(sandbox.id)) for sandbox in await self._sandboxes()]
 
     async def _sandboxes(self) -> Sequence[pb.PodSandbox]:
         wanted = pb.PodSandboxFilter(label_selector={messages.NODE_LABEL: self._node})
@@ -276,15 +280,16 @@ class CriRuntime:
     # Containers -------------------------------------------------------------------------------------------------------
 
     async def create_container(self, sandbox_id: str, config: ContainerConfig) -> str:
-        found = next((each for each in await self._sandboxes() if each.id == sandbox_id), None)
-        if found is None:
+        listed_sandbox = next((candidate for candidate in await self._sandboxes() if candidate.id == sandbox_id), None)
+        if listed_sandbox is None:
             raise RuntimeFailure("", f'sandbox "{sandbox_id}" not found')
-        sandbox, target_id = messages.stored_config(found), ""
+        sandbox, target_id = messages.stored_config(listed_sandbox), ""
         if config.target:
             target_id = await self._find_running(sandbox_id, config.target)
         if self._is_rootless:  # Rootless runc ignores the host path of a device.
             devices = [
-                Mount(each.host_path, each.container_path, "w" not in each.permissions) for each in config.devices
+                Mount(device.host_path, device.container_path, "w" not in device.permissions)
+                for device in config.devices
             ]
             config = config._replace(mounts=[*config.mounts, *devices], devices=())
         image, sub_paths = await self._find_image(config.image), SubPathMounts(self._network, sandbox.log_directory)
@@ -303,9 +308,13 @@ class CriRuntime:
         return created.id
 
     async def _find_running(self, sandbox_id: str, name: str) -> str:
-        for each in await self._containers():
-            if (each.pod_sandbox_id, each.metadata.name, each.state) == (sandbox_id, name, messages.RUNNING):
-                return each.id
+        for container in await self._containers():
+            if (container.pod_sandbox_id, container.metadata.name, container.state) == (
+                sandbox_id,
+                name,
+                messages.RUNNING,
+            ):
+                return container.id
         raise RuntimeFailure("CreateContainerError", f'container "{name}" is not running')
 
     async def start_container(self, container_id: str) -> None:
@@ -333,9 +342,9 @@ class CriRuntime:
         checked = limits if self._is_rootless else Limits(pod_memory_bytes=limits.pod_memory_bytes)
         if self._memory_limits is None or not (self._is_rootless or checked.pod_memory_bytes):
             return
-        for each in await self._containers():
-            if each.id == container_id:
-                self._memory_limits.set(await self._pid(container_id), checked, each.pod_sandbox_id)
+        for container in await self._containers():
+            if container.id == container_id:
+                self._memory_limits.set(await self._pid(container_id), checked, container.pod_sandbox_id)
 
     async def _kill(self, pid: int) -> None:
         for container_id, known in [*self._pids.items()]:
@@ -355,24 +364,24 @@ class CriRuntime:
             self._memory_limits.remove(pid)
 
     async def list_containers(self) -> list[Container]:
-        return [await self._read(found) for found in await self._containers()]
+        return [await self._read(container) for container in await self._containers()]
 
     async def _containers(self) -> Sequence[pb.CriContainer]:
         wanted = pb.ContainerFilter(label_selector={messages.NODE_LABEL: self._node})
         request = pb.ListContainersRequest(filter=wanted)
         return (await self._call("ListContainers", request, pb.ListContainersResponse)).containers
 
-    async def _read(self, found: pb.CriContainer) -> Container:
+    async def _read(self, listed: pb.CriContainer) -> Container:
         """Adds the times and exit code, which ListContainers omits. They are fetched only when the state has changed."""
-        state, container = self._status_cache.get(found.id, (-1, None))
-        if state != found.state or container is None:
-            request = pb.ContainerStatusRequest(container_id=found.id)
+        state, container = self._status_cache.get(listed.id, (-1, None))
+        if state != listed.state or container is None:
+            request = pb.ContainerStatusRequest(container_id=listed.id)
             status = (await self._call("ContainerStatus", request, pb.ContainerStatusResponse)).status
-            state, container = status.state, messages.read_container(found, status)
+            state, container = status.state, messages.read_container(listed, status)
             if self._memory_limits is not None and container.state == "exited":
-                reason = self._memory_limits.remove(self._pids.get(found.id, 0))
+                reason = self._memory_limits.remove(self._pids.get(listed.id, 0))
                 container = container._replace(reason=reason or container.reason)
-            self._status_cache[found.id] = state, container
+            self._status_cache[listed.id] = state, container
         return container
 
     async def reopen_log(self, container_id: str) -> None:
@@ -382,9 +391,9 @@ class CriRuntime:
 
     async def pull_image(self, name: str, secrets: Sequence[PullSecret] = ()) -> str:
         if self._load_image is not None and await self._load_image(name):
-            found = await self._find_image(name)
-            if found is not None:
-                return found.id
+            image = await self._find_image(name)
+            if image is not None:
+                return image.id
         failure = RuntimeFailure("ErrImagePull", "")
         for secret in secrets or [PullSecret("", "")]:
             auth = pb.AuthConfig(username=secret.username, password=secret.password) if secret.username else None
@@ -407,7 +416,7 @@ class CriRuntime:
 
     async def list_images(self) -> list[Image]:
         response = await self._call("ListImages", pb.CriId(), pb.ListImagesResponse)
-        return [messages.read_image(found) for found in response.images]
+        return [messages.read_image(image) for image in response.images]
 
     # Streaming and stats ----------------------------------------------------------------------------------------------
 
@@ -424,10 +433,10 @@ class CriRuntime:
         return CommandStreams(session, tty=tty, stdin=has_input)
 
     async def attach(self, container_id: str) -> AttachedStreams:
-        found = next((each for each in await self._containers() if each.id == container_id), None)
-        if found is None or found.state != messages.RUNNING:
+        container = next((candidate for candidate in await self._containers() if candidate.id == container_id), None)
+        if container is None or container.state != messages.RUNNING:
             raise RuntimeFailure("", f'container "{container_id}" is not running')
-        kinds = found.annotations.get(messages.STREAMS_ANNOTATION, "").split()
+        kinds = container.annotations.get(messages.STREAMS_ANNOTATION, "").split()
         tty, stdin = "tty" in kinds, "stdin" in kinds
         request = pb.AttachRequest(container_id=container_id, stdin=stdin, tty=tty, stdout=True, stderr=not tty)
         url = (await self._call("Attach", request, pb.StreamUrl)).url
@@ -454,7 +463,7 @@ class CriRuntime:
 
     async def stats(self) -> dict[str, ResourceUsage]:
         if self._network is not None:
-            running = [each.id for each in await self._containers() if each.state == messages.RUNNING]
+            running = [container.id for container in await self._containers() if container.state == messages.RUNNING]
             processes = {await self._pid(id): id for id in running}
             used = await self._network.read_usage(*processes) if processes else {}
             return {processes[pid]: ResourceUsage(*values) for pid, values in used.items()}
@@ -462,11 +471,11 @@ class CriRuntime:
         request = pb.ListContainerStatsRequest(filter=wanted)
         response = await self._call("ListContainerStats", request, pb.ListContainerStatsResponse)
         return {
-            each.attributes.id: ResourceUsage(
-                each.cpu.usage_core_nano_seconds.value, each.memory.working_set_bytes.value
+            stats.attributes.id: ResourceUsage(
+                stats.cpu.usage_core_nano_seconds.value, stats.memory.working_set_bytes.value
             )
-            for each in response.stats
-            if each.HasField("cpu")
+            for stats in response.stats
+            if stats.HasField("cpu")
         }
 
     async def _pid(self, container_id: str) -> int:

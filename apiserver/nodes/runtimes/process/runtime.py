@@ -413,9 +413,9 @@ def _hold_volumes(config: ContainerConfig, directory: str) -> list[int]:
     """
     held, own = [], os.stat(directory).st_dev
     for mount in config.mounts:
-        with contextlib.suppress(OSError), open_beneath(mount.host_path, mount.sub_path) as found:
-            if os.fstat(found).st_dev != own:
-                held.append(os.dup(found))
+        with contextlib.suppress(OSError), open_beneath(mount.host_path, mount.sub_path) as descriptor:
+            if os.fstat(descriptor).st_dev != own:
+                held.append(os.dup(descriptor))
     return held
 
 

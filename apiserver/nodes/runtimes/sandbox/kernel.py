@@ -122,7 +122,7 @@ class MountInfo(NamedTuple):
 
 def read_mounts(process: str = "/proc/self") -> list[MountInfo]:
     """Returns the mounts that a process sees. Source of the format: proc_pid_mountinfo(5)."""
-    found = []
+    mounts = []
     with open(process + "/mountinfo", "rb") as lines:
         for line in lines:
             number, parent, _, _, path, options, *tags = line.split()
@@ -130,8 +130,8 @@ def read_mounts(process: str = "/proc/self") -> list[MountInfo]:
             flags = sum(_FLAGS.get(option, 0) for option in options.split(b","))
             end = tags.index(b"-")
             is_slave, source = any(tag.startswith(b"master:") for tag in tags[:end]), os.fsdecode(tags[end + 2])
-            found.append(MountInfo(int(number), int(parent), os.fsdecode(unescaped), flags, is_slave, source))
-    return found
+            mounts.append(MountInfo(int(number), int(parent), os.fsdecode(unescaped), flags, is_slave, source))
+    return mounts
 
 
 def make_read_only(target: str, flags: int) -> None:
@@ -144,10 +144,10 @@ def make_tree_read_only(target: str, flags: int = 0) -> None:
     attributes = struct.pack("=QQQQ", MS_RDONLY | flags, 0, 0, 0)
     if _libc.syscall(_MOUNT_SETATTR, -1, os.fsencode(target), _AT_RECURSIVE, attributes, len(attributes)) == 0:
         return
-    for each in read_mounts():  # Linux before 5.12 has no mount_setattr
-        if (each.path + "/").startswith(target + "/"):
+    for mounted in read_mounts():  # Linux before 5.12 has no mount_setattr
+        if (mounted.path + "/").startswith(target + "/"):
             try:
-                make_read_only(each.path, each.flags | flags)
+                make_read_only(mounted.path, mounted.flags | flags)
             except OSError as error:
                 if error.errno not in UNREACHABLE:
                     raise

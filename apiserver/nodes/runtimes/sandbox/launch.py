@@ -58,7 +58,7 @@ class ProcessSpec(NamedTuple):
 
 def decode_spec(data: bytes) -> ProcessSpec:
     spec = ProcessSpec(*json.loads(data))
-    return spec._replace(volumes=None if spec.volumes is None else [Volume(*each) for each in spec.volumes])
+    return spec._replace(volumes=None if spec.volumes is None else [Volume(*fields) for fields in spec.volumes])
 
 
 class LaunchFds(NamedTuple):
@@ -187,8 +187,13 @@ def _redirect_stdio(streams: LaunchFds) -> None:
     for number, descriptor in enumerate((streams.stdin, streams.stdout, streams.stderr)):
         os.dup2(descriptor, number)
     signal.set_wakeup_fd(-1)
-    for each in (signal.SIGCHLD, signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT):  # Python has changed these handlers.
-        signal.signal(each, signal.SIG_DFL)
+    for signal_number in (
+        signal.SIGCHLD,
+        signal.SIGPIPE,
+        signal.SIGXFSZ,
+        signal.SIGINT,
+    ):  # Python has changed these handlers.
+        signal.signal(signal_number, signal.SIG_DFL)
 
 
 def _set_up_terminal() -> None:

@@ -120,27 +120,27 @@ def protect_new_mounts(directory: str, workloads: Collection[int], others: Colle
         workloads: The first process of each container, and other processes that the node has started.
         others: Mount namespaces that belong to no container.
     """
-    skipped = [os.stat("/proc/self/ns/mnt"), *(os.fstat(each) for each in others if each is not None)]
-    seen = {(each.st_dev, each.st_ino) for each in skipped}
-    found = []
+    skipped = [os.stat("/proc/self/ns/mnt"), *(os.fstat(descriptor) for descriptor in others if descriptor is not None)]
+    seen = {(status.st_dev, status.st_ino) for status in skipped}
+    unprotected = []
     processes = [int(name) for name in os.listdir(directory) if name.isdigit()]
     for process in processes:
         try:
             own = os.stat(f"{directory}/{process}/ns/mnt")
             if (own.st_dev, own.st_ino) not in seen and (mounts := _find_new_mounts(f"{directory}/{process}")):
-                found.append((process, os.open(f"{directory}/{process}/ns/mnt", os.O_RDONLY), mounts))
+                unprotected.append((process, os.open(f"{directory}/{process}/ns/mnt", os.O_RDONLY), mounts))
             seen.add((own.st_dev, own.st_ino))
         except PermissionError:
             if process in workloads:
                 os.kill(process, signal.SIGKILL)
         except OSError:
             pass  # it has exited
-    if not found:
+    if not unprotected:
         return
 
     def work() -> tuple[str, list[int]]:
         writing = []
-        for process, namespace, mounts in found:
+        for process, namespace, mounts in unprotected:
             kernel.setns(namespace, kernel.CLONE_NEWNS)
             for mount in mounts:
                 try:
@@ -152,7 +152,7 @@ def protect_new_mounts(directory: str, workloads: Collection[int], others: Colle
 
     for process in json.loads(run_in_child(work)[0]):
         _kill_pid_namespace(process, directory, processes)
-    for _, namespace, _ in found:
+    for _, namespace, _ in unprotected:
         os.close(namespace)
 
 

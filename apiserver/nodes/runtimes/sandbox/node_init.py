@@ -185,12 +185,12 @@ class NodeInit:
         The arguments are the PIDs, by default those of all running workloads, followed by the file's descriptor.
         """
         *processes, file = arguments
-        with open(file, "w", closefd=False) as found:
+        with open(file, "w", closefd=False) as output:
             usage = read_usage(processes or self._workloads, self._processes)
             for process in self._workloads.intersection(usage):
                 time_ns, memory_bytes = usage[process]
                 usage[process] = time_ns, memory_bytes + read_layer_bytes(process, self._processes)
-            json.dump(usage, found)
+            json.dump(usage, output)
 
     def do_memory(self, process: int) -> int:
         written_bytes = read_layer_bytes(process, self._processes) if process in self._workloads else 0

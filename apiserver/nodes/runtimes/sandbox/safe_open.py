@@ -28,29 +28,29 @@ def resolve_beneath(directory: str, path: str) -> str:
     loop.
     """
     root = os.path.realpath(directory)
-    found = list[str]()
+    resolved = list[str]()
     links = 0
     names = path.split("/")[::-1] if not os.path.isabs(path) else [".."]
     while names:
         name = names.pop()
-        if name == ".." and not found:
+        if name == ".." and not resolved:
             raise PermissionError(errno.EPERM, _ESCAPES_VOLUME, path)
         if name == "..":
-            found.pop()
+            resolved.pop()
         elif name not in ("", "."):
-            found.append(name)
+            resolved.append(name)
             try:
-                target = os.readlink("/".join([root, *found]))
+                target = os.readlink("/".join([root, *resolved]))
             except OSError:  # It is not a symlink, or is missing.
                 continue
             links += 1
             if links > _MAX_LINKS:
                 raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
-            found.pop()
+            resolved.pop()
             if os.path.isabs(target):
-                found, target = [], os.path.relpath(target, root)
+                resolved, target = [], os.path.relpath(target, root)
             names += target.split("/")[::-1]
-    return "/".join(found)
+    return "/".join(resolved)
 
 
 @contextmanager
@@ -84,9 +84,9 @@ def make_dir(volume: str, path: str) -> str:
 
     Raises OSError, or PermissionError if the path escapes the volume.
     """
-    found = resolve_beneath(volume, path)
-    with open_beneath(volume, found, make="directory", mode=stat.S_IMODE(os.stat(volume).st_mode)):
-        return found
+    resolved = resolve_beneath(volume, path)
+    with open_beneath(volume, resolved, make="directory", mode=stat.S_IMODE(os.stat(volume).st_mode)):
+        return resolved
 
 
 def _create_if_missing(name: str, parent: int, *, is_file: bool, mode: int | None) -> None:
@@ -119,10 +119,10 @@ def read_beneath(directory: str, path: str, limit_bytes: int) -> bytes:
 
     Raises OSError, or ValueError if it is too large or not a regular file.
     """
-    with open_beneath(directory, resolve_beneath(directory, path)) as found:
-        if not stat.S_ISREG(os.fstat(found).st_mode):  # A pipe or a device might never reach EOF.
+    with open_beneath(directory, resolve_beneath(directory, path)) as descriptor:
+        if not stat.S_ISREG(os.fstat(descriptor).st_mode):  # A pipe or a device might never reach EOF.
             raise ValueError(f'"{path}" is not a file')
-        with open(path_of(found), "rb") as file:
+        with open(path_of(descriptor), "rb") as file:
             content = file.read(limit_bytes + 1)
     if len(content) > limit_bytes:
         raise ValueError(f'"{path}" is longer than {limit_bytes} bytes')

@@ -23,11 +23,11 @@ def read_usage(workloads: Collection[int], directory: str = "/proc") -> dict[int
     It includes descendants, even those that have exited and were reaped. Shared memory counts for each process.
     """
     processes = _read_processes(directory)
-    found = {workload: (0, 0) for workload in workloads if workload in processes}
-    for pid, ancestor in _find_descendants(processes, found):
-        time_ns, memory_bytes = found[ancestor]
-        found[ancestor] = time_ns + processes[pid].time_ns, memory_bytes + processes[pid].memory_bytes
-    return found
+    usage = {workload: (0, 0) for workload in workloads if workload in processes}
+    for pid, ancestor in _find_descendants(processes, usage):
+        time_ns, memory_bytes = usage[ancestor]
+        usage[ancestor] = time_ns + processes[pid].time_ns, memory_bytes + processes[pid].memory_bytes
+    return usage
 
 
 def read_private_memory(workload: int, directory: str = "/proc", written_bytes: int = 0) -> int:
@@ -71,7 +71,7 @@ def _find_descendants(processes: Mapping[int, _Process], workloads: Collection[i
 
 
 def _read_processes(directory: str) -> dict[int, _Process]:
-    found = {}
+    processes = {}
     for name in os.listdir(directory) if os.path.isdir(directory + "/1") else ():
         if not name.isdigit():
             continue
@@ -80,7 +80,7 @@ def _read_processes(directory: str) -> dict[int, _Process]:
                 fields = file.read().rpartition(")")[2].split()
         except OSError:
             continue  # It has just exited.
-        found[int(name)] = _Process(
+        processes[int(name)] = _Process(
             int(fields[1]), sum(map(int, fields[11:15])) * _TICK_NS, int(fields[21]) * _PAGE_BYTES
         )
-    return found
+    return processes

@@ -100,10 +100,10 @@ def compile_with_types(
         compiled = compile_expression(expression, types, structs)
     except CompileError as error:
         raise ValueError(f"{error.stage} failed: {error}") from None
-    found = "null_type" if compiled.type == parse_type("null") else str(compiled.type)
-    if wanted and found not in wanted:
+    actual_type = "null_type" if compiled.type == parse_type("null") else str(compiled.type)
+    if wanted and actual_type not in wanted:
         allowed = wanted[0] if len(wanted) == 1 else f"one of [{' '.join(wanted)}]"
-        raise ValueError(f"must evaluate to {allowed} but got {found}")
+        raise ValueError(f"must evaluate to {allowed} but got {actual_type}")
     return compiled
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.enums import enum
-from apiserver.objects.kinds.fields import check_all, choice, each, label_name, too_many, unique
+from apiserver.objects.kinds.fields import check_all, check_each, choice, label_name, too_many, unique
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.meta import Object, compile_failure, duplicate, invalid, missing, not_supported
@@ -36,7 +36,7 @@ def validate_constraints(match: Object, path: str) -> list[Cause]:
     """Validates the matchConstraints of a policy or the matchResources of its binding."""
     causes = validate_selectors(match, path)
     for field in ("resourceRules", "excludeResourceRules"):
-        causes += each(match.get(field), f"{path}.{field}", _validate_named_rule)
+        causes += check_each(match.get(field), f"{path}.{field}", _validate_named_rule)
     return causes + choice(match.get("matchPolicy"), f"{path}.matchPolicy", MATCH_POLICIES, nullable=True)
 
 

@@ -127,7 +127,7 @@ def to_json(value: Any, path: str, budget: Budget) -> Any:
         is_object, inside = isinstance(value, ObjectValue), path or getattr(value, "type_name", "")
         return {key: to_json(inner, f"{inside}.{key}" if is_object else path, budget) for key, inner in value.items()}
     if isinstance(value, list):
-        return [to_json(each, path, budget) for each in value]
+        return [to_json(member, path, budget) for member in value]
     if isinstance(value, Timestamp):
         return format_timestamp(value)
     if isinstance(value, Duration):

@@ -33,7 +33,7 @@ _SCALARS = {
 def explicit_resources(policy: Object) -> list[tuple[str, str, str]]:
     """Returns (group, version, plural) for each resource that the policy names without a wildcard."""
     rules = find_field(policy, "spec.matchConstraints.resourceRules", ())
-    found = {
+    resources = {
         (group, version, resource)
         for rule in rules
         if "*" not in (*rule["apiGroups"], *rule["apiVersions"])
@@ -42,7 +42,7 @@ def explicit_resources(policy: Object) -> list[tuple[str, str, str]]:
         for resource in rule["resources"]
         if "*" not in resource and "/" not in resource
     }
-    return sorted(found)[:MAX_TYPES]
+    return sorted(resources)[:MAX_TYPES]
 
 
 def find_warnings(policy: Object, kinds: Mapping[str, Kind], params: Kind | None) -> list[Object]:
@@ -59,7 +59,9 @@ def find_warnings(policy: Object, kinds: Mapping[str, Kind], params: Kind | None
     for index, rule in enumerate(spec.get("validations") or ()):
         for field in ("expression", "messageExpression"):
             problems = [
-                f"{name}: {why}\n" for name, each in checked.items() for why in _type_errors(each, rule.get(field))
+                f"{name}: {why}\n"
+                for name, cel_type in checked.items()
+                for why in _type_errors(cel_type, rule.get(field))
             ]
             if problems:
                 where = f"spec.validations[{index}].{field}"
@@ -93,11 +95,11 @@ def _type_of(kind: str, schema: Type | Object) -> CelType:
     name = f"{kind}0"  # Kubernetes appends a random number
     if isinstance(schema, Type):
         return _to_cel_type(schema, name) or DYN
-    found = type_of(Schema(schema), name, is_resource=True)
-    if not isinstance(found, StructType):
+    cel_type = type_of(Schema(schema), name, is_resource=True)
+    if not isinstance(cel_type, StructType):
         return DYN
     metadata = _to_cel_type(find_type("meta.v1.ObjectMeta"), f"{name}.metadata") or DYN
-    return StructType(name, {**(found.fields or {}), "metadata": metadata})
+    return StructType(name, {**(cel_type.fields or {}), "metadata": metadata})
 
 
 def _to_cel_type(type_: Type, name: str) -> CelType | None:
@@ -126,10 +128,10 @@ class _Fields(Mapping[str, CelType]):
         self._types = {escape(key) or key: field.type for key, field in type_.fields.items()}
 
     def __getitem__(self, key: str) -> CelType:
-        found = _to_cel_type(self._types[key], f"{self._name}.{key}")
-        if found is None:
+        cel_type = _to_cel_type(self._types[key], f"{self._name}.{key}")
+        if cel_type is None:
             raise KeyError(key)
-        return found
+        return cel_type
 
     def __iter__(self) -> Iterator[str]:
         return (key for key in self._types if key in self)

@@ -18,7 +18,7 @@ from apiserver.objects.kinds.admissionregistration.matching import (
 )
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
-from apiserver.objects.kinds.fields import choice, dns_subdomain, each, service_port, unique
+from apiserver.objects.kinds.fields import check_each, choice, dns_subdomain, service_port, unique
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, check_dns1035_label, check_dns1123_subdomain, invalid, missing, not_supported
 
@@ -48,7 +48,7 @@ def validate_webhooks(configuration: Object) -> Causes:
 def _validate_webhook(webhook: Object, path: str) -> list[Cause]:
     effects, seconds = webhook.get("sideEffects"), webhook.get("timeoutSeconds")
     causes = _validate_name(webhook.get("name", ""), f"{path}.name")
-    causes += each(webhook.get("rules"), f"{path}.rules", validate_rule)
+    causes += check_each(webhook.get("rules"), f"{path}.rules", validate_rule)
     causes += choice(webhook.get("failurePolicy"), f"{path}.failurePolicy", FAILURE_POLICIES, nullable=True)
     causes += choice(webhook.get("matchPolicy"), f"{path}.matchPolicy", MATCH_POLICIES, nullable=True)
     if effects is None:

@@ -242,13 +242,13 @@ def _validate_selectable_fields(fields: list[Object], schema: Schema, path: str)
             yield missing(where)
             continue
         try:
-            names, _, found = resolve_field_path(json_path, schema, allows_brackets=False)
+            names, _, field_schema = resolve_field_path(json_path, schema, allows_brackets=False)
         except ValueError as problem:
             yield invalid(where, json_path, f"is an invalid path: {problem}")
             continue
         if names[0] == "metadata":
             yield invalid(where, json_path, "must not point to fields in metadata")
-        if found is None or found.type not in ("string", "boolean", "integer"):
+        if field_schema is None or field_schema.type not in ("string", "boolean", "integer"):
             why = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are allowed."  # noqa: E501
             yield invalid(where, json_path, why)
         if names in seen:

@@ -55,7 +55,7 @@ _UNIQUE_NAMES = (
 
 
 def remove_condition(status: Object, type: str) -> None:
-    kept = [each for each in status.get("conditions") or () if each.get("type") != type]
+    kept = [condition for condition in status.get("conditions") or () if condition.get("type") != type]
     if len(kept) != len(status.get("conditions") or ()):
         status["conditions"] = kept
 

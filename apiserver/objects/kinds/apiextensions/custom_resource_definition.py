@@ -80,8 +80,8 @@ def _decode(obj: Object) -> list[str]:
 
 
 def _schemas(crd: Object) -> list[Object]:
-    found = (find_field(version, "schema.openAPIV3Schema") for version in find_field(crd, "spec.versions", ()))
-    return [schema for schema in found if schema is not None]
+    schemas = (find_field(version, "schema.openAPIV3Schema") for version in find_field(crd, "spec.versions", ()))
+    return [schema for schema in schemas if schema is not None]
 
 
 def _decode_raw(schema: Object, never_empty: frozenset[str], *, is_root: bool = False) -> None:
@@ -100,7 +100,7 @@ def _decode_raw(schema: Object, never_empty: frozenset[str], *, is_root: bool = 
             raise DecodeError("boolean or JSON schema expected")
     items = schema.get("items")
     nested: list[Any] = [*(items if isinstance(items, list) else [items]), schema.get("additionalProperties")]
-    nested = [each for each in nested if each is not None and not isinstance(each, bool)]
+    nested = [subschema for subschema in nested if subschema is not None and not isinstance(subschema, bool)]
     for inner in nested:
         decode_typed(inner, find_type(_PROPS))
     for name in ("properties", "patternProperties", "definitions"):
@@ -251,15 +251,15 @@ def _warn(crd: Object, old: Object | None) -> list[str]:
 def _schema_warnings(crd: Object) -> dict[str, None]:
     from apiserver.objects.meta.structural import is_known_format, walk  # noqa: PLC0415 - only CRDs need it
 
-    found: dict[str, None] = {}
+    warnings: dict[str, None] = {}
     for node in (node for schema in _schemas(crd) for node in walk(schema)):
         if "format" in node and not is_known_format(node["format"], node.get("type", "")):
-            found[f"unrecognized format {shown(node['format'])}"] = None
+            warnings[f"unrecognized format {shown(node['format'])}"] = None
         item_type = find_field(node, "items.type") if node.get("x-kubernetes-list-type") == "set" else None
         if item_type in ("object", "array"):
             why = "is not supported by server-side apply or CEL validation rules"
-            found[f'x-kubernetes-list-type: set for items of type "{item_type}" {why}'] = None
-    return found
+            warnings[f'x-kubernetes-list-type: set for items of type "{item_type}" {why}'] = None
+    return warnings
 
 
 def _canonicalize(crd: Object) -> None:
@@ -280,7 +280,7 @@ _declared = declare(
             "Versions",
             "spec.versions",
             (),
-            show=lambda found: ",".join(sorted(each.get("name", "") for each in found)),
+            show=lambda versions: ",".join(sorted(version.get("name", "") for version in versions)),
             description="Served versions",
         ),
         CREATED_AT,

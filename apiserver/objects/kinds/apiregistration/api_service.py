@@ -95,10 +95,14 @@ _SERVICE = "The reference to the service that hosts this API endpoint."
 
 
 def _availability(api_service: Object) -> str:
-    found = find_condition(api_service, "Available")
-    if found is None:
+    available = find_condition(api_service, "Available")
+    if available is None:
         return "Unknown"
-    return "True" if found.get("status") == "True" else f"{found.get('status', '')} ({found.get('reason', '')})"
+    return (
+        "True"
+        if available.get("status") == "True"
+        else f"{available.get('status', '')} ({available.get('reason', '')})"
+    )
 
 
 RESOURCE = declare(

@@ -91,7 +91,9 @@ def _pod_template(spec: Object) -> Object:
     pod = {field: value for field, value in nested(template, "spec").items() if field not in ("hostname", "subdomain")}
     if names:
         volumes = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in names]
-        pod["volumes"] = volumes + [each for each in pod.get("volumes") or () if each.get("name", "") not in names]
+        pod["volumes"] = volumes + [
+            volume for volume in pod.get("volumes") or () if volume.get("name", "") not in names
+        ]
     return {**template, "spec": pod}
 
 
@@ -146,13 +148,13 @@ _warnings_for_template = warnings_for_template()
 def _warn(stateful_set: Object, old: Object | None) -> list[str]:
     if not is_spec_new_or_changed(stateful_set, old):
         return []
-    found, spec = _warnings_for_template(stateful_set, old), stateful_set.get("spec") or {}
+    warnings, spec = _warnings_for_template(stateful_set, old), stateful_set.get("spec") or {}
     for index, claim in enumerate(spec.get("volumeClaimTemplates") or ()):
-        found += warnings_for_claim_spec(claim.get("spec") or {}, f"spec.volumeClaimTemplates[{index}].Spec")
+        warnings += warnings_for_claim_spec(claim.get("spec") or {}, f"spec.volumeClaimTemplates[{index}].Spec")
     if spec.get("revisionHistoryLimit", 0) < 0:
         message = "a negative value retains all historical revisions; a value >= 0 is recommended"
-        found.append(f"spec.revisionHistoryLimit: {message}")
-    return found
+        warnings.append(f"spec.revisionHistoryLimit: {message}")
+    return warnings
 
 
 RESOURCE = declare(

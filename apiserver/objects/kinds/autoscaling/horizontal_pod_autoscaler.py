@@ -10,7 +10,7 @@ from typing import Any
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import POSITIVE, each, required_string
+from apiserver.objects.kinds.fields import POSITIVE, check_each, required_string
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import spec_changed
@@ -95,7 +95,7 @@ def _validate(hpa: Object) -> Causes:
     if min_replicas is not None and max_replicas < min_replicas:
         yield invalid("spec.maxReplicas", max_replicas, "must be greater than or equal to `minReplicas`")
     yield from _validate_reference(spec.get("scaleTargetRef") or {}, "spec.scaleTargetRef", needs_group=True)
-    yield from each(spec.get("metrics"), "spec.metrics", _validate_metric)
+    yield from check_each(spec.get("metrics"), "spec.metrics", _validate_metric)
     if min_replicas == 0 and not any(
         metric.get("type") in ("Object", "External") for metric in spec.get("metrics") or ()
     ):

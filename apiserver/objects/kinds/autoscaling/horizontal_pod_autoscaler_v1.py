@@ -209,7 +209,7 @@ def _to_internal(value: Any, fields: Object | None) -> Any:
     `fields` maps each field of the value to its nested fields. It is None for a scalar.
     """
     if isinstance(value, list):
-        return [_to_internal(each, fields) for each in value]
+        return [_to_internal(member, fields) for member in value]
     if fields is None or not isinstance(value, dict):
         return value
     return {_capitalized(name): _to_internal(value.get(name), inner) for name, inner in fields.items()}
@@ -217,7 +217,7 @@ def _to_internal(value: Any, fields: Object | None) -> Any:
 
 def _from_internal(value: Any, fields: Object | None) -> Any:
     if isinstance(value, list):
-        return [_from_internal(each, fields) for each in value]
+        return [_from_internal(member, fields) for member in value]
     if fields is None or not isinstance(value, dict):
         return value
     given = {name: value.get(_capitalized(name)) for name in fields}

@@ -194,7 +194,7 @@ def _validate_success_policy(spec: Object, path: str) -> list[Cause]:
 
 def parse_indexes(path: str, indexes: str, completions: int) -> tuple[list[range], list[Cause]]:
     """Parses completion indexes such as "1,3-5". Returns their ranges and the validation errors."""
-    last, found = -1, []
+    last, ranges = -1, []
     try:
         for interval in indexes.split(",") if indexes else ():
             limits = interval.split("-")
@@ -209,10 +209,10 @@ def parse_indexes(path: str, indexes: str, completions: int) -> tuple[list[range
                 if int(limit) <= last:
                     raise ValueError(f"non-increasing order, previous: {last}, current: {int(limit)}")
                 last = int(limit)
-            found.append(range(int(limits[0]), last + 1))
+            ranges.append(range(int(limits[0]), last + 1))
     except ValueError as error:
         return [], [invalid(path, indexes, f"error parsing {path.rpartition('.')[2]}: {error}")]
-    return found, []
+    return ranges, []
 
 
 def warnings_for_job_spec(path: str) -> Callable[[Object, Object | None], list[str]]:
@@ -220,14 +220,14 @@ def warnings_for_job_spec(path: str) -> Callable[[Object, Object | None], list[s
     warnings_for_pods = warnings_for_template(f"{path}.template", names_pods=True)
 
     def warn(obj: Object, old: Object | None) -> list[str]:
-        spec, found = find_field(obj, path, {}), warnings_for_pods(obj, old)
+        spec, warnings = find_field(obj, path, {}), warnings_for_pods(obj, old)
         is_large = spec.get("completions", 0) > 100_000 and spec.get("parallelism", 0) > 10_000
         if is_large and spec.get("completionMode") == INDEXED and is_spec_new_or_changed(obj, old):
             message = (
                 "In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, "
                 "Kubernetes might not be able to track completedIndexes when a big number of indexes fail"
             )
-            found.append(f"{path}: {message}")
-        return found
+            warnings.append(f"{path}: {message}")
+        return warnings
 
     return warn

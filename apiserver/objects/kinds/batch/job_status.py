@@ -63,8 +63,8 @@ class _StatusUpdate:
 
 
 def _conditions(job: Object) -> set[str]:
-    found = {name for name in _TYPES if is_condition_true(job, name)}
-    return found | {"finished"} if found & {"Complete", "Failed"} else found
+    true_types = {name for name in _TYPES if is_condition_true(job, name)}
+    return true_types | {"finished"} if true_types & {"Complete", "Failed"} else true_types
 
 
 def validate_job_status(job: Object, old: Object) -> list[Cause]:

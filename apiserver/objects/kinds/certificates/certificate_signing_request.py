@@ -45,9 +45,11 @@ def _prepare_status_update(request: Object, old: Object) -> None:
     """
     replace_status(request, old)
     status = request.setdefault("status", {})
-    decisions = {each["type"]: each for each in _conditions(old) if each.get("type") in (_APPROVED, _DENIED)}
+    decisions = {
+        condition["type"]: condition for condition in _conditions(old) if condition.get("type") in (_APPROVED, _DENIED)
+    }
     if status.get("conditions"):
-        status["conditions"] = [decisions.get(each.get("type"), each) for each in status["conditions"]]
+        status["conditions"] = [decisions.get(condition.get("type"), condition) for condition in status["conditions"]]
 
 
 def _prepare_approval(request: Object, old: Object) -> None:
@@ -101,7 +103,9 @@ def _validate_conditions(conditions: list[Object]) -> Causes:
 
 def _validate_status(request: Object, old: Object) -> Causes:
     yield from _validate_conditions(_conditions(request))
-    added = {each.get("type") for each in _conditions(request)} - {each.get("type") for each in _conditions(old)}
+    added = {condition.get("type") for condition in _conditions(request)} - {
+        condition.get("type") for condition in _conditions(old)
+    }
     for kind in (_APPROVED, _DENIED):
         if kind in added:
             yield forbidden("status.conditions", f'updates may not add a condition of type "{kind}"')
@@ -129,7 +133,10 @@ def _certificate_error(pem: str) -> str:
 
 def _validate_update(request: Object, old: Object) -> Causes:
     """Rejects an update that removes an Approved, Denied or Failed condition, or changes an issued certificate."""
-    now, certificate = [each.get("type") for each in _conditions(request)], nested(old, "status").get("certificate")
+    now, certificate = (
+        [condition.get("type") for condition in _conditions(request)],
+        nested(old, "status").get("certificate"),
+    )
     yield from (
         forbidden("status.conditions", f'updates may not remove a condition of type "{kind}"')
         for kind in (condition.get("type") for condition in _conditions(old))

@@ -34,7 +34,7 @@ def _validate_certificates(pem: str) -> list[Cause]:
     if len(pem.encode()) > _MAX_BYTES:
         return [too_long("spec.trustBundle", _MAX_BYTES)]
     problems = []
-    found: dict[bytes, list[int]] = {}
+    indexes_by_content: dict[bytes, list[int]] = {}
     for index, block in enumerate(x509.pem_blocks(pem)):
         if block.kind != x509.CERTIFICATE:
             problems.append(f"entry {index} has bad block type: {block.kind}")
@@ -45,11 +45,11 @@ def _validate_certificates(pem: str) -> list[Cause]:
         elif not x509.is_ca(certificate):
             problems.append(f"entry {index} does not have the CA bit set")
         else:
-            found.setdefault(block.content, []).append(index)
-    if not problems and not found:
+            indexes_by_content.setdefault(block.content, []).append(index)
+    if not problems and not indexes_by_content:
         problems = ["at least one trust anchor must be provided"]
     if not problems:
-        same = [" ".join(map(str, indices)) for indices in found.values() if len(indices) > 1]
+        same = [" ".join(map(str, indices)) for indices in indexes_by_content.values() if len(indices) > 1]
         problems = [f"duplicate trust anchor (indices [{indices}])" for indices in same]
     return [invalid("spec.trustBundle", "<value omitted>", why) for why in problems]
 

@@ -79,8 +79,8 @@ def _validate_request(content: bytes) -> list[Cause]:
 
 
 def _decisions(request: Object) -> list[str]:
-    found = [condition.get("type", "") for condition in nested(request, "status").get("conditions") or ()]
-    return [type_ for type_ in found if type_ in _DECISIONS]
+    types = [condition.get("type", "") for condition in nested(request, "status").get("conditions") or ()]
+    return [type_ for type_ in types if type_ in _DECISIONS]
 
 
 def _validate_status(request: Object, old: Object) -> Causes:

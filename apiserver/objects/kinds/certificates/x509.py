@@ -116,7 +116,7 @@ def _missing_block(blocks: list[PemBlock], source: str, wanted: str) -> str:
     if source == "key" and kinds == [CERTIFICATE]:
         return "tls: found a certificate rather than a key in the PEM for the private key"
     if source == "certificate" and len(kinds) == 1 and kinds[0].endswith(_PRIVATE_KEY):
-        found = "did find a private key; PEM inputs may have been switched"
-        return f"tls: failed to find certificate PEM data in certificate input, but {found}"
+        hint = "did find a private key; PEM inputs may have been switched"
+        return f"tls: failed to find certificate PEM data in certificate input, but {hint}"
     skipped = f"after skipping PEM blocks of the following types: [{' '.join(kinds)}]"
     return f"tls: failed to find {wanted} in {source} input {skipped}"

@@ -13,7 +13,9 @@ from apiserver.objects.meta import Object
 
 
 def _condition(component: Object) -> Object | None:
-    return next((each for each in component.get("conditions") or () if each.get("type") == "Healthy"), None)
+    return next(
+        (condition for condition in component.get("conditions") or () if condition.get("type") == "Healthy"), None
+    )
 
 
 def _health(component: Object) -> str:

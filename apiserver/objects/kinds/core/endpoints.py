@@ -74,15 +74,15 @@ def _warn(endpoints: Object, old: Object | None) -> list[str]:
 
 
 def _addresses(endpoints: Object) -> str:
-    found: list[str] = []
+    formatted: list[str] = []
     for subset in endpoints.get("subsets") or ():
         addresses = [address.get("ip", "") for address in subset.get("addresses") or ()]
         if subset.get("ports"):
             hosts = [f"[{address}]" if ":" in address else address for address in addresses]
-            found += [f"{host}:{port.get('port')}" for port in subset["ports"] for host in hosts]
+            formatted += [f"{host}:{port.get('port')}" for port in subset["ports"] for host in hosts]
         else:
-            found += addresses
-    return truncated_list(found)
+            formatted += addresses
+    return truncated_list(formatted)
 
 
 RESOURCE = declare(

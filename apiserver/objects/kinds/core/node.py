@@ -110,14 +110,14 @@ def _validate_update(node: Object, old: Object) -> list[Cause]:
 
 
 def _warn(node: Object, old: Object | None) -> list[str]:
-    spec, found = node.get("spec") or {}, []
+    spec, warnings = node.get("spec") or {}, []
     if spec.get("configSource") is not None:
-        found.append("spec.configSource: the feature is no longer supported")
+        warnings.append("spec.configSource: the feature is no longer supported")
     if spec.get("externalID"):
-        found.append("spec.externalID: this field is deprecated, and is unused by Kubernetes")
+        warnings.append("spec.externalID: this field is deprecated, and is unused by Kubernetes")
     for index, value in enumerate(spec.get("podCIDRs") or ()):
-        found += warnings_for_cidr(value, f"spec.podCIDRs[{index}]")
-    return found
+        warnings += warnings_for_cidr(value, f"spec.podCIDRs[{index}]")
+    return warnings
 
 
 _ROLE_PREFIX = "node-role.kubernetes.io/"
@@ -125,8 +125,10 @@ _ROLE_LABEL = "kubernetes.io/role"
 
 
 def node_status(node: Object) -> str:
-    ready = [each for each in nested(node, "status").get("conditions") or () if each.get("type") == "Ready"]
-    words = [("Ready" if each.get("status") == "True" else "NotReady") for each in ready] or ["Unknown"]
+    ready = [
+        condition for condition in nested(node, "status").get("conditions") or () if condition.get("type") == "Ready"
+    ]
+    words = [("Ready" if condition.get("status") == "True" else "NotReady") for condition in ready] or ["Unknown"]
     if nested(node, "spec").get("unschedulable"):
         words.append("SchedulingDisabled")
     return ",".join(words)
@@ -140,7 +142,7 @@ def _roles(labels: Object) -> str:
 
 def _address(address_type: str) -> Callable[[list[Object]], str]:
     return lambda addresses: next(
-        (str(each.get("address")) for each in addresses if each.get("type") == address_type), NONE
+        (str(address.get("address")) for address in addresses if address.get("type") == address_type), NONE
     )
 
 

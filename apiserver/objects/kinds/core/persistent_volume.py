@@ -154,14 +154,14 @@ def _source(spec: Object) -> Object:
 
 
 def _warn(volume: Object, old: Object | None) -> list[str]:
-    found, spec = warnings_for_class_annotation(volume), volume.get("spec") or {}
+    warnings, spec = warnings_for_class_annotation(volume), volume.get("spec") or {}
     if spec.get("persistentVolumeReclaimPolicy") == "Recycle":
         message = "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning."
-        found.append(f"spec.persistentVolumeReclaimPolicy: {message}")
+        warnings.append(f"spec.persistentVolumeReclaimPolicy: {message}")
     needed = (spec.get("nodeAffinity") or {}).get("required") or {}
     for index, term in enumerate(needed.get("nodeSelectorTerms") or ()):
-        found += warnings_for_node_term(term, f"spec.nodeAffinity.required.nodeSelectorTerms[{index}]")
-    return found
+        warnings += warnings_for_node_term(term, f"spec.nodeAffinity.required.nodeSelectorTerms[{index}]")
+    return warnings
 
 
 RESOURCE = declare(

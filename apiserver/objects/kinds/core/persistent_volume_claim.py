@@ -133,8 +133,8 @@ def _validate_data_source(source: Object, path: str) -> list[Cause]:
 
 
 def _storage(spec: Object) -> str | None:
-    found: str | None = find_field(spec, "resources.requests.storage")
-    return found
+    size: str | None = find_field(spec, "resources.requests.storage")
+    return size
 
 
 _IMMUTABLE_MESSAGE = (
@@ -148,7 +148,7 @@ def _validate_update(claim: Object, old: Object) -> Causes:
     before: Object = deep_copy(old.get("spec") or {})
     if not before.get("volumeName"):
         restore(before, spec, "volumeName")
-    annotated, was_annotated = ((each["metadata"].get("annotations") or {}).get(BETA_CLASS) for each in (claim, old))
+    annotated, was_annotated = ((pvc["metadata"].get("annotations") or {}).get(BETA_CLASS) for pvc in (claim, old))
     # storageClassName may be set once: to the default StorageClass, or to the one in the beta annotation. The
     # annotation may then be removed.
     sets_class = before.get("storageClassName") is None and was_annotated in (None, spec.get("storageClassName"))

@@ -141,10 +141,12 @@ def _summarize_init_containers(pod: Object, sidecars: set[Any]) -> tuple[int, st
 
 def _restarts(containers: list[Object]) -> tuple[int, str]:
     """Returns the number of restarts and the time of the last one, which is "" if there was none."""
-    restarts = sum([each.get("restartCount", 0) for each in containers])
+    restarts = sum([container.get("restartCount", 0) for container in containers])
     if not restarts:
         return 0, ""
-    finish_times = [((each.get("lastState") or {}).get("terminated") or {}).get("finishedAt") for each in containers]
+    finish_times = [
+        ((container.get("lastState") or {}).get("terminated") or {}).get("finishedAt") for container in containers
+    ]
     return restarts, max(filter(None, finish_times), key=parse_time, default="")
 
 

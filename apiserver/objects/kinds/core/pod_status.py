@@ -10,9 +10,9 @@ from apiserver.features import is_enabled
 from apiserver.objects.kinds.fields import (
     ID_RANGE,
     MAX_INT32,
+    check_each,
     dns_label,
     dns_subdomain,
-    each,
     ip,
     label_name,
     required_string,
@@ -121,11 +121,11 @@ def validate_status(pod: Object, old: Object) -> list[Cause]:
 
 def warnings_for_status(pod: Object) -> list[str]:
     """Returns the warnings for IP addresses that are not in their standard form."""
-    found, status = [], pod.get("status") or {}
+    warnings, status = [], pod.get("status") or {}
     for field in ("podIPs", "hostIPs"):
         for index, entry in enumerate(status.get(field) or ()):
-            found += warnings_for_ip(entry.get("ip", ""), f"status.{field}[{index}].ip")
-    return found
+            warnings += warnings_for_ip(entry.get("ip", ""), f"status.{field}[{index}].ip")
+    return warnings
 
 
 def _validate_conditions(conditions: list[Object]) -> Causes:
@@ -142,7 +142,10 @@ def _validate_restarts(statuses: list[Object], old: list[Object], spec: Object, 
         terminated, name = (before.get("state") or {}).get("terminated"), before.get("name")
         if terminated is None:
             continue
-        has_left = any(each.get("name") == name and "terminated" not in each["state"] for each in statuses)
+        has_left = any(
+            container_status.get("name") == name and "terminated" not in container_status["state"]
+            for container_status in statuses
+        )
         if has_left and not _may_restart(spec, _CONTAINERS[field], name, terminated.get("exitCode", 0)):
             yield forbidden(f"status.{field}[{index}].state", "may not be transitioned to non-terminated state")
 
@@ -150,7 +153,7 @@ def _validate_restarts(statuses: list[Object], old: list[Object], spec: Object, 
 def _may_restart(spec: Object, field: str, name: str | None, exit_code: int) -> bool:
     if field == "ephemeralContainers":
         return False
-    container: Object = next((each for each in spec.get(field) or () if each["name"] == name), {})
+    container: Object = next((candidate for candidate in spec.get(field) or () if candidate["name"] == name), {})
     return can_restart_all(spec) or should_restart(container, exit_code, spec.get("restartPolicy", "Always"))
 
 
@@ -167,7 +170,7 @@ def _validate_users(statuses: list[Object], path: str) -> Causes:
 
 
 def _validate_ips(addresses: list[str], path: str) -> list[Cause]:
-    causes = each(addresses, path, ip)
+    causes = check_each(addresses, path, ip)
     if not causes and len({":" in address for address in addresses}) < len(addresses):
         why = "may specify no more than one IP for each IP family"
         causes.append(invalid(path, [{"IP": address} for address in addresses], why))
@@ -186,12 +189,16 @@ def _validate_resource_claims(statuses: list[Object], spec: Object, path: str) -
         claim = status.get("resourceClaimName")
         return causes if claim is None else causes + dns_subdomain(claim, where)
 
-    return each(statuses, path, check)
+    return check_each(statuses, path, check)
 
 
 def _validate_extended_resource_claim(status: Object, spec: Object, path: str) -> list[Cause]:
     """Validates the status of the ResourceClaim for extended resources, which maps its requests to container resources."""
-    containers = {each["name"]: each for field in ("initContainers", "containers") for each in spec.get(field) or ()}
+    containers = {
+        container["name"]: container
+        for field in ("initContainers", "containers")
+        for container in spec.get(field) or ()
+    }
     mappings, where = status.get("requestMappings") or [], f"{path}.requestMappings"
     causes = [] if mappings else [missing(where, "at least one request mapping is required")]
     seen: list[Object] = []

@@ -119,7 +119,11 @@ def _validate_resize(pod: Object, old: Object) -> list[Cause]:
         causes.append(
             invalid("spec", status.get("qosClass", ""), "Pod QOS Class may not change as a result of resizing")
         )
-    running = [each for each in status.get("containerStatuses") or () if "running" in (each.get("state") or {})]
+    running = [
+        container_status
+        for container_status in status.get("containerStatuses") or ()
+        if "running" in (container_status.get("state") or {})
+    ]
     if running and running[0].get("resources") is None:
         causes.append(forbidden("spec", "Pod running on node without support for resize"))
     if spec.get("resources") or before.get("resources"):

@@ -45,8 +45,10 @@ def validate_update(pod: Object, old: Object) -> list[Cause]:
     problems = _validate_deadline(spec.get("activeDeadlineSeconds"), before.get("activeDeadlineSeconds"))
     if problems:
         return causes + problems
-    tolerations = {_without_toleration_seconds(each) for each in spec.get("tolerations") or ()}
-    if any(_without_toleration_seconds(each) not in tolerations for each in before.get("tolerations") or ()):
+    tolerations = {_without_toleration_seconds(toleration) for toleration in spec.get("tolerations") or ()}
+    if any(
+        _without_toleration_seconds(toleration) not in tolerations for toleration in before.get("tolerations") or ()
+    ):
         why = "existing toleration can not be modified except its tolerationSeconds"
         causes.append(forbidden("spec.tolerations", why))
     gates = [gate.get("name") for gate in before.get("schedulingGates") or ()]

@@ -266,26 +266,26 @@ def _validate_status(service: Object, old: Object) -> Causes:
 
 
 def _warn(service: Object, old: Object | None) -> list[str]:
-    found, spec = [], service.get("spec") or {}
+    warnings, spec = [], service.get("spec") or {}
     if "service.kubernetes.io/topology-aware-hints" in (service["metadata"].get("annotations") or {}):
-        found.append(
+        warnings.append(
             "annotation service.kubernetes.io/topology-aware-hints is deprecated, please use "
             "service.kubernetes.io/topology-mode instead"
         )
     for index, address in enumerate(spec.get("clusterIPs") or ()):
-        found += warnings_for_ip(address, f"spec.clusterIPs[{index}]")
+        warnings += warnings_for_ip(address, f"spec.clusterIPs[{index}]")
     if spec.get("clusterIPs") == [HEADLESS]:
         ignored = [field for field in ("loadBalancerIP", "externalIPs") if spec.get(field)]
         if spec.get("sessionAffinity", "None") != "None":
             ignored.append("SessionAffinity")
-        found += [f"spec.{field} is ignored for headless services" for field in ignored]
+        warnings += [f"spec.{field} is ignored for headless services" for field in ignored]
     for index, address in enumerate(spec.get("externalIPs") or ()):
-        found += warnings_for_ip(address, f"spec.externalIPs[{index}]")
+        warnings += warnings_for_ip(address, f"spec.externalIPs[{index}]")
     if spec.get("loadBalancerIP"):
-        found += warnings_for_ip(spec["loadBalancerIP"], "spec.loadBalancerIP")
+        warnings += warnings_for_ip(spec["loadBalancerIP"], "spec.loadBalancerIP")
     for index, source in enumerate(spec.get("loadBalancerSourceRanges") or ()):
-        found += warnings_for_cidr(source, f"spec.loadBalancerSourceRanges[{index}]")
-    return found
+        warnings += warnings_for_cidr(source, f"spec.loadBalancerSourceRanges[{index}]")
+    return warnings
 
 
 # Table ----------------------------------------------------------------------------------------------------------------

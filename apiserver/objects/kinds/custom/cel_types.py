@@ -61,8 +61,8 @@ def type_of(
         escaped = escape(key)
         if escaped is None or not (only is None or escaped in only or key in only):  # keywords match either form
             continue
-        if (found := type_of(inner, f"{name}.{escaped}", only=only)) is not None:
-            fields[escaped] = found
+        if (field_type := type_of(inner, f"{name}.{escaped}", only=only)) is not None:
+            fields[escaped] = field_type
     return StructType(name, fields)
 
 
@@ -93,7 +93,7 @@ def typed_properties(schema: Schema, *, is_resource: bool = False) -> dict[str, 
         metadata.get("name"),
         metadata.get("generateName"),
     )
-    if all(each is not None and each.type == "string" for each in declared):
+    if all(field_schema is not None and field_schema.type == "string" for field_schema in declared):
         return properties
     names = {"name": _STRING.source, "generateName": _STRING.source}
     if is_enabled("CelNameLengthLimited"):
@@ -118,7 +118,9 @@ def _max_bytes(schema: Schema) -> int:
     if schema.max_length is not None:
         return max(int(schema.max_length), 0) * 4
     if schema.enum:
-        return max((len(each.encode(errors="replace")) for each in schema.enum if isinstance(each, str)), default=0)
+        return max(
+            (len(choice.encode(errors="replace")) for choice in schema.enum if isinstance(choice, str)), default=0
+        )
     return _MAX_CONTENT
 
 

@@ -80,7 +80,7 @@ def _unescape(name: str) -> str | None:
     if name[2:-2] in KEYWORDS and name == escape_keyword(name[2:-2]):
         return name[2:-2]
     try:
-        return _ESCAPE.sub(lambda found: _UNESCAPES[found[0]], name)
+        return _ESCAPE.sub(lambda match: _UNESCAPES[match[0]], name)
     except KeyError:
         return None
 

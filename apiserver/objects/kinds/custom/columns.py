@@ -53,15 +53,15 @@ def _column(printer_column: Object) -> Cell:
     find = compile_path(path)
 
     def cell(obj: Object, now: float) -> Any:
-        found = find(obj)
-        return _to_cell(found, column_type, now) if found else None
+        matches = find(obj)
+        return _to_cell(matches, column_type, now) if matches else None
 
     return Cell(column, cell)
 
 
-def _to_cell(found: list[Any], column_type: str, now: float) -> Any:
+def _to_cell(matches: list[Any], column_type: str, now: float) -> Any:
     """Returns the first JSONPath match as a cell value, or None if it is not of the column's type."""
-    value = found[0]
+    value = matches[0]
     is_number = isinstance(value, int | float) and not isinstance(value, bool)
     if column_type == "integer":
         return to_int64(value) if is_number else None

@@ -19,10 +19,10 @@ class ConformingFields:
     """The results of screening the fields of one CRD version, other than apiVersion, kind and metadata."""
 
     def __init__(self, schema: Schema) -> None:
-        content = {name: each for name, each in schema.properties.items() if name not in WHOLE_OBJECT}
-        self._screens = {name: build_strict_screen(each) for name, each in content.items()}
+        content = {name: field_schema for name, field_schema in schema.properties.items() if name not in WHOLE_OBJECT}
+        self._screens = {name: build_strict_screen(field_schema) for name, field_schema in content.items()}
         self._other_screen: Screen = lambda _: schema.preserve and not schema.has_additional
-        outlines = {name: {"type": each.type} for name, each in content.items()}
+        outlines = {name: {"type": field_schema.type} for name, field_schema in content.items()}
         self._root = Schema({**schema.source, "properties": (schema.source.get("properties") or {}) | outlines})
         self._results: SizedCache[bool] = SizedCache()
 

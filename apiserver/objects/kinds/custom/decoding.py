@@ -105,14 +105,14 @@ def canonicalize_custom(obj: Object) -> None:
 def has_canonical_metadata(obj: Object) -> bool:
     """Returns whether `canonicalize_custom` would leave the metadata as it is."""
     maps = [obj["metadata"].get(name, ()) for name in _SORTED_METADATA]
-    return all(list(each) == sorted(each) for each in maps)
+    return all(list(mapping) == sorted(mapping) for mapping in maps)
 
 
 def _decode_metadata(obj: Object, path: str, unknown: list[str]) -> None:
     if obj["metadata"] is None:
         obj["metadata"] = {}
-    found = decode_typed(obj["metadata"], object_meta())
-    unknown += [child(child(path, "metadata"), each) for each in found]
+    unknown_paths = decode_typed(obj["metadata"], object_meta())
+    unknown += [child(child(path, "metadata"), unknown_path) for unknown_path in unknown_paths]
 
 
 def embedded(value: Any, schema: Schema, path: str = "") -> Iterator[tuple[str, Object]]:

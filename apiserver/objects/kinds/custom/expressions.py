@@ -143,10 +143,10 @@ class Expressions:
         self._is_resource = is_resource
         self._passed: SizedCache[int] = SizedCache()
         self._is_cached = bool(schema.rules)
-        for each in nested.values():
-            each._is_cached |= is_resource  # one lookup then skips an unchanged spec
+        for inner in nested.values():
+            inner._is_cached |= is_resource  # one lookup then skips an unchanged spec
         self._may_read_old: bool = any("oldSelf" in (rule.get("rule") or "") for rule in schema.rules) or any(
-            each._may_read_old for each in nested.values()
+            inner._may_read_old for inner in nested.values()
         )
 
     @cached_property
@@ -166,7 +166,10 @@ class Expressions:
         programs = [(rule.condition.program, rule) for rule in self._rules if rule.condition.program]
         if len(programs) < len(self._rules) or any(rule.is_optional for rule in self._rules):
             return {}
-        return {has_old: [each for each, rule in programs if has_old or not rule.uses_old] for has_old in (False, True)}
+        return {
+            has_old: [program for program, rule in programs if has_old or not rule.uses_old]
+            for has_old in (False, True)
+        }
 
     def validate(self, obj: Object, old: Object | None) -> list[Cause]:
         """Evaluates the rules for a resource. `old` is the stored object, or None on create.
@@ -222,12 +225,12 @@ class Expressions:
             where: _Path
             for key in value:
                 if key in nested and key in schema.properties:
-                    found, where = nested[key], (path, child, key)
+                    inner, where = nested[key], (path, child, key)
                 elif is_map and key not in schema.properties:
-                    found, where = nested["{}"], (path, at, key)
+                    inner, where = nested["{}"], (path, at, key)
                 else:
                     continue
-                causes += found._validate_once(value[key], old.get(key) if has_old else None, where, run, change)
+                causes += inner._validate_once(value[key], old.get(key) if has_old else None, where, run, change)
         elif type(value) is list and "[]" in nested:
             for index, before in enumerate(old_items(value, old, schema)):
                 causes += nested["[]"]._validate_once(value[index], before, (path, at, index), run, change)

@@ -292,7 +292,7 @@ class VersionRules:
 
     def generation_changed(self, obj: Object, old: Object) -> bool:
         ignored = ("apiVersion", "kind", "metadata", *(("status",) if self._has_status else ()))
-        new, previous = ({key: value for key, value in each.items() if key not in ignored} for each in (obj, old))
+        new, previous = ({key: value for key, value in version.items() if key not in ignored} for version in (obj, old))
         return not deep_equal(new, previous)
 
     @cached_property

@@ -74,7 +74,7 @@ def check_expressions(schema: Schema, path: str, skipped: Container[str] = ()) -
     total = sum(cost for cost, _ in costs)
     if total > MAX_SCHEMA_COST:
         why = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema"
-        costs.sort(key=lambda each: -each[0])
+        costs.sort(key=lambda cost_and_path: -cost_and_path[0])
         causes += [forbidden(where, why) for cost, where in costs[:_MAX_REPORTED] if cost >= MAX_SCHEMA_COST // 100]
         what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema"
         causes.append(forbidden(path, _too_expensive(what, total, MAX_SCHEMA_COST)))

@@ -55,7 +55,7 @@ class SettledFields:
         return names == sorted(names)
 
     def _call_without(self, step: Callable[[Object], T], obj: Object, encoded: dict[str, bytes]) -> T:
-        settled = {name: obj[name] for name, each in encoded.items() if self._known.get(each)}
+        settled = {name: obj[name] for name, encoding in encoded.items() if self._known.get(encoding)}
         obj.update(dict.fromkeys(settled, _PLACEHOLDER))
         try:
             return step(obj)

@@ -22,7 +22,7 @@ from apiserver.objects.kinds.devices.rules import (
     selectors_size,
     toleration,
 )
-from apiserver.objects.kinds.fields import POSITIVE, dns_label, each, required_string
+from apiserver.objects.kinds.fields import POSITIVE, check_each, dns_label, required_string
 from apiserver.objects.meta import Object, check_dns1123_subdomain, invalid, missing, not_supported, too_long
 
 MAX_REQUESTS = 32
@@ -61,7 +61,7 @@ def claim_validation_cost(spec: Object) -> int:
 
 def request_names(spec: Object) -> RequestNames:
     return {
-        request.get("name", ""): {each.get("name", "") for each in request.get("firstAvailable") or ()}
+        request.get("name", ""): {alternative.get("name", "") for alternative in request.get("firstAvailable") or ()}
         for request in (spec.get("devices") or {}).get("requests") or ()
     }
 
@@ -145,7 +145,7 @@ def _validate_device_request(device_request: Object, path: str) -> list[Cause]:
             causes.append(invalid(f"{path}.count", count, POSITIVE))
     else:
         causes.append(not_supported(f"{path}.allocationMode", mode, ("All", "ExactCount")))
-    causes += each(device_request.get("tolerations"), f"{path}.tolerations", toleration)
+    causes += check_each(device_request.get("tolerations"), f"{path}.tolerations", toleration)
     return causes + capacity_names((device_request.get("capacity") or {}).get("requests"), f"{path}.capacity.requests")
 
 

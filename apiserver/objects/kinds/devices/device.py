@@ -58,7 +58,12 @@ def validate_device(device: Object, path: str) -> Causes:
     yield from bounded(device.get("taints"), f"{path}.taints", MAX_TAINTS, taint)
     consumed, where = device.get("consumesCounters"), f"{path}.consumesCounters"
     yield from bounded(
-        consumed, where, MAX_CONSUMPTIONS, _validate_consumption, lambda each: each.get("counterSet", ""), "counterSet"
+        consumed,
+        where,
+        MAX_CONSUMPTIONS,
+        _validate_consumption,
+        lambda consumption: consumption.get("counterSet", ""),
+        "counterSet",
     )
     yield from binding_conditions(device, path)
 
@@ -83,12 +88,12 @@ def _validate_consumption(consumption: Object, path: str) -> list[Cause]:
     return causes + counters(consumption.get("counters"), f"{path}.counters")
 
 
-def counters(found: Object | None, path: str) -> list[Cause]:
-    if not found:
+def counters(by_name: Object | None, path: str) -> list[Cause]:
+    if not by_name:
         return [missing(path)]
-    if len(found) > MAX_COUNTERS:
-        return [too_many(path, len(found), MAX_COUNTERS)]
-    return [cause for name in found for cause in dns_label(name, path)]
+    if len(by_name) > MAX_COUNTERS:
+        return [too_many(path, len(by_name), MAX_COUNTERS)]
+    return [cause for name in by_name for cause in dns_label(name, path)]
 
 
 # Request policies -----------------------------------------------------------------------------------------------------

@@ -31,10 +31,10 @@ def _validate(rule: Object) -> list[Cause]:
 
 
 def _validate_status(rule: Object, old: Object) -> Causes:
-    found = nested(rule, "status").get("conditions") or []
-    yield from conditions(found, "status.conditions")
-    if len(found) > MAX_CONDITIONS:
-        yield too_many("status.conditions", len(found), MAX_CONDITIONS)
+    reported = nested(rule, "status").get("conditions") or []
+    yield from conditions(reported, "status.conditions")
+    if len(reported) > MAX_CONDITIONS:
+        yield too_many("status.conditions", len(reported), MAX_CONDITIONS)
 
 
 def _set_timestamps(rule: Object, old: Object | None, now: str) -> None:

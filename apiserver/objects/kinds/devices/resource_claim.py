@@ -32,11 +32,11 @@ from apiserver.objects.kinds.devices.rules import (
     toleration,
 )
 from apiserver.objects.kinds.fields import (
+    check_each,
     choice,
     conditions,
     csi_driver,
     dns_label,
-    each,
     immutable_fields,
     too_many,
     unchanged,
@@ -94,7 +94,9 @@ def _validate_status(claim: Object, old: Object) -> list[Cause]:
     )
     allocated = set(map(device_id, claim_devices(claim)))
     devices = status.get("devices")
-    causes += each(devices, "status.devices", lambda device, where: _validate_device_status(device, where, allocated))
+    causes += check_each(
+        devices, "status.devices", lambda device, where: _validate_device_status(device, where, allocated)
+    )
     causes += no_duplicates(map(device_id, devices or ()), "status.devices", "deviceID")
     if reserved and allocation is None:
         causes.append(forbidden(path, "may not be specified when `allocated` is not set"))
@@ -121,7 +123,7 @@ def _validate_allocation(allocation: Object, path: str, names: RequestNames) -> 
         yield from reference(item.get("request", ""), f"{location}.request", names)
         yield from _validate_device_names(item, location)
         yield from binding_conditions(item, location)
-        yield from each(item.get("tolerations"), f"{location}.tolerations", toleration)
+        yield from check_each(item.get("tolerations"), f"{location}.tolerations", toleration)
         yield from _validate_share_id(item, location)
         yield from capacity_names(item.get("consumedCapacity"), f"{location}.consumedCapacity")
 
@@ -160,10 +162,10 @@ def _validate_device_status(device: Object, path: str, allocated: set[str]) -> l
     causes = _validate_device_names(device, path) + _validate_share_id(device, path)
     if device_id(device) not in allocated:
         causes.append(invalid(path, device_id(device), "must be an allocated device in the claim"))
-    found, where = device.get("conditions") or [], f"{path}.conditions"
-    if len(found) > MAX_CONDITIONS:
-        causes.append(too_many(where, len(found), MAX_CONDITIONS))
-    causes += conditions(found, where)
+    reported, where = device.get("conditions") or [], f"{path}.conditions"
+    if len(reported) > MAX_CONDITIONS:
+        causes.append(too_many(where, len(reported), MAX_CONDITIONS))
+    causes += conditions(reported, where)
     if device.get("data") is not None:
         causes += raw_object(device["data"], f"{path}.data", MAX_DATA_BYTES)
     return causes + _validate_network(device.get("networkData") or {}, f"{path}.networkData")

@@ -56,13 +56,19 @@ def _validate(resource_slice: Object) -> list[Cause]:
         causes.append(invalid("spec", "", "only one of `sharedCounters` or `devices` is allowed"))
     is_complex = any(device.get("taints") or device.get("consumesCounters") for device in devices or ())
     limit = MAX_COMPLEX_DEVICES if is_complex else MAX_DEVICES
-    found = bounded(devices, "spec.devices", limit, validate_device, lambda device: device.get("name", ""), "name")
-    causes += found
+    device_causes = bounded(
+        devices, "spec.devices", limit, validate_device, lambda device: device.get("name", ""), "name"
+    )
+    causes += device_causes
     if len(devices or ()) <= limit:
         for index, device in enumerate(devices or ()):
             causes += _validate_nodes_of_device(device, f"spec.devices[{index}]", spec.get("perDeviceNodeSelection"))
     sets = bounded(
-        counter_sets, "spec.sharedCounters", MAX_COUNTER_SETS, _validate_counter_set, lambda each: each.get("name", "")
+        counter_sets,
+        "spec.sharedCounters",
+        MAX_COUNTER_SETS,
+        _validate_counter_set,
+        lambda counter_set: counter_set.get("name", ""),
     )
     return causes + sets
 

@@ -11,7 +11,15 @@ from typing import Any
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
-from apiserver.objects.kinds.fields import choice, csi_driver, dns_subdomain, each, label_name, label_value, too_many
+from apiserver.objects.kinds.fields import (
+    check_each,
+    choice,
+    csi_driver,
+    dns_subdomain,
+    label_name,
+    label_value,
+    too_many,
+)
 from apiserver.objects.meta import Object, compile_failure, duplicate, encode, forbidden, invalid, missing, too_long
 from apiserver.objects.placement import MAX_SELECTOR_COST, device_selector
 
@@ -48,7 +56,7 @@ def bounded(
     """Validates a list of at most `limit` items. `key` returns the value that must be unique, and `key_field` names it."""
     if len(items or ()) > limit:
         return [too_many(path, len(items or ()), limit)]
-    causes = each(items, path, check)
+    causes = check_each(items, path, check)
     return causes if key is None else [*causes, *no_duplicates(map(key, items or ()), path, key_field)]
 
 

@@ -41,7 +41,7 @@ def _default(endpoint_slice: Object) -> None:
 
 def _generation_changed(endpoint_slice: Object, old: Object) -> bool:
     """Returns whether the content or the labels changed. Labels count because they name the slice's Service."""
-    labels, before = (each["metadata"].get("labels") for each in (endpoint_slice, old))
+    labels, before = (version["metadata"].get("labels") for version in (endpoint_slice, old))
     return spec_changed(endpoint_slice, old) or labels != before
 
 

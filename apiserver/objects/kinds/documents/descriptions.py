@@ -45,14 +45,14 @@ def _definitions(minor: int) -> dict[str, Any]:
         root = files("kubernetes_validate").joinpath("kubernetes-json-schema")
     except ModuleNotFoundError:
         return {}
-    found = {}
+    by_distance = {}
     for directory in root.iterdir():
         named = re.fullmatch(r"v1\.(\d+)\.\d+-local", directory.name)
         if named:
-            found[abs(int(named[1]) - minor)] = directory
-    if not found:
+            by_distance[abs(int(named[1]) - minor)] = directory
+    if not by_distance:
         return {}
-    read: dict[str, Any] = orjson.loads(found[min(found)].joinpath("_definitions.json").read_bytes())
+    read: dict[str, Any] = orjson.loads(by_distance[min(by_distance)].joinpath("_definitions.json").read_bytes())
     return read.get("$defs") or read.get("definitions") or {}
 
 
@@ -62,10 +62,10 @@ def has_descriptions() -> bool:
 
 def describe(definition: str, field: str = "") -> str:
     """Returns the description of a type, given its OpenAPI name, or of one of its fields; "" if there is none."""
-    found = _definitions(current_features().minor).get(definition)
-    if found is None:
+    schema = _definitions(current_features().minor).get(definition)
+    if schema is None:
         return _METADATA.get(field, "") if definition == openapi_name("meta.v1.ObjectMeta") else ""
     if field:
-        found = found.get("properties", {}).get(field, {})
-    description: str = found.get("description", "")
+        schema = schema.get("properties", {}).get(field, {})
+    description: str = schema.get("description", "")
     return description

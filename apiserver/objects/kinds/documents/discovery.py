@@ -137,22 +137,22 @@ def to_aggregated_resources(entries: Iterable[Document], group: str = "", versio
 
     `group` and `version` are the defaults for kinds that do not name their own. This server's kinds do not need them.
     """
-    found: dict[str, Document] = {}
+    by_name: dict[str, Document] = {}
     for entry in entries:
         name, _, subresource = entry["name"].partition("/")
         kind = {"group": entry.get("group") or group, "version": entry.get("version") or version, "kind": entry["kind"]}
         scope = "Namespaced" if entry.get("namespaced") else "Cluster"
         if subresource:
-            parent = found.setdefault(name, {"resource": name, "responseKind": {}, "scope": scope, "verbs": []})
+            parent = by_name.setdefault(name, {"resource": name, "responseKind": {}, "scope": scope, "verbs": []})
             below = {"subresource": subresource, "responseKind": kind, "verbs": entry.get("verbs") or []}
             parent.setdefault("subresources", []).append(below)
             continue
-        found[name] = {
+        by_name[name] = {
             "resource": name,
             "responseKind": kind,
             "scope": scope,
             "singularResource": entry.get("singularName", ""),
             "verbs": entry.get("verbs") or [],
         }
-        found[name] |= {field: entry[field] for field in ("shortNames", "categories") if entry.get(field)}
-    return list(found.values())
+        by_name[name] |= {field: entry[field] for field in ("shortNames", "categories") if entry.get(field)}
+    return list(by_name.values())

@@ -67,14 +67,14 @@ class _ResourceCache(Generic[T]):
 
     def __init__(self, compute: Callable[[tuple[Resource, ...]], T]) -> None:
         self._compute = compute
-        self._found: WeakKeyDictionary[Resource, tuple[object, T]] = WeakKeyDictionary()
+        self._results: WeakKeyDictionary[Resource, tuple[object, T]] = WeakKeyDictionary()
 
     def __call__(self, resources: tuple[Resource, ...]) -> T:
-        inputs = current_features().version, [ref(each) for each in resources]
-        found = self._found.get(resources[0])
-        if found is None or found[0] != inputs:
-            found = self._found[resources[0]] = inputs, self._compute(resources)
-        return found[1]
+        inputs = current_features().version, [ref(resource) for resource in resources]
+        cached = self._results.get(resources[0])
+        if cached is None or cached[0] != inputs:
+            cached = self._results[resources[0]] = inputs, self._compute(resources)
+        return cached[1]
 
 
 def openapi_index(catalog: Catalog) -> Object:
@@ -95,20 +95,20 @@ def openapi_document(catalog: Catalog, group: str, version: str) -> OpenApiDocum
 
 def openapi_v2_document(catalog: Catalog) -> OpenApiDocument:
     """Returns the v2 document."""
-    found = catalog.documents.get("openapi/v2")
-    if found is None:
+    document = catalog.documents.get("openapi/v2")
+    if document is None:
         resources = tuple(catalog.resources())
-        found = OpenApiDocument(orjson.dumps(build_v2(resources)), _compute_digest(resources), [])
-        catalog.documents["openapi/v2"] = found
-    assert isinstance(found, OpenApiDocument)
-    return found
+        document = OpenApiDocument(orjson.dumps(build_v2(resources)), _compute_digest(resources), [])
+        catalog.documents["openapi/v2"] = document
+    assert isinstance(document, OpenApiDocument)
+    return document
 
 
 def _resources(catalog: Catalog, group: str, version: str) -> tuple[Resource, ...]:
-    found = tuple(catalog.resources(group, version))
-    if not found:
+    resources = tuple(catalog.resources(group, version))
+    if not resources:
         raise KeyError(join_api_version(group, version))
-    return found
+    return resources
 
 
 @_ResourceCache
@@ -120,10 +120,11 @@ def _compute_digest(resources: tuple[Resource, ...]) -> str:
     """Returns the hash of everything that a document depends on."""
     release = current_features().release
     hashed = hashlib.sha512(orjson.dumps([_FORMAT_VERSION, release, descriptions.has_descriptions()]))
-    for each in resources:
+    for resource in resources:
         inputs = [
-            each.group, each.version, each.plural, each.kind, each.list_kind, each.schema_name, each.namespaced,
-            each.grace_s is not None, each.verbs, *map(list, each.subresources), each.openapi_schema, list(each.field_labels),
+            resource.group, resource.version, resource.plural, resource.kind, resource.list_kind, resource.schema_name,
+            resource.namespaced, resource.grace_s is not None, resource.verbs, *map(list, resource.subresources),
+            resource.openapi_schema, list(resource.field_labels),
         ]  # fmt: skip
         hashed.update(orjson.dumps(inputs, option=orjson.OPT_SORT_KEYS))
     return hashed.hexdigest().upper()

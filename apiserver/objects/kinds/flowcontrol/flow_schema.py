@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import as_go_struct, dns_label, dns_subdomain, each, required_string, unique
+from apiserver.objects.kinds.fields import as_go_struct, check_each, dns_label, dns_subdomain, required_string, unique
 from apiserver.objects.kinds.strategy import empty_status, replace_status_keeping_metadata, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, nested, table_of
 from apiserver.objects.meta import Object, check_dns1123_label, forbidden, invalid, missing, not_supported
@@ -35,7 +35,7 @@ def _validate(schema: Object) -> list[Cause]:
         causes.append(not_supported("spec.distinguisherMethod.type", as_go_struct(method, type=""), _METHODS))
     where, level = "spec.priorityLevelConfiguration.name", nested(spec, "priorityLevelConfiguration").get("name")
     causes += dns_subdomain(level, where) if level else [missing(where, "must reference a priority level")]
-    return causes + each(spec.get("rules"), "spec.rules", _validate_rule)
+    return causes + check_each(spec.get("rules"), "spec.rules", _validate_rule)
 
 
 def validate_status(obj: Object, old: Object) -> list[Cause]:
@@ -50,13 +50,13 @@ def validate_status(obj: Object, old: Object) -> list[Cause]:
 
 def _validate_rule(rule: Object, path: str) -> Causes:
     subjects, resources, non_resources = (rule.get(name) for name in ("subjects", "resourceRules", "nonResourceRules"))
-    yield from each(subjects, f"{path}.subjects", _validate_subject)
+    yield from check_each(subjects, f"{path}.subjects", _validate_subject)
     if not subjects:
         yield missing(f"{path}.subjects", "subjects must contain at least one value")
     if not resources and not non_resources:
         yield missing(path, "at least one of resourceRules and nonResourceRules has to be non-empty")
-    yield from each(resources, f"{path}.resourceRules", _validate_resource_rule)
-    yield from each(non_resources, f"{path}.nonResourceRules", _validate_non_resource_rule)
+    yield from check_each(resources, f"{path}.resourceRules", _validate_resource_rule)
+    yield from check_each(non_resources, f"{path}.nonResourceRules", _validate_non_resource_rule)
 
 
 def _validate_subject(subject: Object, path: str) -> list[Cause]:
@@ -126,7 +126,7 @@ def _validate_non_resource_rule(rule: Object, path: str) -> Causes:
     empty, urls = "nonResourceURLs must contain at least one value", rule.get("nonResourceURLs") or ()
     yield from _validate_verbs(rule, path)
     yield from _validate_wildcard_list(rule, path, "nonResourceURLs", empty, "non-resource URLs")
-    yield from each(() if "*" in urls else urls, f"{path}.nonResourceURLs", _validate_url)
+    yield from check_each(() if "*" in urls else urls, f"{path}.nonResourceURLs", _validate_url)
 
 
 def _validate_url(url: str, path: str) -> list[Cause]:
@@ -145,7 +145,9 @@ def _validate_url(url: str, path: str) -> list[Cause]:
 def _dangling_status(schema: Object) -> str:
     """Returns the status of the Dangling condition, which reports a missing priority level; "?" if it is unset."""
     conditions = nested(schema, "status").get("conditions") or ()
-    return next((str(each.get("status", "")) for each in conditions if each.get("type") == "Dangling"), "?")
+    return next(
+        (str(condition.get("status", "")) for condition in conditions if condition.get("type") == "Dangling"), "?"
+    )
 
 
 RESOURCE = declare(

@@ -12,9 +12,9 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
     check_all,
+    check_each,
     check_service_name,
     dns_subdomain,
-    each,
     no_ip,
     optional,
     port,
@@ -59,7 +59,7 @@ def _validate(ingress: Object) -> Causes:
             paths = rule["http"].get("paths") or ()
             if not paths:
                 yield missing(f"{where}.http.paths")
-            yield from each(paths, f"{where}.http.paths", _validate_path)
+            yield from check_each(paths, f"{where}.http.paths", _validate_path)
     for index, tls in enumerate(spec.get("tls") or ()):
         for position, host in enumerate(tls.get("hosts") or ()):
             yield from check_all(host, f"spec.tls[{index}].hosts[{position}]", _check_host)
@@ -138,7 +138,7 @@ def _validate_reference(reference: Object, path: str) -> list[Cause]:
 
 
 def _validate_status(ingress: Object, old: Object) -> list[Cause]:
-    return each(load_balancer_entries(ingress), "status.loadBalancer.ingress", validate_load_balancer_entry)
+    return check_each(load_balancer_entries(ingress), "status.loadBalancer.ingress", validate_load_balancer_entry)
 
 
 def _warn(ingress: Object, old: Object | None) -> list[str]:

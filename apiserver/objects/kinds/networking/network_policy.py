@@ -9,9 +9,9 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
+    check_each,
     choice,
     cidr,
-    each,
     parse_network_or_none,
     port,
     port_number,
@@ -42,8 +42,8 @@ def _validate(policy: Object) -> Causes:
     for direction, peers in (("ingress", "from"), ("egress", "to")):
         for index, rule in enumerate(spec.get(direction) or ()):
             where = f"spec.{direction}[{index}]"
-            yield from each(rule.get("ports"), f"{where}.ports", _validate_port)
-            yield from each(rule.get(peers), f"{where}.{peers}", _validate_peer)
+            yield from check_each(rule.get("ports"), f"{where}.ports", _validate_port)
+            yield from check_each(rule.get(peers), f"{where}.{peers}", _validate_peer)
     types = spec.get("policyTypes") or []
     if len(types) > 2:
         yield invalid("spec.policyTypes", types, "may not specify more than two policyTypes")
@@ -100,15 +100,15 @@ def _validate_block(block: Object, path: str) -> list[Cause]:
 
 
 def _warn(policy: Object, old: Object | None) -> list[str]:
-    found = []
+    warnings = []
     for direction, peers in (("ingress", "from"), ("egress", "to")):
         for index, rule in enumerate((policy.get("spec") or {}).get(direction) or ()):
             for position, peer in enumerate(rule.get(peers) or ()):
                 path, block = f"spec.{direction}[{index}].{peers}[{position}].ipBlock", peer.get("ipBlock") or {}
-                found += warnings_for_cidr(block.get("cidr", ""), f"{path}.cidr")
+                warnings += warnings_for_cidr(block.get("cidr", ""), f"{path}.cidr")
                 for number, excluded in enumerate(block.get("except") or ()):
-                    found += warnings_for_cidr(excluded, f"{path}.except[{number}]")
-    return found
+                    warnings += warnings_for_cidr(excluded, f"{path}.except[{number}]")
+    return warnings
 
 
 RESOURCE = declare(

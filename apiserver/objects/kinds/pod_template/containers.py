@@ -418,7 +418,7 @@ _MAX_COMPARED = 10
 
 def warnings_for_containers(spec: Object, path: str) -> list[str]:
     """Returns warnings for the resources, environment variables and ports of all containers."""
-    found: list[str] = []
+    warnings: list[str] = []
     port_warnings: list[str] = []
     ports_by_number: dict[tuple[Any, Any], list[tuple[str, Any, Any]]] = {}
     for field in CONTAINER_LISTS:
@@ -427,16 +427,16 @@ def warnings_for_containers(spec: Object, path: str) -> list[str]:
             if resources:
                 for name in ("memory", "ephemeral-storage"):
                     for kind in ("limits", "requests"):
-                        found += warnings_for_fractions(resources.get(kind), f"{where}.resources.{kind}", name)
+                        warnings += warnings_for_fractions(resources.get(kind), f"{where}.resources.{kind}", name)
             if "env" in container:
-                found += warnings_for_environment(container["env"] or [], f"{where}.env")
+                warnings += warnings_for_environment(container["env"] or [], f"{where}.env")
             for position, port in enumerate(container.get("ports") or ()):
                 earlier = ports_by_number.setdefault((port.get("containerPort"), port.get("protocol")), [])
                 current = f"{where}.ports[{position}]", port.get("hostIP", ""), port.get("hostPort", 0)
                 port_warnings += _duplicate_port(current, earlier)
                 if len(earlier) < _MAX_COMPARED:
                     earlier.append(current)
-    return found + port_warnings
+    return warnings + port_warnings
 
 
 def _duplicate_port(port: tuple[str, Any, Any], earlier: list[tuple[str, Any, Any]]) -> Iterator[str]:

@@ -97,14 +97,14 @@ def validate_environment_from(sources: list[Object], path: str) -> Causes:
 
 def warnings_for_environment(variables: list[Object], path: str) -> list[str]:
     """Returns warnings for duplicate variables, unless the second one refers to the first."""
-    found, seen = [], set()
+    warnings, seen = [], set()
     for index, variable in enumerate(variables):
         name, value = variable.get("name", ""), variable.get("value", "")
         if name in seen and ("valueFrom" in variable or value == f"$({name})" or f"$({name})" not in value):
             message = f'hides previous definition of "{name}", which may be dropped when using apply'
-            found.append(f"{path}[{index}]: {message}")
+            warnings.append(f"{path}[{index}]: {message}")
         seen.add(name)
-    return found
+    return warnings
 
 
 # The downward API: in variables, and in files of volumes --------------------------------------------------------------

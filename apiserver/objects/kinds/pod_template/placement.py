@@ -161,34 +161,34 @@ def warnings_for_node_selection(spec: Object, path: str) -> list[str]:
     if not ("nodeSelector" in spec or "affinity" in spec or "topologySpreadConstraints" in spec):
         return []
     selector = spec.get("nodeSelector") or {}
-    found = [
+    warnings = [
         f"{path}.nodeSelector[{key}]: {deprecated_label_warning(key)}"
         for key in selector
         if deprecated_label_warning(key)
     ]
     affinity, where = (spec.get("affinity") or {}).get("nodeAffinity") or {}, f"{path}.affinity.nodeAffinity"
     for index, term in enumerate((affinity.get(REQUIRED) or {}).get("nodeSelectorTerms") or ()):
-        found += warnings_for_node_term(term, f"{where}.{REQUIRED}.nodeSelectorTerms[{index}]")
+        warnings += warnings_for_node_term(term, f"{where}.{REQUIRED}.nodeSelectorTerms[{index}]")
     for index, term in enumerate(affinity.get(PREFERRED) or ()):
-        found += warnings_for_node_term(term.get("preference") or {}, f"{where}.{PREFERRED}[{index}].preference")
+        warnings += warnings_for_node_term(term.get("preference") or {}, f"{where}.{PREFERRED}[{index}].preference")
     for index, constraint in enumerate(spec.get("topologySpreadConstraints") or ()):
         where, key = f"{path}.topologySpreadConstraints[{index}]", constraint.get("topologyKey", "")
         if deprecated_label_warning(key):
-            found.append(f"{where}.topologyKey: {key} is {deprecated_label_warning(key)}")
+            warnings.append(f"{where}.topologyKey: {key} is {deprecated_label_warning(key)}")
         if constraint.get("labelSelector") is None:
-            found.append(f"{where}.labelSelector: {_NO_POD}")
-    return found
+            warnings.append(f"{where}.labelSelector: {_NO_POD}")
+    return warnings
 
 
 def warnings_for_pod_affinity(affinity: Object, path: str) -> list[str]:
     """Returns warnings for affinity and anti-affinity to other pods."""
-    found = []
+    warnings = []
     for kind in ("podAffinity", "podAntiAffinity"):
         rules = affinity.get(kind) or {}
         for index, term in enumerate(rules.get(REQUIRED) or ()):
             if term.get("labelSelector") is None:
-                found.append(f"{path}.{kind}.{REQUIRED}[{index}].labelSelector: {_NO_POD}")
+                warnings.append(f"{path}.{kind}.{REQUIRED}[{index}].labelSelector: {_NO_POD}")
         for index, term in enumerate(rules.get(PREFERRED) or ()):
             if (term.get("podAffinityTerm") or {}).get("labelSelector") is None:
-                found.append(f"{path}.{kind}.{PREFERRED}[{index}].podAffinityTerm.labelSelector: {_NO_POD}")
-    return found
+                warnings.append(f"{path}.{kind}.{PREFERRED}[{index}].podAffinityTerm.labelSelector: {_NO_POD}")
+    return warnings

@@ -57,7 +57,7 @@ def default_pod_resources(spec: Object) -> None:
             is_fixed
             and _is_pod_level(name)
             and name not in limits
-            and all(name in resource_list_of(each, "limits") for each in containers)
+            and all(name in resource_list_of(container, "limits") for container in containers)
         ):
             limits[name] = request if parse_quantity(request) > limited[name] else _format(name, limited[name])
     spec["resources"] = {**resources, "requests": requests} | ({"limits": limits} if limits else {})

@@ -159,7 +159,9 @@ def validate_profile_annotations(annotations: Object, spec: Object, path: str) -
                 yield invalid(f"{path}.{key}", value, "must be a valid seccomp profile")
         elif key.startswith(APP_ARMOR):
             name = key.removeprefix(APP_ARMOR)
-            if not any(each.get("name") == name for field in _CONTAINER_LISTS for each in spec.get(field) or ()):
+            if not any(
+                container.get("name") == name for field in _CONTAINER_LISTS for container in spec.get(field) or ()
+            ):
                 yield invalid(f"{path}[{key}]", name, "container not found")
             if value and value not in _APP_ARMOR_PROFILES and not value.startswith(_LOCAL):
                 yield invalid(f"{path}[{key}]", value, f"invalid AppArmor profile name: {shown(value)}")
@@ -185,17 +187,17 @@ def warnings_for_profiles(spec: Object, annotations: Object, path: str, *, is_te
 
     AppArmor annotations of pods still work, so only those of templates get warnings.
     """
-    found, security = [], spec.get("securityContext") or {}
+    warnings, security = [], spec.get("securityContext") or {}
     seccomp = 'non-functional in v1.27+; use the "seccompProfile" field instead'
     if _SECCOMP_POD in annotations and "seccompProfile" not in security:
-        found.append(f"{path}[{_SECCOMP_POD}]: {seccomp}")
+        warnings.append(f"{path}[{_SECCOMP_POD}]: {seccomp}")
     for field in _CONTAINER_LISTS:
         for container in spec.get(field) or ():
             own, name = container.get("securityContext") or {}, container.get("name", "")
             if f"{_SECCOMP_CONTAINER}{name}" in annotations and "seccompProfile" not in own:
-                found.append(f"{path}[{_SECCOMP_CONTAINER}{name}]: {seccomp}")
+                warnings.append(f"{path}[{_SECCOMP_CONTAINER}{name}]: {seccomp}")
             has_field = "appArmorProfile" in security or "appArmorProfile" in own
             if is_template and not has_field and f"{APP_ARMOR}{name}" in annotations:
                 message = 'deprecated since v1.30; use the "appArmorProfile" field instead'
-                found.append(f"{path}[{APP_ARMOR}{name}]: {message}")
-    return found
+                warnings.append(f"{path}[{APP_ARMOR}{name}]: {message}")
+    return warnings

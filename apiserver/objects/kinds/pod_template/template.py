@@ -161,7 +161,7 @@ def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
     if get("topologySpreadConstraints"):
         causes += validate_spread(get("topologySpreadConstraints"), f"{path}.topologySpreadConstraints")
     containers = (get(field) or () for field in ("initContainers", "containers", "ephemeralContainers"))
-    if any(each.get("securityContext") for each in (spec, *chain.from_iterable(containers))):
+    if any(holder.get("securityContext") for holder in (spec, *chain.from_iterable(containers))):
         causes += validate_host_process(spec, path)
     if get("hostUsers") is False:
         causes += host_namespaces(spec, path)
@@ -333,47 +333,49 @@ def warnings_for_pod_template(template: Object, path: str) -> list[str]:
     if annotations:
         return _warnings_for_spec(spec, annotations, path)
     key = _warnings_cache.key_of(path, spec)
-    found = _warnings_cache.find(key)
-    return list(_warnings_cache.put(key, _warnings_for_spec(spec, {}, path)) if found is None else found)
+    cached = _warnings_cache.find(key)
+    return list(_warnings_cache.put(key, _warnings_for_spec(spec, {}, path)) if cached is None else cached)
 
 
 def _warnings_for_spec(spec: Object, annotations: Object, path: str) -> list[str]:
     inner = f"{path}.spec" if path else "spec"
     where = f"{path}.metadata.annotations" if path else "metadata.annotations"
-    found = warnings_for_node_selection(spec, inner)
+    warnings = warnings_for_node_selection(spec, inner)
     if annotations:
-        found += [
+        warnings += [
             f"{where}[{key}]: {message}" for key, message in _DEPRECATED_ANNOTATIONS.items() if key in annotations
         ]
     if spec.get("volumes"):
-        found += warnings_for_volumes(spec["volumes"], f"{inner}.volumes")
+        warnings += warnings_for_volumes(spec["volumes"], f"{inner}.volumes")
     if spec.get("hostAliases"):
-        found += _warnings_for_duplicates(spec["hostAliases"], "ip", f"{inner}.hostAliases")
+        warnings += _warnings_for_duplicates(spec["hostAliases"], "ip", f"{inner}.hostAliases")
     if spec.get("imagePullSecrets"):
-        found += _warnings_for_duplicates(spec["imagePullSecrets"], "name", f"{inner}.imagePullSecrets")
+        warnings += _warnings_for_duplicates(spec["imagePullSecrets"], "name", f"{inner}.imagePullSecrets")
         for index, secret in enumerate(spec["imagePullSecrets"]):
             if not secret.get("name"):
-                found.append(f'{inner}.imagePullSecrets[{index}].name: invalid empty name ""')
+                warnings.append(f'{inner}.imagePullSecrets[{index}].name: invalid empty name ""')
     if spec.get("overhead"):
-        found += warnings_for_fractions(spec["overhead"], f"{inner}.overhead", "memory", "ephemeral-storage")
+        warnings += warnings_for_fractions(spec["overhead"], f"{inner}.overhead", "memory", "ephemeral-storage")
     if annotations:
-        found += warnings_for_profiles(spec, annotations, where, is_template=bool(path))
-    found += warnings_for_containers(spec, inner)
+        warnings += warnings_for_profiles(spec, annotations, where, is_template=bool(path))
+    warnings += warnings_for_containers(spec, inner)
     if spec.get("terminationGracePeriodSeconds", 0) < 0:
         message = "must be >= 0; negative values are invalid and will be treated as 1"
-        found.append(f"{inner}.terminationGracePeriodSeconds: {message}")
+        warnings.append(f"{inner}.terminationGracePeriodSeconds: {message}")
     for index, server in enumerate((spec.get("dnsConfig") or {}).get("nameservers") or ()):
-        found += warnings_for_ip(server, f"{inner}.dnsConfig.nameservers[{index}]")
+        warnings += warnings_for_ip(server, f"{inner}.dnsConfig.nameservers[{index}]")
     for index, alias in enumerate(spec.get("hostAliases") or ()):
-        found += warnings_for_ip(alias.get("ip", ""), f"{inner}.hostAliases[{index}].ip")
-    return found + warnings_for_pod_affinity(spec["affinity"], f"{inner}.affinity") if "affinity" in spec else found
+        warnings += warnings_for_ip(alias.get("ip", ""), f"{inner}.hostAliases[{index}].ip")
+    return (
+        warnings + warnings_for_pod_affinity(spec["affinity"], f"{inner}.affinity") if "affinity" in spec else warnings
+    )
 
 
 def _warnings_for_duplicates(items: list[Object], key: str, path: str) -> list[str]:
-    found, seen = [], set()
+    warnings, seen = [], set()
     for index, item in enumerate(items):
         value = item.get(key, "")
         if value in seen:
-            found.append(f'{path}[{index}].{key}: duplicate {key} "{value}"')
+            warnings.append(f'{path}[{index}].{key}: duplicate {key} "{value}"')
         seen.add(value)
-    return found
+    return warnings

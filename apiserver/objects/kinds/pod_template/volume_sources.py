@@ -15,11 +15,11 @@ from apiserver.objects.kinds.core.persistent_volume_claim import validate_claim_
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
     MODE_RANGE,
+    check_each,
     choice,
     csi_driver,
     descending_path,
     dns_label,
-    each,
     file_path,
     no_backsteps,
     required_string,
@@ -105,7 +105,7 @@ def _validate_key_to_path(item: Object, path: str) -> list[Cause]:
 
 
 def _validate_mode_and_items(source: Object, path: str) -> list[Cause]:
-    return _validate_mode(source, path) + each(source.get("items"), f"{path}.items", _validate_key_to_path)
+    return _validate_mode(source, path) + check_each(source.get("items"), f"{path}.items", _validate_key_to_path)
 
 
 def _validate_downward_api(source: Object, path: str) -> list[Cause]:
@@ -156,7 +156,7 @@ def _check_projected(source: Object, path: str) -> list[Cause]:
             elif kind == "downwardAPI":
                 causes += _validate_downward_api(projection, f"{where}.{kind}")
             else:
-                causes += each(projection.get("items"), f"{where}.{kind}.items", _validate_key_to_path)
+                causes += check_each(projection.get("items"), f"{where}.{kind}.items", _validate_key_to_path)
             for item_path in filter(None, [item.get("path") for item in projection.get("items") or ()]):
                 if item_path in paths:
                     causes.append(invalid(path, projection.get("name", item_path), "conflicting duplicate paths"))

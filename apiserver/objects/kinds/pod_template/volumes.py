@@ -106,15 +106,15 @@ _DEPRECATED_SOURCES = {
 
 
 def warnings_for_volumes(volumes: list[Object], path: str) -> list[str]:
-    found = []
+    warnings = []
     for index, volume in enumerate(volumes):
         where = f"{path}[{index}]"
         for kind, message in _DEPRECATED_SOURCES.items():
             if kind in volume:
-                found.append(f"{where}.{'storageOS' if kind == 'storageos' else kind}: {message}")
+                warnings.append(f"{where}.{'storageOS' if kind == 'storageos' else kind}: {message}")
         if "projected" in volume and not all(volume["projected"].get("sources") or ()):
-            found.append(f'volume "{volume.get("name", "")}" (Projected) has no sources provided')
+            warnings.append(f'volume "{volume.get("name", "")}" (Projected) has no sources provided')
         claim = (volume.get("ephemeral") or {}).get("volumeClaimTemplate")
         if claim:
-            found += warnings_for_claim_spec(claim.get("spec") or {}, f"{where}.ephemeral.volumeClaimTemplate.spec")
-    return found
+            warnings += warnings_for_claim_spec(claim.get("spec") or {}, f"{where}.ephemeral.volumeClaimTemplate.spec")
+    return warnings

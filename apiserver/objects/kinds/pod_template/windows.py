@@ -64,15 +64,15 @@ def validate_host_process(spec: Object, path: str) -> list[Cause]:
     """Validates that either no container or every container is a HostProcess container, which requires hostNetwork."""
     shared = ((spec.get("securityContext") or {}).get("windowsOptions") or {}).get("hostProcess")
     causes: list[Cause] = []
-    found: list[bool] = []
+    host_process_flags: list[bool] = []
     for context, context_path in _containers(spec, path):
         own = (context.get("windowsOptions") or {}).get("hostProcess")
         if None not in (shared, own) and own != shared:
             why = f"pod hostProcess value must be identical if both are specified, was {str(shared).lower()}"
             causes.append(invalid(f"{context_path}.windowsOptions.hostProcess", own, why))
-        found.append(bool(shared if own is None else own))
-    if any(found):
-        if not all(found):
+        host_process_flags.append(bool(shared if own is None else own))
+    if any(host_process_flags):
+        if not all(host_process_flags):
             why = "If pod contains any hostProcess containers then all containers must be HostProcess containers"
             causes.append(invalid(path, "", why))
         if not spec.get("hostNetwork"):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import each
+from apiserver.objects.kinds.fields import check_each
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.rbac.role import default_role, validate_rules
 from apiserver.objects.kinds.selectors import label_selector
@@ -22,7 +22,7 @@ def _validate(role: Object) -> Causes:
     selectors = aggregation.get("clusterRoleSelectors") or ()
     if not selectors:
         yield missing(path, "at least one clusterRoleSelector required if aggregationRule is non-nil")
-    yield from each(selectors, path, label_selector)
+    yield from check_each(selectors, path, label_selector)
 
 
 RESOURCE = declare(

@@ -68,8 +68,10 @@ def validate_binding_update(binding: Object, old: Object) -> list[Cause]:
 
 def _names_of(kind: str) -> Callable[[list[Object]], str]:
     def show(subjects: list[Object]) -> str:
-        found = [subject for subject in subjects if subject.get("kind") == kind]
-        return ", ".join("/".join(filter(None, (each.get("namespace"), each.get("name", "")))) for each in found)
+        of_kind = [subject for subject in subjects if subject.get("kind") == kind]
+        return ", ".join(
+            "/".join(filter(None, (subject.get("namespace"), subject.get("name", "")))) for subject in of_kind
+        )
 
     return show
 

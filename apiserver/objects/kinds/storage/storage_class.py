@@ -44,7 +44,10 @@ def _validate(storage_class: Object) -> list[Cause]:
 
 def _topology(term: Object) -> dict[str, set[str]]:
     """Returns the set of values for each key in a topology term."""
-    return {each.get("key", ""): set(each.get("values") or ()) for each in term.get("matchLabelExpressions") or ()}
+    return {
+        expression.get("key", ""): set(expression.get("values") or ())
+        for expression in term.get("matchLabelExpressions") or ()
+    }
 
 
 def validate_parameters(given: Object) -> list[Cause]:

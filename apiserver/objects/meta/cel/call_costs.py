@@ -160,7 +160,8 @@ def _join(overload: Overload, texts: Operand, separator: Operand | None = None) 
     item = texts.item_size if texts.node.type.parameters else Size(0, 0)
     between = Size(0, 0) if separator is None else separator.size
     low, high = (
-        count * each + max(count - 1, 0) * gap for count, each, gap in zip(texts.size, item, between, strict=True)
+        count * item_size + max(count - 1, 0) * gap
+        for count, item_size, gap in zip(texts.size, item, between, strict=True)
     )
     return CallCost(_scale(high), Size(low, high))
 

@@ -41,7 +41,9 @@ class Invocation:
     def __init__(self, node: nodes.Call) -> None:
         self._overloads: list[Overload] = node.overloads
         if len(node.overloads) > 1 and node.name in _COST_BY_OVERLOAD:
-            self._overloads = [each._replace(cost=None, work=each.cost or each.work) for each in node.overloads]
+            self._overloads = [
+                overload._replace(cost=None, work=overload.cost or overload.work) for overload in node.overloads
+            ]
         self._cache: dict[tuple[type, ...], Overload] = {}
         self._simple: dict[tuple[type, ...], tuple[Callable[..., Any], Callable[..., int] | None]] = {}
         """The function and cost of the cached overloads that neither need the Evaluation nor charge work."""
@@ -60,10 +62,10 @@ class Invocation:
 
     def call_binary(self, run: Evaluation, left: Any, right: Any) -> Any:
         """Works like `call`, but faster, for two values. Most calls have two."""
-        found = self._simple.get((type(left), type(right)))
-        if found is None:
+        implementation = self._simple.get((type(left), type(right)))
+        if implementation is None:
             return self.call(run, left, right)
-        function, cost = found
+        function, cost = implementation
         run.left -= 1 if cost is None else cost(left, right)
         if cost is not None and run.left < 0:
             raise CostError
@@ -95,6 +97,6 @@ def _mismatch(name: str, values: Sequence[Any]) -> EvaluationError:
     if name not in _CHECK_FIRST_ARGUMENT:
         return no_overload(f"{name}({', '.join(map(type_name, values))})")
     first = values[0].__class__
-    is_accepted = any(each.parameters[0].name == class_type(first).name for each in functions()[name])
+    is_accepted = any(overload.parameters[0].name == class_type(first).name for overload in functions()[name])
     is_unnamed = is_accepted or first in (str, Duration, Timestamp) or (name == "-_" and first is bool)
     return no_overload("" if is_unnamed else name)

@@ -90,7 +90,7 @@ class Checker:
         return self._fail(node, f"undeclared reference to '{name}' (in container '')")
 
     def _no_overload(self, node: Expr, name: str, types: list[CelType], *, is_method: bool = False) -> CelType:
-        shown = [describe(self._types.resolve(each, unbound=DYN)) for each in types]
+        shown = [describe(self._types.resolve(type_, unbound=DYN)) for type_ in types]
         applied = f"{shown[0]}.({', '.join(shown[1:])})" if is_method else f"({', '.join(shown)})"
         return self._fail(node, f"found no matching overload for '{name}' applied to '{applied}'")
 
@@ -176,18 +176,18 @@ class Checker:
 
     def _element(self, node: Expr, is_optional: bool) -> CelType:
         """Checks an item, key or value of a literal, and returns its type. For `?item`, the optional is unwrapped."""
-        found = self._check(node)
-        if is_optional and found.name == OPTIONAL:
-            return found.parameters[0]
-        if is_optional and found != DYN:
-            self._fail(node, f"expected type 'optional_type({describe(found)})' but found '{describe(found)}'")
-        return found
+        type_ = self._check(node)
+        if is_optional and type_.name == OPTIONAL:
+            return type_.parameters[0]
+        if is_optional and type_ != DYN:
+            self._fail(node, f"expected type 'optional_type({describe(type_)})' but found '{describe(type_)}'")
+        return type_
 
     def _common_element_type(self, types: list[CelType]) -> CelType:
         """Returns the common type of the elements of a literal. Mixed types are reported later, by `check_literals`."""
         common = types[0] if types else self._types.new_variable()
-        for found in types[1:]:
-            common = most_general(common, found) if self._types.assign([common], [found]) else DYN
+        for type_ in types[1:]:
+            common = most_general(common, type_) if self._types.assign([common], [type_]) else DYN
         return common
 
     def _items(self, node: nodes.Items) -> CelType:
@@ -204,11 +204,11 @@ class Checker:
         if struct is None:
             return self._undeclared(node, node.name)
         for name, value, is_optional in node.fields:
-            wanted, found = struct.find_field(name), self._element(value, is_optional)
+            wanted, provided = struct.find_field(name), self._element(value, is_optional)
             if wanted is None:
                 self._fail(value, f"undefined field '{name}'")
-            elif not self._types.assign([wanted], [found]):
-                types = f"is '{describe(wanted)}' but provided type is '{describe(found)}'"
+            elif not self._types.assign([wanted], [provided]):
+                types = f"is '{describe(wanted)}' but provided type is '{describe(provided)}'"
                 self._fail(value, f"expected type of field '{name}' {types}")
         return struct
 
@@ -218,9 +218,9 @@ class Checker:
         """Returns the type of an expression in a nested scope with additional variables."""
         outside = self._locals
         self._locals = {**outside, **variables}
-        found = BOOL if body is None else self._check(body)
+        body_type = BOOL if body is None else self._check(body)
         self._locals = outside
-        return found
+        return body_type
 
     def _loop_variables(self, node: nodes.Fold) -> dict[str, CelType]:
         source = self._check(node.source)

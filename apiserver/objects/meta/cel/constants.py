@@ -40,7 +40,7 @@ def fold_constants(node: Expr, variables: Collection[str]) -> None:
         operands.append(child.constant)
     if isinstance(node, nodes.Call):
         _check_operands(node.name, operands)
-    if all(each is not NOT_CONSTANT for each in operands):
+    if all(operand is not NOT_CONSTANT for operand in operands):
         node.constant = _evaluate(node, operands)
 
 

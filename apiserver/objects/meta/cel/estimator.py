@@ -34,7 +34,7 @@ from apiserver.objects.meta.cel.types import (
 Sizes = Callable[[list[str]], int | None]
 """A function that returns the maximum size of the value at a path, or None if it is unknown."""
 
-_SCALARS = {each.name for each in (BOOL, INT, UINT, DOUBLE, DURATION, TIMESTAMP)}
+_SCALARS = {scalar.name for scalar in (BOOL, INT, UINT, DOUBLE, DURATION, TIMESTAMP)}
 _EMPTY = Size(0, 0)
 
 _LOOP_COSTS = {
@@ -60,15 +60,15 @@ def find_size(root: CelType, path: list[str]) -> int | None:
     The items of a computed list have the path ["@items"], so they count as being as large as the root. Map keys,
     numbers and objects have the size 0. Upstream: sizeEstimator.EstimateSize.
     """
-    found: CelType | None = root
+    type_: CelType | None = root
     for step in path[1:]:
-        if isinstance(found, StructType):
-            found = (found.fields or {}).get(step)  # a keyword is found only by its escaped name
-        elif found is not None and step in ("@items", "@values") and found.parameters:
-            found = found.parameters[-1]
+        if isinstance(type_, StructType):
+            type_ = (type_.fields or {}).get(step)  # a keyword is found only by its escaped name
+        elif type_ is not None and step in ("@items", "@values") and type_.parameters:
+            type_ = type_.parameters[-1]
         else:
-            found = found.parameters[0] if found is not None and step == "@keys" and found.name == MAP else None
-    return None if found is None else found.size or 0
+            type_ = type_.parameters[0] if type_ is not None and step == "@keys" and type_.name == MAP else None
+    return None if type_ is None else type_.size or 0
 
 
 class Path(NamedTuple):
@@ -147,19 +147,19 @@ class _Estimator:
         self._scope: dict[str, _Estimate] = {}
 
     def estimate(self, node: Expr) -> _Estimate:
-        found: _Estimate = getattr(self, node.visitor)(node)
-        found.cost = min(found.cost, UNBOUNDED)
-        return found
+        estimate: _Estimate = getattr(self, node.visitor)(node)
+        estimate.cost = min(estimate.cost, UNBOUNDED)
+        return estimate
 
-    def _find_size(self, node: Expr, found: _Estimate) -> Size | None:
+    def _find_size(self, node: Expr, estimate: _Estimate) -> Size | None:
         """Returns the size of a value, and caches it. Call order matters, because the path may be overwritten later."""
-        if found.size is None and found.path.length and (size := self._sizes(found.path.steps)) is not None:
-            found.size = Size(0, size)
-        return found.size or (ONE if _is_scalar(node.type) else found.fallback)
+        if estimate.size is None and estimate.path.length and (size := self._sizes(estimate.path.steps)) is not None:
+            estimate.size = Size(0, size)
+        return estimate.size or (ONE if _is_scalar(node.type) else estimate.fallback)
 
     def _sized(self, node: Expr) -> tuple[_Estimate, Size]:
-        found = self.estimate(node)
-        return found, self._find_size(node, found) or UNKNOWN
+        estimate = self.estimate(node)
+        return estimate, self._find_size(node, estimate) or UNKNOWN
 
     def _literal(self, node: nodes.Literal) -> _Estimate:
         size = len(node.value) if isinstance(node.value, str | bytes) else 1
@@ -186,34 +186,34 @@ class _Estimator:
         parts = list(map(self._sized, node.arguments))
         if node.target is not None:
             parts.insert(0, self._sized(node.target))  # cel-go visits the target last
-        found = _Estimate(sum(part.cost for part, _ in parts))
+        total = _Estimate(sum(part.cost for part, _ in parts))
         if node.name == "dyn":
             return _Estimate(
-                found.cost + 1, None if parts[0][1] is UNKNOWN else parts[0][1], elements=parts[0][0].elements
+                total.cost + 1, None if parts[0][1] is UNKNOWN else parts[0][1], elements=parts[0][0].elements
             )
         operands = [Operand(child, size) for child, (_, size) in zip(node.children, parts, strict=True)]
         if node.target is not None and parts[0][0].path.length:
             size = self._sizes([*parts[0][0].path.steps, "@items"])
             operands[0] = operands[0]._replace(item_size=UNKNOWN if size is None else Size(0, size))
         calls = [estimate_call(overload, operands) for overload in node.overloads]
-        found.cost += max(call.cost for call in calls)
+        total.cost += max(call.cost for call in calls)
         if sizes := [call.size for call in calls if call.size is not None]:
             low, high = sizes[0] if len(sizes) == 1 else _union(sizes)
-            found.size = Size(min(low, UNBOUNDED), min(high, UNBOUNDED))
+            total.size = Size(min(low, UNBOUNDED), min(high, UNBOUNDED))
         if node.name == "_+_" and sizes:
-            found.elements = _merge(parts[0][0].elements, parts[1][0].elements)
+            total.elements = _merge(parts[0][0].elements, parts[1][0].elements)
         if node.name == "_[_]":
-            self._index(node, parts[0][0], found)
-        return found
+            self._index(node, parts[0][0], total)
+        return total
 
-    def _index(self, node: nodes.Call, container: _Estimate, found: _Estimate) -> None:
+    def _index(self, node: nodes.Call, container: _Estimate, item_estimate: _Estimate) -> None:
         """Sets the path and the size of an item."""
         for overload in node.overloads:
             step = {LIST: "@items", MAP: "@values"}.get(overload.parameters[0].name)
             if step is not None:
-                found.path = container.path.append(step)
-                found.size = container.elements.value if container.elements else found.size
-                self._find_size(node, found)
+                item_estimate.path = container.path.append(step)
+                item_estimate.size = container.elements.value if container.elements else item_estimate.size
+                self._find_size(node, item_estimate)
 
     def _logic(self, node: nodes.Logic) -> _Estimate:
         return _Estimate(sum(self.estimate(term).cost for term in node.terms))
@@ -251,10 +251,10 @@ class _Estimator:
             return _Estimate(0)
         outside = self._scope
         self._scope = {**outside, **variables}
-        found = self.estimate(body)
-        found.size = self._find_size(body, found)
+        estimate = self.estimate(body)
+        estimate.size = self._find_size(body, estimate)
         self._scope = outside
-        return found
+        return estimate
 
     def _fold(self, node: nodes.Fold) -> _Estimate:
         source = self.estimate(node.source)
@@ -264,8 +264,8 @@ class _Estimator:
         condition = self._estimate_in_scope(node.condition, variables)
         result = self._estimate_in_scope(node.result, variables)
         count = self._find_size(node.source, source) or UNKNOWN
-        once, each = _LOOP_COSTS[node.kind]
-        cost = source.cost + once + count.max * (each + condition.cost + result.cost)
+        once, per_iteration = _LOOP_COSTS[node.kind]
+        cost = source.cost + once + count.max * (per_iteration + condition.cost + result.cost)
         if node.result is None:
             return _Estimate(cost, ONE)
         if node.kind == "sort":

@@ -182,7 +182,7 @@ class _Generator:
             return self._typed(self._code.assign(f"equals(run, {', '.join(operands)}, True)"), bool)
         if node.name == "_!=_":
             return self._typed(self._code.assign(f"not equals(run, {', '.join(operands)}, False)"), bool)
-        if node.name in _INLINE and any(each.accepts(_INLINE[node.name][0]) for each in node.overloads):
+        if node.name in _INLINE and any(overload.accepts(_INLINE[node.name][0]) for overload in node.overloads):
             return self._inline(node, operands)
         return self._code.assign(self._invocation(node, operands))
 
@@ -223,10 +223,10 @@ class _Generator:
         """Writes `in`, which costs nothing for a constant list of scalars. Upstream: maybeOptimizeSetMembership."""
         code, (left, right) = self._code, node.arguments
         is_typed, members = len(node.overloads) == 1, right.constant
-        if not is_typed or not isinstance(members, list) or any(type(each) not in KEY_TYPES for each in members):
+        if not is_typed or not isinstance(members, list) or any(type(member) not in KEY_TYPES for member in members):
             test = f"is_in(run, {self._value(left)}, {self._value(right)}, {is_typed})"
         elif members:
-            value, keys = self._value(left), code.constant({(type(each) is bool, each) for each in members})
+            value, keys = self._value(left), code.constant({(type(member) is bool, member) for member in members})
             test = f"type({value}) in KEY_TYPES and (type({value}) is bool, {value}) in {keys}"
         else:
             test = "False"

@@ -50,10 +50,10 @@ class Inference:
         self._count += 1
         return CelType(f"_var{self._count - 1}")
 
-    def assign(self, found: Sequence[CelType], wanted: Sequence[CelType]) -> bool:
+    def assign(self, given: Sequence[CelType], wanted: Sequence[CelType]) -> bool:
         """Returns whether each type is assignable to its counterpart. Binds type variables only if all are."""
         self._steps = 0
-        is_assignable = all(map(self._unify, found, wanted))
+        is_assignable = all(map(self._unify, given, wanted))
         if is_assignable:
             self._bound.update(self._tentative)
         self._tentative.clear()
@@ -62,7 +62,7 @@ class Inference:
     def apply(self, parameters: Sequence[CelType], result: CelType, arguments: Sequence[CelType]) -> CelType | None:
         """Returns the result type of a signature, or None if it does not accept the arguments."""
         fresh: dict[str, CelType] = {}
-        if not self.assign(arguments, [self._instantiate(each, fresh) for each in parameters]):
+        if not self.assign(arguments, [self._instantiate(parameter, fresh) for parameter in parameters]):
             return None
         return self.resolve(self._instantiate(result, fresh)) if result.parameters or result.is_variable else result
 
@@ -82,7 +82,7 @@ class Inference:
     def _instantiate(self, type_: CelType, fresh: dict[str, CelType]) -> CelType:
         """Replaces the variables of a signature, such as A, by new ones."""
         if type_.parameters:
-            return CelType(type_.name, *(self._instantiate(each, fresh) for each in type_.parameters))
+            return CelType(type_.name, *(self._instantiate(parameter, fresh) for parameter in type_.parameters))
         if not type_.is_variable:
             return type_
         if type_.name not in fresh:
@@ -92,7 +92,7 @@ class Inference:
     def _resolve(self, type_: CelType, unbound: CelType | None) -> CelType:
         self._step()
         if type_.parameters:
-            return CelType(type_.name, *(self._resolve(each, unbound) for each in type_.parameters))
+            return CelType(type_.name, *(self._resolve(parameter, unbound) for parameter in type_.parameters))
         if not type_.is_variable:
             return type_
         bound = self._find(type_)
@@ -132,6 +132,6 @@ class Inference:
     def _occurs(self, variable: CelType, type_: CelType) -> bool:
         self._step()
         if not type_.is_variable:
-            return bool(type_.parameters) and any(self._occurs(variable, each) for each in type_.parameters)
+            return bool(type_.parameters) and any(self._occurs(variable, parameter) for parameter in type_.parameters)
         bound = self._find(type_)
         return type_ == variable or (bound is not None and self._occurs(variable, bound))

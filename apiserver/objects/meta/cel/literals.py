@@ -53,14 +53,14 @@ def _check_elements(elements: list[tuple[Expr, bool]]) -> Iterator[Problem]:
     """Checks that all elements have exactly the type of the first. Even dyn does not match another type."""
     wanted: CelType | None = None
     for node, is_optional in elements:
-        found = node.type
-        if is_optional and found.name != OPTIONAL:
-            yield node.at, f"expected type 'optional_type(dyn)' but found '{describe(found)}'"
+        actual = node.type
+        if is_optional and actual.name != OPTIONAL:
+            yield node.at, f"expected type 'optional_type(dyn)' but found '{describe(actual)}'"
             continue
-        found = found.parameters[0] if is_optional else found
-        wanted = wanted or found
-        if found != wanted:
-            yield node.at, f"expected type '{describe(wanted)}' but found '{describe(found)}'"
+        actual = actual.parameters[0] if is_optional else actual
+        wanted = wanted or actual
+        if actual != wanted:
+            yield node.at, f"expected type '{describe(wanted)}' but found '{describe(actual)}'"
 
 
 def _check_call(node: nodes.Call) -> Iterator[Problem]:
@@ -81,7 +81,7 @@ def _check_call(node: nodes.Call) -> Iterator[Problem]:
 
 def _check_format(at: int, text: str, arguments: list[Expr]) -> Problem | None:
     """Returns the first error of a call of `format` at position `at`."""
-    clauses = [found for found in _CLAUSE.finditer(text) if found["verb"] is not None]
+    clauses = [match for match in _CLAUSE.finditer(text) if match["verb"] is not None]
     for index, clause in enumerate(clauses):
         if clause[0] == "%":
             return at, "unexpected end of string"
@@ -115,4 +115,4 @@ def _find_wrong_type(node: Expr, allowed: tuple[str, ...]) -> Expr | None:
     if node.type != DYN and node.type.name not in allowed:
         return node
     elements = node.children if isinstance(node, nodes.Items | nodes.Entries) else []
-    return next(filter(None, (_find_wrong_type(each, allowed) for each in elements)), None)
+    return next(filter(None, (_find_wrong_type(element, allowed) for element in elements)), None)

@@ -188,8 +188,8 @@ def find_names(node: Expr) -> set[str]:
     """Returns the names that an expression refers to. Like Kubernetes, it includes the variables of macros."""
     names, pending = set(), [node]
     while pending:
-        found = pending.pop()
-        if isinstance(found, Name):
-            names.add(found.name)
-        pending += found.children
+        current = pending.pop()
+        if isinstance(current, Name):
+            names.add(current.name)
+        pending += current.children
     return names

@@ -99,12 +99,12 @@ def recursion_limit_error(source: str) -> CompileError:
 def _scan(source: str) -> list[Token]:
     """Splits the source into tokens. The last two are EOF tokens, so that the parser can always look ahead."""
     tokens = []
-    for found in _TOKENS.finditer(source):
-        kind = found.lastgroup or ""
+    for match in _TOKENS.finditer(source):
+        kind = match.lastgroup or ""
         if kind == "invalid":
-            raise CompileError(f"Syntax error: token recognition error at: '{found[kind]}'", source, found.start(kind))
+            raise CompileError(f"Syntax error: token recognition error at: '{match[kind]}'", source, match.start(kind))
         if kind != "end":
-            tokens.append(Token(kind, found[kind], found.start(kind)))
+            tokens.append(Token(kind, match[kind], match.start(kind)))
     return tokens + [Token("end", "<EOF>", len(source))] * 2
 
 
@@ -118,10 +118,10 @@ class _Parser:
         self._depth = 0
 
     def parse(self) -> Expr:
-        found = self._expression()
+        tree = self._expression()
         if self._token.kind != "end":
             self._fail_at_token("<EOF>", self._lookahead.kind == "end")
-        return found
+        return tree
 
     # ---- tokens ----
 
@@ -164,14 +164,14 @@ class _Parser:
         self._depth += 1
         if self._depth > MAX_DEPTH:
             raise RecursionError
-        found = self._logic(is_or=True)
+        expression = self._logic(is_or=True)
         if self._token.text == "?":
             at = self._take().at
             yes = self._logic(is_or=True)
             self._expect(":")
-            found = nodes.Choice(at, found, yes, self._expression())
+            expression = nodes.Choice(at, expression, yes, self._expression())
         self._depth -= 1
-        return found
+        return expression
 
     def _logic(self, is_or: bool) -> Expr:
         symbol = "||" if is_or else "&&"
@@ -204,7 +204,7 @@ class _Parser:
     def _is_negative_number(self) -> bool:
         return self._token.text == "-" and self._lookahead.kind == "number" and self._lookahead.text[-1] not in "uU"
 
-    def _members(self, found: Expr) -> Expr:
+    def _members(self, operand: Expr) -> Expr:
         """Parses the fields, methods and indexes after a value."""
         chained = 0
         while self._token.text in (".", "["):
@@ -216,14 +216,14 @@ class _Parser:
             if at.text == "[":
                 index = self._expression()
                 self._expect("]")
-                found = nodes.Call(at.at, "_[?_]" if is_optional else "_[_]", None, [found, index])
+                operand = nodes.Call(at.at, "_[?_]" if is_optional else "_[_]", None, [operand, index])
                 continue
             name = self._field_name()
             if self._token.text == "(" and not is_optional and not name.startswith("`"):
-                found = self._method(found, name)
+                operand = self._method(operand, name)
             else:
-                found = nodes.Select(at.at, found, name.strip("`"), is_optional)
-        return found
+                operand = nodes.Select(at.at, operand, name.strip("`"), is_optional)
+        return operand
 
     def _field_name(self) -> str:
         if self._token.kind not in ("name", "quoted") or self._token.text in ("in", *_CONSTANTS):
@@ -243,9 +243,9 @@ class _Parser:
                 return nodes.Literal(token.at, _CONSTANTS[token.text])
             return self._named(token)
         if token.text == "(":
-            found = self._expression()
+            expression = self._expression()
             self._expect(")")
-            return found
+            return expression
         if token.text == "[":
             return nodes.Items(token.at, self._items())
         if token.text == "{":
@@ -277,37 +277,37 @@ class _Parser:
 
     def _items(self) -> list[tuple[Expr, bool]]:
         """Parses items up to the closing bracket. Returns (item, whether it is optional) for each."""
-        found = []
+        items = []
         if self._token.text == "," and self._lookahead.text == "]":
             self._take()
         while not self._accept("]"):
             is_optional = self._accept("?")
-            found.append((self._expression(), is_optional))
+            items.append((self._expression(), is_optional))
             if self._token.text != "]":
                 self._expect(",")
-        return found
+        return items
 
     def _arguments(self) -> list[Expr]:
         self._expect("(")
-        found = [] if self._token.text == ")" else [self._expression()]
+        arguments = [] if self._token.text == ")" else [self._expression()]
         while self._accept(","):
-            found.append(self._expression())
+            arguments.append(self._expression())
         self._expect(")")
-        return found
+        return arguments
 
     def _entries(self, parse_key: Callable[[], Key]) -> list[tuple[Key, Expr, bool]]:
         """Parses entries up to the closing brace. Returns (key, value, whether it is optional) for each."""
-        found = []
+        entries = []
         if self._token.text == "," and self._lookahead.text == "}":
             self._take()
         while not self._accept("}"):
             is_optional = self._accept("?")
             key = parse_key()
             self._expect(":")
-            found.append((key, self._expression(), is_optional))
+            entries.append((key, self._expression(), is_optional))
             if self._token.text != "}":
                 self._expect(",")
-        return found
+        return entries
 
     # ---- macros ----
 
@@ -342,7 +342,7 @@ class _Parser:
     def _loop_variables(self, macro: str, arguments: list[Expr]) -> tuple[str, ...]:
         is_mapping = macro in ("map", "filter", "sortBy")
         why = "argument is not an identifier" if is_mapping else "argument must be a simple name"
-        names = tuple(self._variable(each, why) for each in arguments)
+        names = tuple(self._variable(argument, why) for argument in arguments)
         if len(set(names)) < len(names):
             raise CompileError(f"duplicate variable name: {names[0]}", self._source, arguments[1].at)
         if _ACCUMULATOR in names:
@@ -380,8 +380,8 @@ class _Parser:
         body = body[quotes:-quotes].replace("\r\n", "\n").replace("\r", "\n")
         is_bytes = "b" in prefix
 
-        def escaped(found: re.Match[str]) -> str:
-            short, middle, long, octal, char = found.groups()
+        def escaped(match: re.Match[str]) -> str:
+            short, middle, long, octal, char = match.groups()
             code = int(short or middle or long or "0", 16) if not octal else int(octal, 8)
             is_valid = not (middle or long) if is_bytes else code < 0xD800 or 0xE000 <= code < 0x110000
             if char is None and is_valid:

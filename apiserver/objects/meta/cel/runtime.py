@@ -69,10 +69,10 @@ def has_field(run: Evaluation, value: Any, name: str) -> bool:
 
 def select_optional(run: Evaluation, values: Any, key: Any) -> Optional:
     """Evaluates `values[?key]` or `values.?key`. A missing item costs nothing."""
-    found = find_item(values, key)
-    if found is not NONE:
+    selected = find_item(values, key)
+    if selected is not NONE:
         run.left -= 1
-    return found
+    return selected
 
 
 def select_item(run: Evaluation, values: Any, key: Any) -> Any:
@@ -85,10 +85,10 @@ def select_item(run: Evaluation, values: Any, key: Any) -> Any:
     run.left -= 1
     if type(key) is int and isinstance(values, list) and 0 <= key < len(values) and type(values[key]) is not Invalid:
         return values[key]
-    found = find_item(values, key)
-    if found is NONE:
+    selected = find_item(values, key)
+    if selected is NONE:
         raise EvaluationError(f"{'index out of bounds' if isinstance(values, list) else 'no such key'}: {show(key)}")
-    return found.value
+    return selected.value
 
 
 def find_item(values: Any, key: Any) -> Optional:

@@ -80,7 +80,7 @@ def parse_type(text: str) -> CelType:
     name, opening, inner = text.partition("(")
     if not opening:
         return _KNOWN.get(name) or CelType(name)
-    return CelType(name, *(parse_type(each) for each in split_types(inner[:-1])))
+    return CelType(name, *(parse_type(parameter) for parameter in split_types(inner[:-1])))
 
 
 def split_types(text: str) -> list[str]:

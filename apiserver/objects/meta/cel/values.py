@@ -129,8 +129,8 @@ def integer_bounds(kind: type) -> tuple[int, int]:
 
 def class_type(kind: type) -> CelType:
     """Returns the CEL type of the values of a Python class."""
-    found: CelType | None = _TYPES.get(kind) or getattr(kind, "cel_type", None)
-    return found or next(type_ for base, type_ in _TYPES.items() if issubclass(kind, base))
+    declared: CelType | None = _TYPES.get(kind) or getattr(kind, "cel_type", None)
+    return declared or next(type_ for base, type_ in _TYPES.items() if issubclass(kind, base))
 
 
 def go_name(kind: type) -> str:

@@ -54,8 +54,8 @@ def is_unchanged(value: Any, old: Any, schema: Schema) -> bool:
         if value.keys() != old.keys():
             return False
         for key, inner in value.items():
-            found = schema.properties.get(key) or schema.additional
-            if found is None or not is_unchanged(inner, old[key], found):
+            field_schema = schema.properties.get(key) or schema.additional
+            if field_schema is None or not is_unchanged(inner, old[key], field_schema):
                 return False
         return True
     if schema.list_type == MAP and schema.items is not None and isinstance(value, list) and isinstance(old, list):

@@ -64,13 +64,13 @@ def drop_nulls(value: Any, schema: Schema) -> None:
 def _drop_nulls(value: Any, schema: Schema) -> None:
     if isinstance(value, dict):
         for key, inner in list(value.items()):
-            found = schema.properties.get(key) or schema.additional
-            if found is None:
+            field_schema = schema.properties.get(key) or schema.additional
+            if field_schema is None:
                 continue
-            if inner is None and not found.nullable and not found.has_default:
+            if inner is None and not field_schema.nullable and not field_schema.has_default:
                 del value[key]
             elif isinstance(inner, dict | list):
-                _drop_nulls(inner, found)
+                _drop_nulls(inner, field_schema)
     elif isinstance(value, list) and schema.items is not None:
         for item in value:
             _drop_nulls(item, schema.items)

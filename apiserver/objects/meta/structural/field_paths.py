@@ -71,6 +71,6 @@ def _unquote(token: str) -> str:
     if len(token) < 2 or token[0] != "'" or token[-1] != "'":
         raise ValueError(f"expected single quoted string but got {token}")
     try:
-        return _ESCAPE.sub(lambda found: _ESCAPED[found[0][1]], token[1:-1])
+        return _ESCAPE.sub(lambda match: _ESCAPED[match[0][1]], token[1:-1])
     except KeyError as error:
         raise ValueError(f"invalid string literal: invalid escape char \\{error.args[0]}") from None

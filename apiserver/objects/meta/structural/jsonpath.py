@@ -63,10 +63,10 @@ def _unescape(name: str) -> str:
 
 
 def _walk(steps: list[Step], value: Any) -> list[Any]:
-    found = [value]
+    matches = [value]
     for step in steps:
-        found = list(islice((inner for each in found for inner in step(each)), MAX_FOUND))
-    return found
+        matches = list(islice((inner for parent in matches for inner in step(parent)), MAX_FOUND))
+    return matches
 
 
 def _parse(text: str) -> list[Step]:
@@ -83,11 +83,11 @@ def _parse(text: str) -> list[Step]:
                 steps.append(_field(field.group()))
                 at = field.end()
         elif text.startswith("[?(", at):
-            found = _FILTER.match(text, at)
-            if found is None:
+            match = _FILTER.match(text, at)
+            if match is None:
                 raise PathError("unterminated filter")
-            steps.append(_filter(found.group(1)))
-            at = found.end()
+            steps.append(_filter(match.group(1)))
+            at = match.end()
         elif text[at] == "[":
             end = text.find("]", at)
             if end < 0:
@@ -107,10 +107,10 @@ def _parse(text: str) -> list[Step]:
 
 
 def _match(pattern: re.Pattern[str], text: str, at: int) -> re.Match[str]:
-    found = pattern.match(text, at)
-    if found is None:
+    match = pattern.match(text, at)
+    if match is None:
         raise PathError(f"unrecognized character in action: {text[at]!r}")
-    return found
+    return match
 
 
 def _constant(text: str, at: int) -> tuple[Step, int]:
@@ -245,6 +245,6 @@ def _filter(text: str) -> Step:
     def step(value: Any) -> Iterator[Any]:
         if not isinstance(value, list):
             raise _NoValueError
-        return (each for each in value if accepts(each))
+        return (member for member in value if accepts(member))
 
     return step

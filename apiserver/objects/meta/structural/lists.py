@@ -22,9 +22,11 @@ def find_duplicates(value: Any, schema: Schema, path: str = "") -> list[Cause]:
     causes: list[Cause] = []
     if type(value) is dict:
         for key, inner in value.items():
-            found = schema.properties.get(key, schema.additional)
-            if found is not None and found.holds_unique:
-                causes += find_duplicates(inner, found, child(path, key) if key in schema.properties else at(path, key))
+            field_schema = schema.properties.get(key, schema.additional)
+            if field_schema is not None and field_schema.holds_unique:
+                causes += find_duplicates(
+                    inner, field_schema, child(path, key) if key in schema.properties else at(path, key)
+                )
     elif type(value) is list:
         if schema.list_type == SET:
             causes += _duplicates(value, value, path)
@@ -51,9 +53,11 @@ def _duplicate_keys(items: list[Any], keys: tuple[str, ...], path: str) -> Cause
             return [invalid(at(path, index), item, "must be an object for an array of list-type map")]
     if len(items) < 2:
         return []
-    found = [{key: item[key] for key in keys if key in item} if item else {} for item in items]
+    key_fields = [{key: item[key] for key in keys if key in item} if item else {} for item in items]
     # A single key is compared as a scalar.
-    return _duplicates(found, [each.get(keys[0], _NO_KEY) for each in found] if len(keys) == 1 else found, path)
+    return _duplicates(
+        key_fields, [fields.get(keys[0], _NO_KEY) for fields in key_fields] if len(keys) == 1 else key_fields, path
+    )
 
 
 def _duplicates(items: list[Any], compared: list[Any], path: str) -> Causes:

@@ -35,11 +35,11 @@ def _address_pattern() -> re.Pattern[str]:
 
 
 def is_mail_address(text: str) -> bool:
-    found = _address_pattern().fullmatch(text)
-    if found is None:
+    match = _address_pattern().fullmatch(text)
+    if match is None:
         return False
     try:
-        for literal in found.groups():
+        for literal in match.groups():
             if literal is not None:
                 parse_ip(literal)
     except ValueError:

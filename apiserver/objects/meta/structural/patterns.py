@@ -88,9 +88,9 @@ def _for_re2(pattern: str) -> str:
     """Translates the escapes in which Go differs from RE2."""
     is_in_class = False
 
-    def translate(found: re.Match[str]) -> str:
+    def translate(match: re.Match[str]) -> str:
         nonlocal is_in_class
-        token = found[0]
+        token = match[0]
         if token == r"\C":
             raise PatternError(f"error parsing regexp: invalid escape sequence: `{token}`")
         if token[0] != "\\" and not token.startswith("[:"):

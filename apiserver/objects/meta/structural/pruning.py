@@ -43,11 +43,11 @@ def _is_declared(value: dict[str, Any] | list[Any], schema: Schema) -> bool:
         return True
     properties, additional = schema.properties, schema.additional
     for key, inner in value.items():
-        found = properties.get(key, additional)
-        if found is None:
+        field_schema = properties.get(key, additional)
+        if field_schema is None:
             if schema.has_additional or not schema.preserve:
                 return False
-        elif type(inner) in _CONTAINERS and not _is_declared(inner, found):
+        elif type(inner) in _CONTAINERS and not _is_declared(inner, field_schema):
             return False
     return True
 
@@ -76,12 +76,12 @@ def _prune_map(
     for key, inner in value.items():
         if is_resource and key in WHOLE_OBJECT:
             continue
-        found = properties.get(key, additional)
-        if found is not None:
+        field_schema = properties.get(key, additional)
+        if field_schema is not None:
             if type(inner) is dict:
-                _prune_map(inner, found, unknown, prefix + key, False)
+                _prune_map(inner, field_schema, unknown, prefix + key, False)
             elif type(inner) is list:
-                _prune_list(inner, found, unknown, prefix + key, False)
+                _prune_list(inner, field_schema, unknown, prefix + key, False)
         elif schema.has_additional:
             _drop_all(inner, unknown, prefix + key)
         elif not preserve and not schema.preserve:

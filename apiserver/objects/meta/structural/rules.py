@@ -308,7 +308,9 @@ def _has_line_break(text: str) -> bool:
 
 
 def _is_int_or_string(alternatives: Any) -> bool:
-    return [{name: each[name] for name in each.keys() - {_DROPPED}} for each in alternatives or ()] == _INT_OR_STRING
+    return [
+        {name: alternative[name] for name in alternative.keys() - {_DROPPED}} for alternative in alternatives or ()
+    ] == _INT_OR_STRING
 
 
 def _check_invariants(schema: Object, level: str, path: str) -> Causes:
@@ -419,7 +421,7 @@ def _check_specified(nested: Object, outside: Object | None, path: str, nested_p
             nested["items"], outside.get("items"), child(path, "items"), child(nested_path, "items")
         )
     for name, inner in (nested.get("properties") or {}).items():
-        where, nested_where = (at(child(each, "properties"), name) for each in (path, nested_path))
+        where, nested_where = (at(child(parent, "properties"), name) for parent in (path, nested_path))
         yield from _check_specified(inner, (outside.get("properties") or {}).get(name), where, nested_where)
 
 

@@ -74,7 +74,7 @@ class Schema:
         self.nullable = bool(get("nullable"))
         self.default = get("default")
         self.has_default = self.default is not None
-        self.properties = {name: parse(each) for name, each in (get("properties") or {}).items()}
+        self.properties = {name: parse(field_source) for name, field_source in (get("properties") or {}).items()}
         additional = get("additionalProperties")
         self.additional = parse(additional) if isinstance(additional, dict) else None
         self.has_additional = additional is not None
@@ -119,17 +119,17 @@ class Schema:
         """Records which features the nested schemas use, so that traversals can skip irrelevant fields."""
         self.holds_unique: bool = self.list_type in (SET, MAP)
         self.holds_defaults: bool = False
-        self.holds_rules: bool = bool(self.rules) or any(each.holds_rules for each in self.all_of)
+        self.holds_rules: bool = bool(self.rules) or any(part.holds_rules for part in self.all_of)
         self.default_holders: set[str] = set()
         self.default_names: list[str] = []
-        for each in self.children:
-            self.holds_rules |= each.holds_rules
-            self.holds_unique |= each.holds_unique
-            self.holds_defaults |= each.has_default or each.holds_defaults
-        for name, each in self.properties.items():
-            if each.holds_defaults:
+        for subschema in self.children:
+            self.holds_rules |= subschema.holds_rules
+            self.holds_unique |= subschema.holds_unique
+            self.holds_defaults |= subschema.has_default or subschema.holds_defaults
+        for name, subschema in self.properties.items():
+            if subschema.holds_defaults:
                 self.default_holders.add(name)
-            if each.has_default:
+            if subschema.has_default:
                 self.default_names.append(name)
 
     @property

@@ -105,7 +105,7 @@ class _Generator:
         return schema.type == "array" and schema.items is not None
 
     def _require(self, *conditions: str) -> None:
-        self._code.write(*(f"if not ({each}): return False" for each in conditions))
+        self._code.write(*(f"if not ({condition}): return False" for condition in conditions))
 
     def _object(self, schema: Schema) -> None:
         code = self._code
@@ -115,11 +115,11 @@ class _Generator:
         if others := required - inlined.keys():
             self._require(f"value.keys() >= {code.constant(others)}")
         code.write("unseen = len(value)")
-        for name, each in inlined.items():
+        for name, field_schema in inlined.items():
             key = code.constant(name)
             with code.block(f"if {key} in value"):
                 code.write("unseen -= 1", f"inner = value[{key}]")
-                self._require(self._condition(each, "inner"))
+                self._require(self._condition(field_schema, "inner"))
             if name in required:
                 code.write("else: return False")
         with code.block("if unseen"), code.block("for key, inner in value.items()"):
@@ -135,7 +135,7 @@ class _Generator:
         else:
             unknown = str(schema.allows_additional or not schema.has_additional)
         rest = islice(schema.properties.items(), MAX_INLINED, None)
-        screens = self._code.constant({name: _LazyScreen(self._builder, each) for name, each in rest})
+        screens = self._code.constant({name: _LazyScreen(self._builder, field_schema) for name, field_schema in rest})
         return f"{screens}[key].call(inner) if key in {screens} else ({unknown})"
 
     def _array(self, schema: Schema) -> None:

@@ -112,7 +112,7 @@ def _check(value: Any, schema: Schema, path: str, causes: list[Cause], old: Any)
             causes += check_number(value, schema, path)
             matches += 2
     if schema.enum and not _is_in_enum(value, schema.enum):
-        supported = [each if isinstance(each, str) else shown_as_json(reencode(each)) for each in schema.enum]
+        supported = [choice if isinstance(choice, str) else shown_as_json(reencode(choice)) for choice in schema.enum]
         causes.append(not_supported(path, reencode(value), supported))
     if len(causes) > begin and old is not _ABSENT and is_unchanged(value, old, schema):
         del causes[begin:]
@@ -146,8 +146,8 @@ def _is_in_enum(value: Any, enum: list[Any]) -> bool:
     """Returns whether a value is in an enum. As in upstream's basicCommonValidator, null never is."""
     if isinstance(value, str):
         return value in enum
-    allowed = (float(each) if type(each) is int and each > MAX_INT64 else each for each in enum)
-    return value is not None and any(deep_equal(_converted(value, type(each)), each) for each in allowed)
+    allowed = (float(choice) if type(choice) is int and choice > MAX_INT64 else choice for choice in enum)
+    return value is not None and any(deep_equal(_converted(value, type(choice)), choice) for choice in allowed)
 
 
 def _converted(value: Any, wanted: type) -> Any:
@@ -205,9 +205,9 @@ def _check_map(value: dict[str, Any], schema: Schema, path: str, causes: list[Ca
     if former and not path:
         former = {key: inner for key, inner in former.items() if key not in _NEVER_RATCHETED}
     for key, inner in value.items():
-        found = properties.get(key)
-        if found is not None:
-            matches += _check(inner, found, f"{path}.{key}" if path else key, causes, former.get(key, _ABSENT))
+        field_schema = properties.get(key)
+        if field_schema is not None:
+            matches += _check(inner, field_schema, f"{path}.{key}" if path else key, causes, former.get(key, _ABSENT))
         elif additional is not None:
             matches += _check(inner, additional, f"{path}.{key}", causes, former.get(key, _ABSENT))
         elif schema.has_additional and not schema.allows_additional:
@@ -232,8 +232,8 @@ def _check_operators(value: Any, schema: Schema, path: str, causes: list[Cause])
 
     def attempt_all(schemas: tuple[Schema, ...]) -> tuple[list[_Attempt], list[_Attempt]]:
         """Returns all attempts, and the valid ones."""
-        attempts = [_attempt(value, each, path) for each in schemas]
-        return attempts, [each for each in attempts if not each.causes]
+        attempts = [_attempt(value, alternative, path) for alternative in schemas]
+        return attempts, [attempt for attempt in attempts if not attempt.causes]
 
     if schema.any_of:
         attempts, valid = attempt_all(schema.any_of)
@@ -243,8 +243,8 @@ def _check_operators(value: Any, schema: Schema, path: str, causes: list[Cause])
     if schema.one_of:
         attempts, valid = attempt_all(schema.one_of)
         if len(valid) != 1:
-            found = f"Found {len(valid)} valid alternatives" if valid else "Found none valid"
-            fail(f"must validate one and only one schema (oneOf). {found}")
+            outcome = f"Found {len(valid)} valid alternatives" if valid else "Found none valid"
+            fail(f"must validate one and only one schema (oneOf). {outcome}")
         if len(valid) <= 1:
             include(valid[0] if valid else _closest(attempts))
     if schema.all_of:

@@ -34,7 +34,7 @@ def _collect(features: FeatureSet) -> Functions:
         overloads += lists.EXTENSION
     if not features.enabled["CelDurationOfIntRemoved"]:
         overloads.append(operators.DURATION_OF_INT)
-    found: Functions = {}
+    by_name: Functions = {}
     for overload in overloads:
-        found.setdefault(overload.name, []).append(overload)
-    return found
+        by_name.setdefault(overload.name, []).append(overload)
+    return by_name

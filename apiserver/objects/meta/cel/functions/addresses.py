@@ -114,9 +114,9 @@ def _contains_cidr_cost(cidr: Cidr, other: Any) -> int:
 
 
 def _is_global_unicast(ip: Ip) -> bool:
-    found = ip.address
-    special = found.is_unspecified or found.is_loopback or found.is_multicast or found.is_link_local
-    return not special and str(found) != "255.255.255.255"
+    address = ip.address
+    special = address.is_unspecified or address.is_loopback or address.is_multicast or address.is_link_local
+    return not special and str(address) != "255.255.255.255"
 
 
 def _is_link_local_multicast(ip: Ip) -> bool:

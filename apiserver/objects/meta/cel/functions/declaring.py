@@ -64,9 +64,9 @@ def declare(
     work: Callable[..., float] | None = None,
     needs_evaluation: bool = False,
 ) -> Overload:
-    found = _SIGNATURE.fullmatch(signature)
-    assert found is not None, signature
-    target, name, parameters, result = found.groups()
+    match = _SIGNATURE.fullmatch(signature)
+    assert match is not None, signature
+    target, name, parameters, result = match.groups()
     types = [*([target] if target else []), *split_types(parameters)]
     return Overload(
         name, bool(target), tuple(map(parse_type, types)), parse_type(result), call, cost, work, needs_evaluation

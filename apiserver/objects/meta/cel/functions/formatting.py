@@ -89,9 +89,9 @@ def _wrong_type(rule: str, value: Any) -> ValueError:
 
 def _as_string(run: Evaluation, value: Any, precision: int = 0) -> str:
     if isinstance(value, list):
-        return f"[{', '.join(_as_literal(run, each) for each in value)}]"
+        return f"[{', '.join(_as_literal(run, member) for member in value)}]"
     if isinstance(value, dict):
-        shown = {_as_key(run, key): _as_literal(run, each) for key, each in value.items()}
+        shown = {_as_key(run, key): _as_literal(run, member) for key, member in value.items()}
         return f"{{{', '.join(f'{key}:{shown[key]}' for key in sorted(shown))}}}"
     if value.__class__ not in _SCALARS:
         allowed = "strings, bools, bytes, ints, doubles, maps, lists, types, durations, and timestamps"

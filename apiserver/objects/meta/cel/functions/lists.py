@@ -45,7 +45,7 @@ def _charge_traversal(run: Evaluation, values: Iterable[Any]) -> None:
         if isinstance(value, list):
             _charge_traversal(run, value)
         elif isinstance(value, dict):
-            _charge_traversal(run, (each for entry in value.items() for each in entry))
+            _charge_traversal(run, (key_or_value for entry in value.items() for key_or_value in entry))
         else:
             run.spend(scalar_traversal(value))
 
@@ -120,11 +120,11 @@ def _last_index_of(run: Evaluation, values: list[Any], wanted: Any) -> int:
 
 
 def _distinct(run: Evaluation, values: list[Any]) -> list[Any]:
-    found: list[Any] = []
+    distinct: list[Any] = []
     for value in values:
-        if not any(is_equal(value, other, run) for other in found):
-            found.append(value)
-    return found
+        if not any(is_equal(value, other, run) for other in distinct):
+            distinct.append(value)
+    return distinct
 
 
 def sort_by(values: list[Any], keys: list[Any]) -> list[Any]:
@@ -165,7 +165,7 @@ def _flatten(run: Evaluation, values: list[Any], depth: int = 1) -> list[Any]:
     if not depth:
         return list(values)
     return [
-        each for value in values for each in (_flatten(run, value, depth - 1) if isinstance(value, list) else [value])
+        leaf for value in values for leaf in (_flatten(run, value, depth - 1) if isinstance(value, list) else [value])
     ]
 
 
@@ -174,11 +174,11 @@ def _flatten_cost(values: list[Any], depth: int = 1) -> int:
 
 
 def _contains_all(run: Evaluation, values: list[Any], wanted: list[Any]) -> bool:
-    return all(contains(values, each, run) for each in wanted)
+    return all(contains(values, member, run) for member in wanted)
 
 
 def _intersects(run: Evaluation, left: list[Any], right: list[Any]) -> bool:
-    return bool(right) and any(contains(right, each, run) for each in left)
+    return bool(right) and any(contains(right, member, run) for member in left)
 
 
 def _equivalent(run: Evaluation, left: list[Any], right: list[Any]) -> bool:
@@ -200,18 +200,18 @@ def _of_non_zero(value: Any) -> Optional:
     return NONE if has_zero and not value else Optional(value)
 
 
-def _value(found: Optional) -> Any:
-    if found is NONE:
+def _value(optional: Optional) -> Any:
+    if optional is NONE:
         raise ValueError("optional.none() dereference")
-    check_valid(found.value)
-    return found.value
+    check_valid(optional.value)
+    return optional.value
 
 
-def _unwrap(found: list[Any]) -> list[Any]:
-    for at, each in enumerate(found):
-        if each.__class__ is not Optional:
-            raise ValueError(f"value {show(each)} is not optional") if at else TypeError
-    return [each.value for each in found if each is not NONE]
+def _unwrap(optionals: list[Any]) -> list[Any]:
+    for at, optional in enumerate(optionals):
+        if optional.__class__ is not Optional:
+            raise ValueError(f"value {show(optional)} is not optional") if at else TypeError
+    return [optional.value for optional in optionals if optional is not NONE]
 
 
 def _declare_traversal(signature: str, call: Callable[..., Any]) -> Overload:
@@ -235,7 +235,7 @@ FUNCTIONS = (
     declare("optional.ofNonZeroValue(A) optional_type(A)", _of_non_zero),
     declare("optional.unwrap(list(optional_type(A))) list(A)", _unwrap, work=len),
     declare("<list(optional_type(A))>.unwrapOpt() list(A)", _unwrap, work=len),
-    declare("<optional_type(A)>.hasValue() bool", lambda found: found is not NONE),
+    declare("<optional_type(A)>.hasValue() bool", lambda optional: optional is not NONE),
     declare("<optional_type(A)>.value() A", _value),
     # These declarations are only for the checker. calls.py implements them, because their argument is evaluated lazily.
     declare("<optional_type(A)>.orValue(A) A", _value),

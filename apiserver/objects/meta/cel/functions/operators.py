@@ -103,28 +103,28 @@ def _not_convertible(type_: str) -> ValueError:
 
 
 def _string_to_int(text: str) -> int:
-    found = _INTEGER.fullmatch(text)
-    if found is None or not _MIN <= (value := int(f"{found[1]}0{found[2]}")) <= _MAX:
+    match = _INTEGER.fullmatch(text)
+    if match is None or not _MIN <= (value := int(f"{match[1]}0{match[2]}")) <= _MAX:
         raise _not_convertible("int")
     return value
 
 
 def _string_to_uint(text: str) -> Uint:
-    found = _INTEGER.fullmatch(text)
-    if found is None or found[1] or (value := Uint(f"0{found[2]}")) > _MAX_UNSIGNED:
+    match = _INTEGER.fullmatch(text)
+    if match is None or match[1] or (value := Uint(f"0{match[2]}")) > _MAX_UNSIGNED:
         raise _not_convertible("uint")
     return value
 
 
 def _string_to_double(text: str) -> float:
-    found = re.fullmatch(_DOUBLE, text)
-    if found is None:
+    match = re.fullmatch(_DOUBLE, text)
+    if match is None:
         raise _not_convertible("double")
     try:
-        value = float.fromhex(text.replace("_", "")) if found["hex"] else float(text)
+        value = float.fromhex(text.replace("_", "")) if match["hex"] else float(text)
     except OverflowError:
         value = math.inf
-    if math.isinf(value) and not found["infinite"]:
+    if math.isinf(value) and not match["infinite"]:
         raise _not_convertible("double")
     return value
 
@@ -175,16 +175,16 @@ def _concatenate(left: list[Any], right: list[Any]) -> list[Any]:
 
 
 def _arithmetic() -> list[Overload]:
-    found = []
+    overloads = []
     for symbol, function, on_integers in (
         ("+", operator.add, operator.add), ("-", operator.sub, operator.sub), ("*", operator.mul, operator.mul),
         ("/", _divide, _quotient), ("%", None, _remainder),
     ):  # fmt: skip
         for type_, bound in (("int", _int), ("uint", _uint)):
-            found.append(declare(f"_{symbol}_({type_}, {type_}) {type_}", _with_overflow_check(on_integers, bound)))
+            overloads.append(declare(f"_{symbol}_({type_}, {type_}) {type_}", _with_overflow_check(on_integers, bound)))
         if function is not None:
-            found.append(declare(f"_{symbol}_(double, double) double", function))
-    return found
+            overloads.append(declare(f"_{symbol}_(double, double) double", function))
+    return overloads
 
 
 def _with_overflow_check(function: Callable[[int, int], int], bound: Callable[[int], int]) -> Callable[[int, int], int]:
@@ -220,18 +220,18 @@ def _on_doubles(compare: Callable[[float, float], bool]) -> Callable[[float, flo
 
 def _comparisons() -> list[Overload]:
     """Declares the operators <, <=, > and >=. Numbers of different types can be compared."""
-    found = []
+    overloads = []
     numbers = ("int", "uint", "double")
     pairs = [(one, other) for one in numbers for other in numbers]
     pairs += [(type_, type_) for type_ in ("bool", "timestamp", "duration")]
     for symbol, function in (("<", operator.lt), ("<=", operator.le), (">", operator.gt), (">=", operator.ge)):
         for one, other in pairs:
             compare = _on_doubles(function) if "double" in (one, other) else function
-            found.append(declare(f"_{symbol}_({one}, {other}) bool", compare))
-        found += [
+            overloads.append(declare(f"_{symbol}_({one}, {other}) bool", compare))
+        overloads += [
             declare(f"_{symbol}_({type_}, {type_}) bool", function, comparison_cost) for type_ in ("string", "bytes")
         ]
-    return found
+    return overloads
 
 
 FUNCTIONS = (

@@ -74,7 +74,7 @@ def _add(left: Quantity, right: Quantity | int, sign: int = 1) -> Quantity:
         return Quantity(sign * right.value, right.scale, is_sum=True)
     scale = min(left.scale, right.scale)
     one, other = left.at_scale(scale), sign * right.at_scale(scale)
-    overflows = any(each not in _INT64 for each in (one, other, one + other))
+    overflows = any(number not in _INT64 for number in (one, other, one + other))
     return Quantity(one + other, scale, is_big or overflows, is_sum=True)
 
 
@@ -168,7 +168,7 @@ def _semver(text: str, normalize: bool = False) -> Semver:
     if not normalize:
         return Semver(text)
     segments = [
-        _without_zeros(each) if len(each.encode()) > 1 else each for each in text.removeprefix("v").split(".", 2)
+        _without_zeros(part) if len(part.encode()) > 1 else part for part in text.removeprefix("v").split(".", 2)
     ]
     if len(segments) < 3 and ("+" in segments[-1] or "-" in segments[-1]):
         raise ValueError("short version cannot contain PreRelease/Build meta data")
@@ -270,7 +270,10 @@ FUNCTIONS = (
     declare(f"semver(string) {_V}", _semver, traversal, work=parsing),
     declare(f"semver(string, bool) {_V}", _semver, traversal, work=parsing),
     *(declare(f"<{_V}>.{name}() int", _version_field(at)) for at, name in enumerate(("major", "minor", "patch"))),
-    *(declare(f"format.{name}() kubernetes.NamedFormat", lambda found=found: found) for name, found in _NAMED.items()),
+    *(
+        declare(f"format.{name}() kubernetes.NamedFormat", lambda named_format=named_format: named_format)
+        for name, named_format in _NAMED.items()
+    ),
     declare("format.named(string) optional_type(kubernetes.NamedFormat)", _named),
     declare(
         "<kubernetes.NamedFormat>.validate(string) optional_type(list(string))",

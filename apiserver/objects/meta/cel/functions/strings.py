@@ -91,9 +91,9 @@ def _replaced_work(text: str, old: str, new: str, limit: int = -1) -> float:
 def _join(run: Evaluation, strings: list[Any], separator: str = "") -> str:
     """Joins strings, and charges the cost, which depends on the length of the result."""
     run.work(len(strings))
-    for at, each in enumerate(strings):
-        if each.__class__ is not str:
-            raise ValueError(f"join: invalid input: {show(each)}") if at else TypeError
+    for at, string in enumerate(strings):
+        if string.__class__ is not str:
+            raise ValueError(f"join: invalid input: {show(string)}") if at else TypeError
     run.spend(ceil((sum(map(len, strings)) + len(separator) * max(len(strings) - 1, 0)) * 2 * CHARACTER))
     return separator.join(strings)
 
@@ -120,22 +120,22 @@ def _matches(run: Evaluation, text: str, pattern: str) -> bool:
 
 
 def _find(run: Evaluation, text: str, pattern: str) -> str:
-    found = _compile(run, pattern, "Illegal regex: ").search(text)
-    return found.group(0) if found else ""
+    match = _compile(run, pattern, "Illegal regex: ").search(text)
+    return match.group(0) if match else ""
 
 
 def _find_all(run: Evaluation, text: str, pattern: str, limit: int = -1) -> list[str]:
     """Finds matches like Go's FindAllString, which skips an empty match directly after another match."""
     matches: Iterator[Any] = _compile(run, pattern, "Illegal regex: ").finditer(text)
-    found: list[str] = []
+    matched: list[str] = []
     previous_end = -1
-    while len(found) != limit and (match := next(matches, None)) is not None:
+    while len(matched) != limit and (match := next(matches, None)) is not None:
         start, end = match.span()
         run.work(10 + (len(text) - start) * REMAINDER_WORK)
         if end > previous_end:
-            found.append(text[start:end])
+            matched.append(text[start:end])
         previous_end = end
-    return found
+    return matched
 
 
 def _pattern_cost(text: str, pattern: str, *_: int) -> int:

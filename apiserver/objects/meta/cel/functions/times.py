@@ -33,11 +33,11 @@ _CYCLE_S = 146_097 * 24 * 3600
 
 def parse_timestamp(text: str) -> Timestamp:
     """Parses RFC 3339 like Go's time.Parse. Keeps nanoseconds and the offset. Raises ValueError."""
-    found = _RFC3339.fullmatch(text)
-    if found is None:
+    match = _RFC3339.fullmatch(text)
+    if match is None:
         raise ValueError(f'parsing time "{text}" as RFC 3339')
-    year, month, day, hour, minute, second = map(int, found.groups()[:6])
-    fraction, sign, hours, minutes = found.groups("0")[6:]
+    year, month, day, hour, minute, second = map(int, match.groups()[:6])
+    fraction, sign, hours, minutes = match.groups("0")[6:]
     cycles = 0 if year else 1
     local = datetime(year + cycles * _CYCLE_YEARS, month, day, hour, minute, second, tzinfo=UTC)
     offset_s = (int(hours) * 3600 + int(minutes) * 60) * (-1 if sign == "-" else 1)

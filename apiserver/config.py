@@ -18,11 +18,17 @@ KUBERNETES_VERSION = RELEASES[DEFAULT_VERSION]
 """The Kubernetes release that is served by default. A test checks that the documentation names it."""
 
 AUDIT_LOG_MB = 100
-"""The default size at which the audit log is rotated."""
+"""The default size at which the audit log is rotated.
+
+It is the default of lumberjack, with which kube-apiserver writes the log.
+"""
 PATIENCE_S = 75.0
 """The default time that `explore` gives an operator to recover. kopf retries a failed handler after 60 s."""
 TOLERATION_SECONDS = 300
-"""The default time for which a pod stays on a node that is not ready or unreachable."""
+"""The default time for which a pod stays on a node that is not ready or unreachable.
+
+It is the default of kube-apiserver's --default-not-ready-toleration-seconds; then the pod is evicted.
+"""
 
 AuthorizationMode = Literal["AlwaysAllow", "AlwaysDeny", "Node", "RBAC"]
 """A value of kube-apiserver's --authorization-mode."""

@@ -157,7 +157,11 @@ def forbidden(group: str, plural: str, name: str, why: str, causes: list[Cause] 
 
 
 MAX_CAUSES = 1000
-"""The maximum number of causes in one response. Further causes are omitted."""
+"""The maximum number of causes in one response.
+
+Further causes are omitted. No person reads as many, and a body of 3 MiB could otherwise cause a response of many times
+its size.
+"""
 
 
 def _causes(causes: list[Cause]) -> list[dict[str, str]]:

@@ -27,13 +27,20 @@ from apiserver.objects.meta import parse_time
 from kvcluster.timing.timeouts import response_timeout
 
 BATCH_S = 0.05
+"""How long changes are collected, so that those of different kinds can be sorted by revision.
+
+It delays each line by less than a person notices.
+"""
 QUIET_S = 0.1
 """How long to wait for more replayed events after the newest change of an existing object.
 
 Only deletions can follow that change, and they arrive together with it.
 """
 REPLAY_TIMEOUT_S = 10.0
-"""The timeout for a server that does not replay its cached events."""
+"""The timeout for a server that does not replay its cached events.
+
+The past changes of that kind are then missing, so it is long enough for a busy server.
+"""
 _OLDEST = re.compile(r"too old resource version: \d+ \((\d+)\)")
 
 

@@ -21,15 +21,23 @@ from kvcluster.terminal import sanitize_line
 from kvcluster.timing.timeouts import response_timeout
 
 READ_TIMEOUT_S = 2.0
-"""The timeout for one log. Its kubelet may be paused."""
+"""The timeout for one log.
+
+Its kubelet may be paused. A person waits this long for a report; after it, the problem is shown without a line.
+"""
 LOAD_BUDGET_S = 2.0
 """After this time, `load` starts no more reads. The next call continues with the rest."""
 MAX_LOGS = 200
-"""The maximum number of logs to read and cache. Further problems get no line."""
+"""The maximum number of logs to read and cache.
+
+Further problems get no line. Each log is a request, and nobody reads as many problems one by one.
+"""
 MAX_CONCURRENT_READS = 4
+"""Few, because each read occupies the API server and a kubelet of a cluster in trouble. The others wait."""
 TAIL_LINES = 5
 """The number of lines to request, because a log may end with blank lines."""
 MAX_LINE_CHARS = 200
+"""A longer log line is truncated: about two lines of a terminal."""
 _COLOR = re.compile(r"\x1b\[[0-9;]*m")
 _LOG_UNAVAILABLE = "unable to retrieve container logs for "
 """What a kubelet sends instead of the log of a container that it has removed."""

@@ -13,7 +13,7 @@ PVC_PROTECTION = "kubernetes.io/pvc-protection"
 AUTOMATIC_FINALIZERS = ("foregroundDeletion", "batch.kubernetes.io/job-tracking", PVC_PROTECTION)
 """Finalizers that Kubernetes removes by itself, as soon as other objects are gone or updated."""
 MAX_NAMED = 3
-"""How many blocking objects are named. The others are counted."""
+"""How many blocking objects are named. The others are counted. More would not fit in a one-line reason."""
 
 
 def explain_deletion(known: KnownObjects, kind: str, obj: Object) -> Obstacle:

@@ -5,7 +5,11 @@ from __future__ import annotations
 import re
 
 MAX_SEARCHED_CHARS = 4096
-"""Only this many characters of a message are searched. A custom resource may report a message of any length."""
+"""Only this many characters of a message are searched.
+
+A custom resource may report a message of any length. Some of the patterns take quadratic time, and the messages that
+they are for are far shorter.
+"""
 DETAILS = tuple(
     (re.compile(pattern), template)
     for pattern, template in (

@@ -18,6 +18,10 @@ from apiserver.objects.meta import equal_json
 from kvcluster.terminal import sanitize_line
 
 MAX_VALUE_CHARS = 100
+"""A longer value is truncated.
+
+An image with its registry and tag fits; a file in a ConfigMap does not flood the diff.
+"""
 IGNORED_FIELDS = frozenset(
     ["managedFields", "resourceVersion", "generation", "observedGeneration", "deletionGracePeriodSeconds"]
     + ["lastTransitionTime", "lastProbeTime", "lastUpdateTime", "lastHeartbeatTime"]

@@ -22,10 +22,19 @@ from kvcluster.timing.timeouts import response_timeout
 RESPONSE_TIMEOUT_S = 1.0
 """After this time without a response, the API server counts as unresponsive. It may be paused, or only overloaded."""
 MEMBERS_TIMEOUT_S = 5.0
-"""How long an API server that responds may take to query the members of its store."""
+"""How long an API server that responds may take to query the members of its store.
+
+It must leave the server time to give up on a paused member. After it, the store counts as unresponsive.
+"""
 GRACE_S = 10.0
-"""How long a suspected outage may last before it counts."""
+"""How long a suspected outage may last before it counts.
+
+It allows for several elections at etcd's default timeout of a second, and is how long a command takes to fail.
+"""
 RETRY_S = 0.1
+"""The interval between checks of a suspected outage: etcd's default heartbeat interval, so a new leader is seen at
+once.
+"""
 NO_LEADER = "the store has no leader"
 
 

@@ -36,7 +36,10 @@ from kvcluster.errors import CompactedError
 HIGH_CHURN_RESOURCES = ("events", "leases")
 """Resources that a history of all objects omits, because they change constantly."""
 MIN_LINES = 5
-"""The minimum number of lines that `History.about` shows for an object, if it has that many."""
+"""The minimum number of lines that `History.about` shows for an object, if it has that many.
+
+Fewer would not hold its name, an ellipsis and one change with its diff. Objects that get none are counted.
+"""
 UNREADABLE = '{"metadata": {}}'
 """The placeholder for an object that another server has encrypted."""
 TIME_WIDTH = len("17:04:05.120")

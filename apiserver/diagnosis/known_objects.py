@@ -41,6 +41,10 @@ COMBINED = "(combined from similar events): "
 PVC_EVENTS = ("FailedBinding", "ExternalProvisioning")
 """The reasons of non-warning Events that explain why a PVC is pending."""
 MAX_DESCENDANTS = 1000
+"""The search for an owner's descendants stops here, so a cause among the further ones is missed.
+
+Without a limit, a long chain of owners would take quadratic time.
+"""
 _RANKS = {kind: rank for rank, kind in enumerate(WORKLOADS)}
 
 

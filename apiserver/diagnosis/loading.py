@@ -27,8 +27,13 @@ DEVICE_OBJECTS = ("resourceslices", "deviceclasses", "devicetaintrules", "resour
 POD_SCOPED_KINDS = ("PodCertificateRequest", "ResourceClaim")
 """Kinds that the role `view` may not list. Nothing is missed, because their problems show in the status of pods."""
 MAX_CONCURRENT_LISTS = 8
+"""The other lists wait. A cluster may have hundreds of kinds; all at once could exhaust its in-flight limit of 400."""
 LIST_TIMEOUT_S = 10.0
-"""The timeout for listing a kind outside RESOURCES. Its conversion webhook or aggregated API server may hang."""
+"""The timeout for listing a kind outside RESOURCES.
+
+Its conversion webhook or aggregated API server may hang. It is a sixth of the server's own timeout; after it, the kind
+is reported as unlisted.
+"""
 
 
 class OtherObjects(NamedTuple):

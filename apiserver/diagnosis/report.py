@@ -11,8 +11,9 @@ from apiserver.diagnosis.loading import diagnose, diagnose_object
 from apiserver.diagnosis.verdicts import Diagnosis, Problem, Severity, Verdict
 
 MAX_UNKNOWN_PER_KIND = 3
-"""Some custom kinds never have a status, and a cluster may have hundreds of their objects."""
+"""Some custom kinds never have a status, and a cluster may have hundreds of their objects. Further ones are counted."""
 MAX_NAMES = 10
+"""The names in one line of a report, which a person should still read. Further ones are counted."""
 
 
 class Report(NamedTuple):

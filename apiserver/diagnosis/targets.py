@@ -17,6 +17,7 @@ from apiserver.diagnosis.known_objects import RESOURCES, Targets, builtin_kinds
 from apiserver.errors import StatusError
 
 MAX_CONCURRENT_READS = 8
+"""The other reads wait. It equals MAX_CONCURRENT_LISTS of loading.py, for the same reason."""
 
 
 async def load_targets(client: Client, namespace: str | None, referrers: Iterable[tuple[str, Object]]) -> Targets:

@@ -13,7 +13,11 @@ from apiserver.features import DEFAULT_VERSION, find_removal
 from apiserver.objects.meta import split_api_version
 
 MIN_SIMILARITY = 0.85
-"""How similar two names must be, from 0 to 1, for one to count as a misspelling of the other."""
+"""How similar two names must be, from 0 to 1, for one to count as a misspelling of the other.
+
+One wrong letter in seven passes (0.857). difflib's default of 0.6 would also take different kinds for each other, such
+as RoleBinding and ClusterRoleBinding.
+"""
 
 
 async def explain_unserved_kind(client: Client, discovery: Discovery, api_version: str, kind: str) -> str:

@@ -18,10 +18,17 @@ from apiserver.nodes.runtimes import DeviceNode, Mount, read_beneath
 from apiserver.objects.meta import load_documents
 
 MAX_FILE_BYTES = 1024 * 1024
+"""A larger file counts as invalid. Drivers write these files, and the kubelet must not read one of any size."""
 MAX_FILES = 10_000
-"""The maximum number of files that are read from a directory."""
+"""The maximum number of files that are read from a directory.
+
+A driver writes about one for each claim, so only a leak reaches this. Devices in further files are unresolvable.
+"""
 MAX_ERRORS = 10
-"""The maximum number of invalid files that an error lists."""
+"""The maximum number of invalid files that an error lists.
+
+The error goes into an Event, so further ones are left out.
+"""
 _VENDOR = r"[A-Za-z](?:[A-Za-z0-9_.-]*[A-Za-z0-9])?"
 _KIND = re.compile(rf"{_VENDOR}/[A-Za-z](?:[A-Za-z0-9_-]*[A-Za-z0-9])?")
 _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_.:-]*[A-Za-z0-9])?")

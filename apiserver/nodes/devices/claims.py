@@ -33,6 +33,10 @@ log = logging.getLogger(__name__)
 CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 STATE = "dra_manager_state"
 MAX_STATE_BYTES = 64 * 1024 * 1024
+"""A larger checkpoint counts as corrupt.
+
+It allows 600 KB for each of 110 pods, and only bounds the kubelet's memory.
+"""
 _Response = TypeVar("_Response", pb.PreparedClaims, pb.UnpreparedClaims)
 
 

@@ -27,10 +27,15 @@ log = logging.getLogger(__name__)
 
 SLICES = resource_name("resource.k8s.io/v1/resourceslices")
 WIPE_S = 30.0
+"""The kubelet's defaultWipingDelay, within which a driver can restart and keep its ResourceSlices."""
 CALL_S = 45.0
-"""The timeout for preparing the ResourceClaims of a pod."""
+"""The timeout for preparing the ResourceClaims of a pod.
+
+It is the kubelet's defaultClientCallTimeout; then the attempt fails, and is retried.
+"""
 INITIAL_BACKOFF_S = 1.0
 MAX_BACKOFF_S = 300.0
+"""The backoff for deleting the ResourceSlices of a driver that is gone, as in the kubelet."""
 _SERVICES = {
     "v1.DRAPlugin": "/k8s.io.kubelet.pkg.apis.dra.v1.DRAPlugin/",
     "v1beta1.DRAPlugin": "/k8s.io.kubelet.pkg.apis.dra.v1beta1.DRAPlugin/",

@@ -18,11 +18,20 @@ log = logging.getLogger(__name__)
 SERVICES = ("v1.DRAResourceHealth", "v1beta1.DRAResourceHealth", "v1alpha1.DRAResourceHealth")
 """The gRPC services that report device health, by the names that drivers register. They use the same messages."""
 DEFAULT_TIMEOUT_S = 30
-"""The time without a report after which a device's health becomes Unknown."""
+"""The time without a report after which a device's health becomes Unknown.
+
+It is the kubelet's default; a driver can choose another.
+"""
 RETRY_S = 5.0
+"""The delay before a driver's health stream is opened again, as in the kubelet."""
 MAX_MESSAGE = 1024
+"""The API's limit for the message of a ResourceHealth. A longer one is truncated."""
 MAX_DEVICES = 100_000
-"""The maximum number of devices for each driver. Beyond it, only the devices of the last report are kept."""
+"""The maximum number of devices for each driver.
+
+Beyond it, only the devices of the last report are kept. No node has as many: it only bounds the memory for a driver
+that keeps inventing names.
+"""
 _NAMES = {1: "Healthy", 2: "Unhealthy"}
 
 

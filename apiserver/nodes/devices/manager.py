@@ -35,7 +35,10 @@ log = logging.getLogger(__name__)
 _HostPathT = TypeVar("_HostPathT", Mount, DeviceNode)
 REGISTRY = "plugins_registry"
 CLEAN_S = 60.0
-"""The interval for releasing the devices of pods that terminated without the kubelet noticing."""
+"""The interval for releasing the devices of pods that terminated without the kubelet noticing.
+
+It is the kubelet's defaultReconcilePeriod.
+"""
 
 
 class ContainerDevices(NamedTuple):

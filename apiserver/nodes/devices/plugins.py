@@ -36,13 +36,27 @@ VERSION = "v1beta1"
 SOCKET = "kubelet.sock"
 STATE = "kubelet_internal_checkpoint"
 MAX_STATE_BYTES = 64 * 1024 * 1024
+"""A larger checkpoint counts as corrupt.
+
+It allows 600 KB for each of 110 pods, and only bounds the kubelet's memory.
+"""
 STOP_GRACE_S = 300.0
-"""The grace period during which the node keeps the resource of a stopped plugin."""
+"""The grace period during which the node keeps the resource of a stopped plugin.
+
+It is the kubelet's endpointStopGracePeriod; then the capacity becomes 0.
+"""
 CONNECT_S = 10.0
-"""How long to wait for a registered plugin to start listening."""
+"""How long to wait for a registered plugin to start listening.
+
+It is the kubelet's dial timeout; then the registration fails.
+"""
 CALL_S = 45.0
+"""The timeout of a call to a plugin, after which it fails. It equals that for DRA drivers (drivers.py)."""
 MAX_RESOURCES = 1000
-"""The maximum number of resources. Further ones are rejected."""
+"""The maximum number of resources.
+
+Further ones are rejected. Each adds to the Node's status, which must fit into one object; a real node has a few.
+"""
 _SERVICE = f"/{VERSION}.DevicePlugin/"
 _Response = TypeVar("_Response")
 

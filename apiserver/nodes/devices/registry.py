@@ -23,11 +23,17 @@ from kvcluster.timing.clock import backoff_s
 log = logging.getLogger(__name__)
 
 SCAN_S = 1.0
+"""The interval for finding new sockets. A driver waits up to this long; the kubelet's plugin manager loops as often."""
 MAX_SOCKETS = 1000
-"""The maximum number of sockets. Further ones are ignored."""
+"""The maximum number of sockets.
+
+Further ones are ignored. A driver has one, so this only bounds the tasks that a faulty one can cause.
+"""
 CALL_S = 5.0
+"""The timeout of the calls of a registration, which do no work in the driver. After it, the registration is retried."""
 INITIAL_BACKOFF_S = 0.5
 MAX_BACKOFF_S = 122.0
+"""The backoff of the kubelet's plugin manager: initialDurationBeforeRetry and maxDurationBeforeRetry."""
 
 
 class PluginHandler(Protocol):

@@ -22,8 +22,15 @@ from kvcluster.wire import CLIENT_LIMITS, Methods, ServerConnection, codes
 log = logging.getLogger(__name__)
 
 MAX_CONNECTIONS = 100
-"""The maximum number of connections to one service. Further ones are closed at once."""
+"""The maximum number of connections to one service.
+
+Further ones are closed at once. A plugin or monitor needs one, so this only protects the kubelet's file descriptors.
+"""
 RECONNECT_S = 1.0
+"""The delay between attempts to reach a driver: gRPC's initial backoff.
+
+A restarted driver is noticed this much later.
+"""
 LIMITS = replace(CLIENT_LIMITS, max_message_bytes=4 * 1024 * 1024)
 """The maximum message size, as in Kubernetes. A larger message fails the call with RESOURCE_EXHAUSTED."""
 _CODES: dict[type[Exception], int] = {

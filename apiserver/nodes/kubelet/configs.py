@@ -26,6 +26,7 @@ from apiserver.nodes.runtimes import (
 from apiserver.objects.meta import int_value, milli_value
 
 MAX_HOSTNAME = 63
+"""The length of a DNS label. As in the kubelet, a longer pod name is truncated."""
 _OOM_SCORES = {"Guaranteed": -997, "BestEffort": 1000}
 _CONTAINERS = ("initContainers", "containers", "ephemeralContainers")
 DEFAULT_TERMINATION_PATH = "/dev/termination-log"

@@ -23,6 +23,7 @@ from kvcluster.security.trust import build_client_context
 from kvcluster.wire import ClientConnection, Outcome, codes
 
 MAX_OUTPUT = 10 * 1024
+"""The output of a probe or hook that is kept: the kubelet's maxReadLength. The rest is dropped."""
 SERVING = b"\x08\x01"
 TIMED_OUT = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
 

@@ -12,6 +12,7 @@ from apiserver.client import Object
 from apiserver.nodes.runtimes import ResourceUsage, architecture
 
 MAX_PODS = 110
+"""The default of the kubelet's --max-pods. The scheduler places no more pods on the node."""
 
 
 def read_capacity(root: Path) -> dict[str, str]:

@@ -49,6 +49,7 @@ from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket, 
 log = logging.getLogger(__name__)
 
 LOG_CHECK_S = 10.0
+"""The kubelet's default containerLogMonitorInterval. A log can exceed its size limit by the output of this long."""
 
 
 class Kubelet:

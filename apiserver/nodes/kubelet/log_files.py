@@ -20,11 +20,21 @@ from apiserver.objects.meta import parse_time
 MAX_MESSAGE = 4096
 MAX_LOG = 2048
 MAX_LOG_LINES = 80
+"""The kubelet's MaxContainerTerminationMessageLength, …LogLength and …LogLines.
+
+Only the end of a longer message is kept.
+"""
 
 CHUNK_BYTES = 256 * 1024
+"""How much of a log is read and parsed at once. It bounds how long the event loop is blocked."""
 POLL_S = 0.1
+"""The interval at which a followed log is checked for new lines: a delay that a person hardly notices."""
 MAX_FILE_BYTES = 10 * 1024 * 1024
 MAX_FILES = 5
+"""The kubelet's defaults for containerLogMaxSize and containerLogMaxFiles.
+
+Beyond them, the oldest output is deleted.
+"""
 
 
 async def read_log(

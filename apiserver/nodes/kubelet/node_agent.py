@@ -20,7 +20,10 @@ from apiserver.objects.placement import declared_features_status
 log = logging.getLogger(__name__)
 
 MIN_INTERVAL_S = 1.0
-"""The minimum interval between two reports. It rate-limits the updates that a flapping driver causes."""
+"""The minimum interval between two reports.
+
+It rate-limits the updates that a flapping driver causes. A change reaches the Node up to this much later.
+"""
 
 
 class NodeIdentity(NamedTuple):

@@ -24,9 +24,17 @@ from apiserver.nodes.streaming import send_text, serve_attached, serve_command, 
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
 
 SAMPLE_S = 1.0
+"""The window of a first measurement, for which the caller waits.
+
+The kernel counts CPU time in 10 ms, so the error is 1 % of a core.
+"""
 MAX_WINDOW_S = 60.0
+"""An older measurement is discarded, because its average would hide the present load. An HPA asks every 15 s."""
 MAX_COMMANDS = 500
-"""The maximum number of concurrent exec commands in a container, attached or not. Further ones are rejected."""
+"""The maximum number of concurrent exec commands in a container, attached or not.
+
+Further ones are rejected. Each holds a process and file descriptors of the kubelet, and outlives its client.
+"""
 
 
 class UsageSample(NamedTuple):

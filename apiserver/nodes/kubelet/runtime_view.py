@@ -18,8 +18,13 @@ from apiserver.nodes.runtimes import Container, Runtime, RuntimeFailure, Sandbox
 log = logging.getLogger(__name__)
 
 RETRY_S = 1.0
+"""The backoff after a failed relist: the relist period of the kubelet's PLEG."""
 RELIST_S = 10.0
-"""The maximum interval between relists. Polling is needed because a crashed runtime reports no changes."""
+"""The maximum interval between relists.
+
+Polling is needed because a crashed runtime reports no changes. Its failure is noticed this much later; a shorter
+interval costs an idle node more CPU time.
+"""
 
 
 class PodContents(NamedTuple):

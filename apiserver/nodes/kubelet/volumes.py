@@ -36,10 +36,14 @@ from apiserver.objects.meta import int_value, parse_time
 log = logging.getLogger(__name__)
 
 TOKEN_S = 3600
+"""The API's default for the expirationSeconds of a projected token."""
 RENEW_AFTER = 0.8
-"""The fraction of a token's lifetime after which it is renewed."""
+"""The fraction of a token's lifetime after which it is renewed, as in the kubelet's token manager."""
 RETRY_S = 30.0
-"""The backoff after a failed token renewal."""
+"""The backoff after a failed token renewal.
+
+The shortest token (10 minutes) has 2 minutes left by then, which allows for three retries.
+"""
 _CHECKS: dict[str, tuple[Callable[[Path], bool], str]] = {
     "Directory": (Path.is_dir, "directory"),
     "File": (Path.is_file, "file"),

@@ -7,7 +7,7 @@ from typing import Literal, NamedTuple
 from apiserver.nodes.pods.container_tracker import ContainerTracker
 
 RETRY_S = 10.0
-"""The default backoff after a failed action."""
+"""The default backoff after a failed action. It is the backOffPeriod of the kubelet's pod workers."""
 
 Verb = Literal[
     "mount", "run_sandbox", "pull", "start", "hook", "probe", "resize", "stop", "stop_sandbox", "remove_container",

@@ -19,7 +19,10 @@ from apiserver.nodes.reports import format_os_error
 from apiserver.nodes.runtimes import RuntimeFailure, read_beneath
 
 MAX_BYTES = 1 << 20
-"""The maximum size of an env file."""
+"""The maximum size of an env file.
+
+It equals the limit of a ConfigMap. With a larger file, the container does not start.
+"""
 _ENTRY = re.compile(
     r"[ \t]*(?:(?:#.*)?|(?P<name>[^=\s#](?:[^=\n]*[^=\s])?)=(?:'(?P<value>[^']*)'(?:[ \t]+#.*|[ \t]*)|[ \t]+(?:#.*)?))(?:\n|\Z)"
 )

@@ -12,6 +12,10 @@ from apiserver.client import Object
 ProbeKind = Literal["startup", "readiness", "liveness"]
 PROBE_KINDS: tuple[ProbeKind, ...] = ("startup", "readiness", "liveness")
 FIRST_EXTRA_S = 0.1
+"""The delay of the first extra probe of a container that is not ready yet.
+
+It doubles up to the probe's period, so a quick start is seen early, at the cost of a few probes.
+"""
 PROBE_ERROR = "Error"
 """The reason of an ActionFailure if the probe could not be run, so that the container's state is unknown."""
 

@@ -14,8 +14,12 @@ from apiserver.nodes.pods.pod_size import PodSize
 from apiserver.nodes.reports import needs_restart
 
 MIN_GRACE_S = 2.0
-"""The minimum time between SIGTERM and SIGKILL, even if the preStop hook has used up the grace period."""
+"""The minimum time between SIGTERM and SIGKILL, even if the preStop hook has used up the grace period.
+
+It is the kubelet's minimumGracePeriodInSeconds.
+"""
 DEFAULT_GRACE_S = 30.0
+"""The API's default for terminationGracePeriodSeconds. After it, the container is killed."""
 RESTARTING_POLICIES = ("Always", "OnFailure")
 
 

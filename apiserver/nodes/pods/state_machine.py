@@ -32,8 +32,12 @@ from kvcluster.timing.clock import backoff_s
 
 INITIAL_MOUNT_BACKOFF_S = 0.5
 MAX_MOUNT_BACKOFF_S = 122.0
+"""The backoff of the kubelet's volume operations: initialDurationBeforeRetry and maxDurationBeforeRetry."""
 SHOW_PULL_FAILURE_S = 2.0
-"""How long the status shows ErrImagePull before it changes to ImagePullBackOff."""
+"""How long the status shows ErrImagePull before it changes to ImagePullBackOff.
+
+It must be well below the first backoff of 10 s, so that a client sees both, as with a kubelet.
+"""
 CANCELLABLE: tuple[Verb, ...] = ("mount", "pull")
 """The actions that may be cancelled when the pod terminates. `finish` then gets an ActionFailure."""
 CONTAINER_FIELDS: tuple[tuple[str, Role], ...] = (

@@ -20,6 +20,10 @@ log = logging.getLogger(__name__)
 
 INITIAL_BACKOFF_S = 0.2
 MAX_BACKOFF_S = 30.0
+"""The backoff after a failed write.
+
+The first retry hides a short failure; the cap is how stale a status can be after an outage.
+"""
 WATCH_LAG_S = 1.0
 """The initial backoff after a 404 or 409. If the pod is gone, the watch reports the deletion before the retry."""
 

@@ -33,15 +33,20 @@ _PORTS = (("dns", "UDP"), ("dns-tcp", "TCP"))
 
 PORT = 53
 MAX_QUERIES = 1000
-"""The maximum number of concurrent queries. Further ones are dropped, and clients retry them."""
+"""The maximum number of concurrent queries.
+
+Further ones are dropped, and clients retry them. It equals max_concurrent in the Corefile of kubeadm.
+"""
 MAX_ALIASES = 8
-"""The maximum length of a CNAME chain."""
+"""The maximum length of a CNAME chain. ExternalName Services can form a loop; a longer chain is returned unresolved."""
 MAX_CACHED, MAX_CACHED_QUERY_BYTES = 1000, 512
 """The maximum number of cached responses, and the largest query whose response is cached.
 
-The cache is cleared when it is full, or when a Service or its endpoints change.
+The cache is cleared when it is full, or when a Service or its endpoints change. 512 bytes is the size limit of plain
+DNS over UDP.
 """
 RESOLVER_TIMEOUT_S = 2.0
+"""The time for one of the host's resolvers. Two can be tried within the 5 s that glibc waits for us."""
 IDLE_S = 10.0
 """The idle timeout of a TCP connection (RFC 7766, section 6.2.3)."""
 

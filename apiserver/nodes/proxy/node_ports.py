@@ -15,7 +15,10 @@ log = logging.getLogger(__name__)
 
 HOST = "127.0.0.1"
 RETRY_S = 30.0
-"""The backoff after a port could not be opened."""
+"""The backoff after a port could not be opened.
+
+Usually another process holds it, which is not likely to change soon. It equals kube-proxy's sync period.
+"""
 
 
 class _Forwarding(NamedTuple):

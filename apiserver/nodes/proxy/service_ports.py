@@ -15,6 +15,7 @@ from apiserver.objects.placement import is_endpoint_ready
 SLICES = "discovery.k8s.io/v1/endpointslices"
 SERVICE_NAME = "kubernetes.io/service-name"
 DEFAULT_AFFINITY_S = 10800
+"""The API's default for the timeoutSeconds of ClientIP affinity."""
 
 Endpoint = tuple[str, int]
 """An IPv4 address and a port."""

@@ -29,7 +29,10 @@ from apiserver.nodes.runtimes.node_network import NODE_RANGE, NodeNamespace
 log = logging.getLogger(__name__)
 
 RETRY_S = 10.0
-"""The backoff after rules could not be written or a gateway could not be opened."""
+"""The backoff after rules could not be written or a gateway could not be opened.
+
+The Service is unreachable meanwhile, but each attempt logs its error.
+"""
 BRIDGE_FILTER = "/proc/sys/net/bridge/bridge-nf-call-iptables"
 """The sysctl that is 1 if the kernel filters bridged packets. It exists if br_netfilter is loaded, e.g. by Docker."""
 

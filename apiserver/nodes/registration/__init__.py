@@ -22,10 +22,14 @@ NODES = resource_name("nodes")
 LEASES = resource_name("coordination.k8s.io/v1/leases")
 LEASE_NAMESPACE = "kube-node-lease"
 LEASE_DURATION_S = 40
+"""The kubelet's default nodeLeaseDurationSeconds."""
 RENEW_INTERVAL_S = 10.0
+"""A quarter of the lease duration, as in the kubelet."""
 REPORT_INTERVAL_S = 300.0
+"""The kubelet's default nodeStatusReportFrequency: an unchanged status is written this often."""
 INITIAL_BACKOFF_S = 0.2
 MAX_BACKOFF_S = 7.0
+"""The backoff of the kubelet's registration and of its lease controller."""
 
 
 class NodeRegistration:

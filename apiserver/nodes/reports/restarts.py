@@ -12,6 +12,7 @@ from apiserver.objects.placement import can_restart_all
 FIRST_S = 10.0
 LAST_S = 300.0
 RESET_AFTER_S = 600.0
+"""The kubelet's CrashLoopBackOff: it doubles from 10 s to 5 minutes, and starts again after twice the maximum."""
 
 RESTARTING_ALL = "RestartingAllContainers"
 """The status reason of containers that a RestartAllContainers rule has terminated, and that wait for their restart."""

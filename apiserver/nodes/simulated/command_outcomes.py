@@ -33,6 +33,7 @@ _SHORT_LIVED_COMMANDS = frozenset(
     )
 )  # fmt: skip
 MAX_SCRIPT = 4096
+"""The outcome of a longer script counts as unknown. The scripts that can be recognized are a few commands long."""
 _UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _DURATION = re.compile(r"(\d+\.?\d*|\.\d+)([smhd]?)")
 _ASSIGNMENT = re.compile(r"[A-Za-z_]\w*=")

@@ -21,8 +21,15 @@ from apiserver.nodes.streaming import serve_command
 log = logging.getLogger(__name__)
 
 MAX_STDIN_BYTES = 16 * 1024 * 1024
+"""The callback gets all input at once, in memory.
+
+It allows for `kubectl cp` of small files; with more, the command fails.
+"""
 STDIN_IDLE_S = 1.0
-"""The idle time after which stdin counts as complete, because some clients cannot close it."""
+"""The idle time after which stdin counts as complete, because some clients cannot close it.
+
+Such a command takes this much longer; a client that pauses for longer loses the rest.
+"""
 
 
 async def run_command(

@@ -24,7 +24,15 @@ from apiserver.objects.meta import format_micro_time, parse_time
 LOGS = "nodes.kvcluster/logs"
 CONTAINER_FIELDS = ("containers", "initContainers", "ephemeralContainers")
 MAX_LINES = 10_000
+"""The lines that are kept of one log; older ones are dropped, as by rotation.
+
+A container that crashes forever must not fill the memory.
+"""
 MAX_LOGS = 1_000
+"""The logs that are kept.
+
+Only those that a client has read count; beyond it, the least recently read is closed and dropped.
+"""
 
 
 class LogLine(NamedTuple):

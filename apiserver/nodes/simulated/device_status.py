@@ -30,8 +30,15 @@ log = logging.getLogger(__name__)
 CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 KEY = ("driver", "pool", "device", "shareID")
 ATTEMPTS = 5
-"""The number of attempts without backoff for a write that gets a conflict."""
+"""The number of attempts without backoff for a write that gets a conflict.
+
+It equals the steps of client-go's DefaultRetry.
+"""
 RETRY_S = 1.0
+"""The delay before a failed write is tried again.
+
+It prevents a hot loop, and a pod that waits for its device waits this much longer.
+"""
 
 
 class DeviceStatus:

@@ -30,7 +30,10 @@ Devices = str | Path | Mapping[str, Any] | Model | Sequence[Any]
 HOSTNAME = "kubernetes.io/hostname"
 """The hostname label, which is never copied: each node keeps its own."""
 MAX_NAMED = 20
-"""The maximum number of devices that an error message lists."""
+"""The maximum number of devices that an error message lists.
+
+It is enough to show how they are named; a node may have hundreds.
+"""
 _SIMULATED = re.compile(r"node-\d+")
 
 

@@ -14,6 +14,7 @@ from apiserver.nodes.registration import NODES
 
 PDBS = "policy/v1/poddisruptionbudgets"
 RETRY_S = 5
+"""The interval at which `kubectl drain` retries an eviction that a PDB denies."""
 
 
 async def cordon(client: Client, node: str, *, is_cordoned: bool) -> None:

@@ -51,8 +51,12 @@ log = logging.getLogger(__name__)
 
 PODS = resource_name("pods")
 MAX_REQUESTS = 64
-"""The maximum number of concurrent requests for pods."""
+"""The maximum number of concurrent requests for pods.
+
+Further ones wait. It stays below the default limit of 200 writes in flight, together with the heartbeats.
+"""
 HEARTBEAT_WORKERS = 32
+"""The concurrent heartbeats; further ones wait. 5,000 nodes need 500 a second, which allows 64 ms for each."""
 _NODE_INDEX = "node"
 
 

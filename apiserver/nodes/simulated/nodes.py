@@ -44,12 +44,23 @@ from apiserver.protocols.kubelet_socket import socket_annotations
 log = logging.getLogger(__name__)
 
 REGISTRATIONS = 16
-"""The maximum number of concurrent registrations."""
+"""The maximum number of concurrent registrations.
+
+Further ones wait, so that thousands of nodes do not exhaust the server's limit on writes in flight.
+"""
 INITIAL_BACKOFF_S = 0.2
 MAX_BACKOFF_S = 7.0
+"""The backoff after a failed heartbeat, as in the kubelet's lease controller."""
 GROUP_INTERVAL_S = 1.0
+"""Renewals are rounded to this interval.
+
+A larger one makes fewer, larger groups, but must stay well below the 10 s between renewals.
+"""
 MAX_NAMED = 20
-"""The maximum number of nodes that an error message lists."""
+"""The maximum number of nodes that an error message lists.
+
+It is enough to show how they are named. Further ones are counted.
+"""
 
 RenewLeases = Callable[[str, Iterable[str]], Awaitable[set[str]]]
 """A callback that renews a batch of leases, given their namespace and names, and returns the renewed names."""

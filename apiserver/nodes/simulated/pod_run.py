@@ -57,9 +57,17 @@ from apiserver.objects.placement import should_restart
 RUNTIME = "simulated"
 STATUS_FIELDS = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
 EXIT_VISIBLE_S = 0.1
-"""How long a container's exit is visible before the container is restarted."""
+"""How long a container's exit is visible before the container is restarted.
+
+Without a delay, the exit and the restart would share one status write, and no watch would see the exit.
+"""
 SHORT_S = 1.0
+"""A later step of a pod, such as a restart after its backoff, is routine: a virtual clock does not skip ahead to it."""
 LONG_S = 3600.0
+"""A container that runs this long counts as a service: a virtual clock does not skip ahead to its exit.
+
+`sleep 3600` is the usual way to keep a pod running.
+"""
 KILLED = 137
 IMAGE_USER = "1000"
 """The assumed user of every image. The real user is unknown, and most images meant for runAsNonRoot set one."""

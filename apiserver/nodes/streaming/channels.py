@@ -28,6 +28,7 @@ V5 = "v5.channel.k8s.io"
 CLOSE = 255
 ZERO = ord("0")
 CHUNK_BYTES = 32 * 1024
+"""The size of a message: the buffer of Go's io.Copy, with which the kubelet sends. Longer data is split."""
 
 
 class ChannelSession:

@@ -33,10 +33,18 @@ CHANNELS = ("stdin", "stdout", "stderr", "error", "resize")
 SOCKET_PROTOCOLS = (V5, "v4.channel.k8s.io", "v4.base64.channel.k8s.io", "channel.k8s.io", "base64.channel.k8s.io", "")
 SPDY_PROTOCOLS = ("v4.channel.k8s.io",)
 OPEN_S = 30.0
-"""How long the server waits for the client to open its streams."""
+"""How long the server waits for the client to open its streams.
+
+It is upstream's DefaultStreamCreationTimeout; then the session ends.
+"""
 READ_BYTES = 32 * 1024
+"""The buffer size of Go's io.Copy, with which the kubelet forwards output."""
 DROP_S = 0.01
-"""The delay after each discarded chunk of output. Without it, a command that writes forever would hog this process."""
+"""The delay after each discarded chunk of output.
+
+Without it, a command that writes forever would hog this process. With READ_BYTES, such a command is throttled to 3
+MB/s.
+"""
 
 Start = Callable[[], Awaitable[AttachedStreams]]
 Status = dict[str, Any]

@@ -22,6 +22,10 @@ from apiserver.nodes.reports import RejectedError
 from apiserver.protocols.pod_usage import PodUsage, encode_summary
 
 SHUTDOWN_S = 0.2
+"""How long a stop waits before it aborts requests.
+
+It is short, because followed logs and exec sessions never end by themselves.
+"""
 _Pod = TypeVar("_Pod")
 _PodContra = TypeVar("_PodContra", contravariant=True)
 

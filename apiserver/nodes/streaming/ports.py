@@ -27,7 +27,9 @@ TUNNEL = "SPDY/3.1+portforward.k8s.io"
 SOCKET_PROTOCOLS = (TUNNEL, "v4.channel.k8s.io", "v4.base64.channel.k8s.io", "")
 SPDY_PROTOCOLS = ("portforward.k8s.io",)
 MAX_PORTS = 100
+"""The ports of one WebSocket session. Each takes two channels, whose number is one byte; further ports get none."""
 READ_BYTES = 64 * 1024
+"""The default buffer limit of asyncio's streams, so one read takes about all that is there."""
 
 Connect = Callable[[int], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
 """A callback that connects to a port of the pod. It raises OSError."""

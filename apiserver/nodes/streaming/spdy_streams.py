@@ -13,7 +13,9 @@ from apiserver.nodes.streaming.streams import Link, Stream
 from apiserver.protocols.spdy import Opened, Received, Reset, SpdyConnection, SpdyError
 
 MAX_STREAMS = 1000
+"""The open streams of a connection: 500 forwarded connections. One more is a protocol error, which ends the session."""
 CHUNK_BYTES = 64 * 1024
+"""The size of a frame; longer data is split. It equals the chunk size of streams.py."""
 
 
 class SpdySession:

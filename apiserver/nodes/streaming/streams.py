@@ -16,7 +16,10 @@ from apiserver.protocols.web_sockets import WebSocket
 log = logging.getLogger(__name__)
 
 MAX_CHUNKS, CHUNK_BYTES = 64, 64 * 1024
-"""The number of queued chunks at which backpressure stops reading from the client, and the maximum chunk size."""
+"""The number of queued chunks at which backpressure stops reading from the client, and the maximum chunk size.
+
+A stream thus buffers at most 4 MiB, while the other streams of its connection keep flowing.
+"""
 
 
 class Stream:

@@ -35,7 +35,7 @@ UNSET = "<unset>"
 UNKNOWN = "<unknown>"
 
 SHOWN = 3
-"""The number of items that a cell shows before it truncates a list."""
+"""The number of items that a cell shows before it truncates a list, as in upstream's printers."""
 
 
 class Table(NamedTuple):

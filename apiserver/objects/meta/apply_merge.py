@@ -32,6 +32,7 @@ from apiserver.objects.meta.shape import LEAF as LEAF_SHAPE
 from apiserver.objects.meta.shape import LIST_MAP, SET, STRUCT, UNKNOWN, Shape
 
 MAX_ERRORS = 100
+"""Further errors of an applied object are not reported. It bounds the message, and equals MAX_UNKNOWN of typed.py."""
 
 _ABSENT: Any = object()
 _FieldError = tuple[str, str]

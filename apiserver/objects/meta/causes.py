@@ -16,7 +16,11 @@ from apiserver.errors import Cause
 from apiserver.objects.meta.codec import go_format, go_quote
 
 MAX_PATH_CHARS = 1000
-"""Length limit for a parent path. A map key can be very long, and it is in the path of every field below it."""
+"""Length limit for a parent path.
+
+A map key can be very long, and it is in the path of every field below it. A longer path is truncated; that of a valid
+label or annotation is below half of this.
+"""
 RATCHETED = "Ratcheted"
 """The reason of an error in a value that an update did not change. Validation ratcheting makes it a warning."""
 

@@ -25,11 +25,13 @@ from apiserver.errors import bad_request, too_large
 
 MAX_BODY_BYTES = 3 * 1024 * 1024  # kube-apiserver's limit of a request body
 MAX_DUPLICATES = 100
+"""The limit on strict errors in upstream's decoder (sigs.k8s.io/json). Further duplicate keys are not reported."""
 MAX_OBJECTS = 100_000
 """Maximum number of JSON objects in a body. A storable object (1.5 MB) has fewer; millions take minutes to process."""
 MAX_PATHS_CHARS = 32 * 1024 * 1024
 """Limit for the total length of all key paths in a body. Duplicate keys beyond this limit are not detected."""
 _SUMMARY_BYTES = 30
+"""How much of an unreadable body an error shows, as in upstream's summarizeData."""
 
 
 class Decoded(NamedTuple):

@@ -20,7 +20,10 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from apiserver.objects.meta.times import parse_duration
 
 MAX_YEARS = 5
-"""The search horizon for the next activation. Some schedules have none, such as February 30."""
+"""The search horizon for the next activation.
+
+Some schedules have none, such as February 30. It is that of robfig/cron, which upstream uses.
+"""
 
 _MONTHS = {
     name: n

@@ -34,8 +34,12 @@ LEAF: Node = {}
 SELF = "."
 
 MAX_DEPTH = 100
+"""Deeper managedFields are invalid. The functions on field sets are recursive, and must stay within Python's limit."""
 MAX_CACHED_STEPS = 32
-"""The maximum number of steps of a node whose sort order is cached."""
+"""The maximum number of steps of a node whose sort order is cached.
+
+Small nodes recur, because they are the fields of a struct. Larger ones are sorted each time.
+"""
 
 
 def is_member(node: Node) -> bool:

@@ -43,6 +43,7 @@ UNKNOWN_MANAGER = "unknown"
 BEFORE_FIRST_APPLY = "before-first-apply"
 ANCIENT_CHANGES = "ancient-changes"
 MAX_UPDATE_MANAGERS = 10
+"""Upstream's DefaultMaxUpdateManagers. Beyond it, the oldest entries are merged into one."""
 
 
 class Manager(NamedTuple):

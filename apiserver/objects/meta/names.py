@@ -125,6 +125,7 @@ def check_dns1035_label(value: str) -> list[str]:
 
 _QUALIFIED_WITH_PREFIX = re.compile(f"(?:({_DNS1123_SUBDOMAIN.pattern})/)?({_QUALIFIED.pattern})")
 _CACHED_CHARS = MAX_SUBDOMAIN + 1 + MAX_LABEL
+"""The length of the longest valid qualified name. A longer value must not become a cache key."""
 
 
 @lru_cache(maxsize=4096)

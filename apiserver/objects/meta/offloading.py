@@ -17,7 +17,10 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 LARGE_BYTES = 64 * 1024
-"""The size up to which JSON is decoded and validated in a few milliseconds."""
+"""The size up to which JSON is decoded and validated in a few milliseconds.
+
+Larger objects go to a thread. A lower limit would make usual objects pay for the handover.
+"""
 
 _threads = TransientThreadPool(2, "large-object")
 _is_tentative = ContextVar("is_tentative", default=False)

@@ -30,6 +30,7 @@ LESS_THAN = "Lt"
 
 MAX_REQUIREMENTS = 1000  # to limit the work of one match
 MANY_VALUES = 20
+"""From this many values on, a requirement is matched by binary search. For fewer, a scan in C is cheaper."""
 
 _TOKEN = re.compile(r"\s*(?:(==|!=|[=!<>(),])|([^\s=!<>(),]+))")
 _INTEGER = re.compile(r"[+-]?0*[0-9]{1,19}")

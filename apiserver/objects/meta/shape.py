@@ -32,9 +32,12 @@ from apiserver.objects.meta.schema import STRUCT as STRUCT_TYPE
 LEAF, STRUCT, MAP, LIST_MAP, SET, DEDUCED = range(6)
 
 MAX_LABELS = 4096
-"""Maximum number of cached item labels per list."""
+"""Maximum number of cached item labels per list.
+
+Names of containers, ports and conditions recur; once the cache is full, further labels are built each time.
+"""
 MAX_LABEL_CHARS = 256
-"""Maximum length of a value whose label is cached."""
+"""Maximum length of a value whose label is cached. It covers every DNS name, and bounds the memory of the cache."""
 _USUAL_CLASSES: dict[str, type] = {
     STRUCT_TYPE: dict, MAP_TYPE: dict, LIST_TYPE: list, STRING: str, INT32: int, INT64: int, BOOLEAN: bool,
 }  # fmt: skip

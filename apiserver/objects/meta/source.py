@@ -16,7 +16,11 @@ from types import CodeType
 from typing import Any
 
 MAX_CACHED_SOURCES, MAX_CACHED_CHARS = 512, 20_000
-"""The number and length of sources whose code is cached. Functions that differ only in constants have the same source."""
+"""The number and length of sources whose code is cached.
+
+Functions that differ only in constants have the same source. Together they bound the keys to 10 MB. Other sources are
+compiled each time.
+"""
 
 
 class SourceWriter:

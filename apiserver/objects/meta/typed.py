@@ -39,8 +39,12 @@ from apiserver.objects.meta.schema import (
 from apiserver.objects.meta.times import canonical_micro_time, canonical_time
 
 MAX_UNKNOWN = 100
+"""The limit on strict errors in upstream's decoder (sigs.k8s.io/json). Further unknown fields are not reported."""
 MAX_ITEMS = 10_000
-"""Maximum number of structs in one list. No kind needs more, and every item slows down each step of a write."""
+"""Maximum number of structs in one list.
+
+No kind needs more, and every item slows down each step of a write. A longer list is rejected.
+"""
 MAX_SCALARS = 20_000
 """The corresponding limit for strings, numbers and other items."""
 

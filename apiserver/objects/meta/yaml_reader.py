@@ -22,8 +22,12 @@ from typing import Any
 import yaml
 
 MAX_DEPTH = 200
+"""A deeper document is rejected. It stays below the 255 levels that orjson can encode."""
 MAX_EVENTS = 250_000
-"""Maximum number of values, keys, and ends of maps and lists in a document. Large CRDs have 50,000."""
+"""Maximum number of values, keys, and ends of maps and lists in a document.
+
+Large CRDs have 50,000. A document with more, also by aliases, is rejected.
+"""
 
 _PREFIX = "tag:yaml.org,2002:"
 _STARTS = frozenset("+-.0123456789yYnNtTfFoO~")
@@ -39,7 +43,10 @@ _INTEGER = re.compile(r"[-+]?(?:0[xX][0-9a-fA-F]++|0[oO]?[0-7]++|0[bB][01]++|[1-
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]++|[0-9]++(?:\.[0-9]*+)?)(?:[eE][-+]?[0-9]++)?")
 NUMBER = re.compile(f"(?:{_INTEGER.pattern}|{_FLOAT.pattern})$")
 MAX_DIGITS = 400
-"""Maximum length of a number. Longer ones are read as strings."""
+"""Maximum length of a number.
+
+Longer ones are read as strings. The largest double has 309 digits, and converting a number takes quadratic time.
+"""
 _MERGE = object()
 _STREAM_NAME = re.compile(r'^  in "[^"]*",', re.M)
 """The start of a position in PyYAML's messages. It names the stream, not the file."""

@@ -40,7 +40,10 @@ from apiserver.objects.meta.cel import (
 MAX_DEVICE_NAMES = 32
 """Maximum number of attributes and capacities of a device."""
 MAX_VALUES = 4096
-"""Cache size for parsed versions, and for parsed quantities."""
+"""Cache size for parsed versions, and for parsed quantities.
+
+Devices of one model repeat the same few values; an evicted one is parsed again.
+"""
 
 
 def _names(of: CelType) -> CelType:

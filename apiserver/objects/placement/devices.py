@@ -15,9 +15,12 @@ from apiserver.features import FeatureSet, current_features
 from apiserver.objects.meta import Object
 
 MAX_SELECTOR_COST = 1_000_000
-"""The limit for the estimated cost of a selector, and for the cost of each evaluation."""
+"""The limit for the estimated cost of a selector, and for the cost of each evaluation.
+
+It is upstream's CELSelectorExpressionMaxCost.
+"""
 MAX_SELECTORS = 1024
-"""Cache size for compiled selectors."""
+"""Cache size for compiled selectors. Claims from one template share theirs; an evicted one is compiled again."""
 
 
 class DeviceSelector(Protocol):

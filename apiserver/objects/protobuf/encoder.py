@@ -39,7 +39,11 @@ def encode_message(name: str, obj: Object) -> bytes:
 
 
 _CACHE_LIMIT = 128
-"""The number of encoded values that a scalar field caches, and their maximum length in characters."""
+"""The number of encoded values that a scalar field caches, and their maximum length in characters.
+
+It is meant for fields with few values, such as a phase; a field of names fills it once. Other values are encoded each
+time.
+"""
 _Entry = tuple[dict[Any, bytes] | None, Put]
 """A field's cache of encoded values (None unless it is a scalar), and the function that encodes it."""
 _writers: dict[str, dict[str, Body]] = {version: {} for version in RELEASES}

@@ -18,7 +18,11 @@ END_GROUP = 4
 FIXED32 = 5
 
 MAX_DEPTH = 100
-"""The maximum nesting depth of messages. Only JSON schemas are recursive."""
+"""The maximum nesting depth of messages.
+
+Only JSON schemas are recursive. It is the default limit of protobuf's C++ and Java parsers; a deeper message is
+rejected.
+"""
 
 
 class ProtobufError(ValueError):

@@ -176,7 +176,10 @@ class MatchConditionError(Exception):
 T = TypeVar("T")
 
 MAX_INLINE_COST = 50_000
-"""The maximum CEL cost that is evaluated in the event loop: a few milliseconds."""
+"""The maximum CEL cost that is evaluated in the event loop: a few milliseconds.
+
+A costlier evaluation starts again in a thread, so this much work is wasted.
+"""
 
 
 async def evaluate_with_budget(evaluate: Callable[[Any], T]) -> T:

@@ -14,6 +14,7 @@ from apiserver.objects.meta import Object
 
 PRIVILEGED, BASELINE, RESTRICTED = LEVELS = ("privileged", "baseline", "restricted")
 LATEST = 1000
+"""The minor version that "latest" stands for: above every real one."""
 
 _PROFILES = ("RuntimeDefault", "Localhost")
 _APP_ARMOR = "container.apparmor.security.beta.kubernetes.io/"

@@ -30,10 +30,12 @@ DEFAULT_ACCOUNT = "default"
 TOKEN_VOLUME = "kube-api-access-"
 TOKEN_PATH = "/var/run/secrets/kubernetes.io/serviceaccount"
 TOKEN_SECONDS = 3607
+"""Upstream's WarnOnlyBoundTokenExpirationSeconds. The odd number marks the tokens whose lifetime is extended."""
 ROOT_CA = "kube-root-ca.crt"
 
 ACCOUNT_ATTEMPTS = 10
 ACCOUNT_RETRY_S = 0.1
+"""As upstream, a pod waits about a second for the controller to create its default ServiceAccount, then is denied."""
 
 
 def service_account(sleep: Callable[[float], Awaitable[None]] = asyncio.sleep) -> Plugin:

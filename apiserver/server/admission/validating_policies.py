@@ -26,9 +26,11 @@ from apiserver.server.admission.policies import (
 
 OUT_OF_BUDGET = "validation failed due to running out of cost budget, no further validation rules will be run"
 MAX_MESSAGE = 5 * 1024
+"""Upstream's MaxEvaluatedMessageExpressionSizeBytes. The static message replaces a longer one."""
 MAX_ANNOTATION = 10 * 1024
+"""Upstream's maxAuditAnnotationValueLength. A longer value is truncated."""
 MAX_AUDITED_FAILURES = 50
-"""Maximum number of failures in the audit annotation."""
+"""The failures in the audit annotation: upstream's maxValidationFailures. Further ones are left out."""
 FAILURES = "validation.policy.admission.k8s.io/validation_failure"
 
 _CODES = {"Unauthorized": 401, "Forbidden": 403, "RequestEntityTooLarge": 413, "Invalid": 422}

@@ -44,9 +44,15 @@ log = logging.getLogger(__name__)
 
 GROUP = "apiregistration.k8s.io"
 CHECK_S = 10.0
-"""The interval between checks of an available server."""
+"""The interval between checks of an available server.
+
+A server that dies counts as available for up to this long; each check is one request.
+"""
 RETRY_S = 0.5
-"""The interval between checks of an unavailable server."""
+"""The interval between checks of an unavailable server.
+
+It is short, because a test that has started its server waits for the next check.
+"""
 TOP_PRIORITY = 1 << 31
 """The priority of the group apiregistration.k8s.io, which has no APIService itself and ranks above all other groups."""
 _JSON = "application/json"

@@ -18,6 +18,7 @@ from apiserver.server.registry import Registry
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session
 
 TIMEOUT_S = 5.0
+"""The timeout of upstream's availability controller. A slower server counts as unavailable."""
 CHECK_HEADERS = {
     "X-Remote-User": "system:kube-aggregator",
     "X-Remote-Group": "system:masters",

@@ -40,9 +40,15 @@ GROUP = "networking.k8s.io"
 DEFAULT_SERVICE_CIDR = "kubernetes"
 EPOCH = "1970-01-01T00:00:00Z"
 GRACE_S = 60
-"""The grace period before a repair deletes the IPAddress of a missing Service, which may be about to be stored."""
+"""The grace period before a repair deletes the IPAddress of a missing Service, which may be about to be stored.
+
+It equals the request timeout, by which the client of that write has its response.
+"""
 MAX_PROBES = 1 << 16
-"""The number of allocated addresses to probe before a network counts as full."""
+"""The number of allocated addresses to probe before a network counts as full.
+
+It covers a /16 completely, and bounds the time of a request for a larger network.
+"""
 MIN_STATIC, MAX_STATIC = 16, 256
 """The size limits of the static band: the first sixteenth of a network, preferred for requested IPs (KEP-3070)."""
 MIN_IPV6_PREFIX = 64

@@ -26,6 +26,10 @@ from kvcluster.client import Client
 
 KEY = b"/registry/ranges/servicenodeports"
 MAX_ATTEMPTS = 100
+"""The attempts to update the bitmap of ports before the request fails.
+
+Each conflict means that another writer has succeeded, so only this many concurrent writers can exhaust them.
+"""
 
 OUT_OF_RANGE = "provided port is not in the valid range. The range of valid ports is {0}-{1}"
 ALREADY_ALLOCATED = "provided port is already allocated"

@@ -18,7 +18,8 @@ from apiserver.server.assembly.initial_objects import InitialObject
 from apiserver.server.registry import Registry, Write
 from kvcluster.client import Client, Compare, PutOp
 
-TRANSACTION_OPS = 100  # etcd allows 128
+TRANSACTION_OPS = 100
+"""The objects per transaction. etcd rejects more than 128 operations by default (--max-txn-ops)."""
 
 
 async def bootstrap(registry: Registry, kv: Client, objects: Iterable[InitialObject]) -> None:

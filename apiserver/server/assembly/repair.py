@@ -29,7 +29,10 @@ from kvcluster.timing.timers import TimerClock
 log = logging.getLogger(__name__)
 
 REPAIR_S = 10.0
-"""The delay between a change and the repair, and the backoff after a failed repair."""
+"""The delay between a change and the repair, and the backoff after a failed repair.
+
+All changes within it share one repair, which lists every Service; a deleted initial object is missing for this long.
+"""
 RECREATED = ("namespaces", "servicecidrs", "endpoints", "endpointslices", "configmaps", "services")
 """The resources whose initial objects are recreated while the server runs. Others are recreated at the next start."""
 

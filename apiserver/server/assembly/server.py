@@ -69,13 +69,22 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 SHUTDOWN_S = 0.5
+"""How long `stop` waits for writes, and then for connections, before it aborts them.
+
+It is far above the time of a write to a healthy store, and is what a stop costs if the store hangs.
+"""
 STORE_CHECK_S = 2.0
+"""The default of kube-apiserver's --etcd-healthcheck-timeout. A slower store fails the health checks."""
 CONTROL_PATH = "/kvcluster/"
 WILDCARDS = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """The address by which local clients reach a server that listens on all interfaces."""
 HANDSHAKE_S = 10.0
+"""The TLS handshake timeout of Go's default client, after which nobody waits. Then the connection is closed."""
 CERTIFICATE_CHECK_S = 10.0
-"""The interval between checks for a rotated serving certificate."""
+"""The interval between checks for a rotated serving certificate.
+
+The old one is served for up to this long. Upstream polls every minute, but also watches the files.
+"""
 
 
 class ApiServer:

@@ -32,6 +32,7 @@ METADATA = 1
 REQUEST = 2
 REQUEST_RESPONSE = 3
 MAX_ID = 64
+"""Upstream's maxAuditIDLength. A longer Audit-ID of a client is replaced by a generated one."""
 _STATUS_FIELDS = ("status", "message", "reason", "details")
 
 

@@ -24,7 +24,10 @@ from kvcluster.process.private_dir import hide_from_pods
 log = logging.getLogger(__name__)
 
 MAX_BUFFERED_BYTES = 64 * 1024 * 1024
-"""The maximum size of the lines that are buffered for a slow disk. Further lines are dropped."""
+"""The maximum size of the lines that are buffered for a slow disk.
+
+Further lines are dropped. It holds ten events with a request and a response of the maximum size.
+"""
 _STAMP_GLOB = "0000-00-00T00-00-00.000000".replace("0", "[0-9]")
 """A glob for the timestamp in the names of rotated logs. It is strict, so that unrelated files are never deleted."""
 DAY_S = 86_400

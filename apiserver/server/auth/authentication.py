@@ -27,7 +27,10 @@ from apiserver.server.auth.user import ALL_AUTHENTICATED, ANONYMOUS_USER, MASTER
 UNSECURED_USER = User("system:unsecured", groups=(MASTERS, ALL_AUTHENTICATED))
 
 MAX_CERTIFICATES = 1024
-"""Maximum number of client certificates that are cached with their users."""
+"""Maximum number of client certificates that are cached with their users.
+
+It allows one for each of a thousand nodes. An evicted certificate is parsed again.
+"""
 
 BEARER_PROTOCOL = "base64url.bearer.authorization.k8s.io."
 """The prefix of the WebSocket subprotocol that carries a token. Browsers cannot send an Authorization header."""

@@ -16,7 +16,10 @@ from apiserver.server.auth.rbac import Grants, PolicyRule, count_permissions
 from apiserver.server.auth.user import ANONYMOUS_USER, User
 
 MAX_CHECKED = 10_000
-"""Maximum number of permissions that a user can grant at once without the verb `escalate` or `bind`."""
+"""Maximum number of permissions that a user can grant at once without the verb `escalate` or `bind`.
+
+Kubernetes has no such limit. A rule is the product of its lists, so a small role could otherwise block the event loop.
+"""
 _FIELDS = (
     ("APIGroups", "apiGroups"),
     ("Resources", "resources"),

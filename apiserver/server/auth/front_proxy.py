@@ -20,7 +20,10 @@ from urllib.parse import unquote
 from apiserver.server.auth.user import User
 
 MAX_CERTIFICATES = 1024
-"""Maximum number of certificates whose issuers are cached."""
+"""Maximum number of certificates whose issuers are cached.
+
+It equals the cache size of authentication.py, which sees the same certificates. An evicted one is verified again.
+"""
 
 
 class ProxyHeaders(NamedTuple):

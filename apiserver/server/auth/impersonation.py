@@ -58,9 +58,15 @@ _ASSOCIATED_NODE, _ARBITRARY_NODE = "associated-node", "arbitrary-node"
 _UNCONSTRAINED = ""
 
 MAX_CHECKS = 256
-"""Maximum number of permissions that a request may need."""
+"""Maximum number of permissions that a request may need.
+
+Each group and extra costs an authorization, so a request with more gets status 400. Kubernetes has no such limit.
+"""
 MANY_VALUES = 4
-"""With at least this many groups or extras, a constrained mode first checks the permission for the wildcard "*"."""
+"""With at least this many groups or extras, a constrained mode first checks the permission for the wildcard "*".
+
+Upstream: manyAuthorizationChecksInLoop.
+"""
 
 Decide = Callable[[AuthorizationRequest], Decision]
 

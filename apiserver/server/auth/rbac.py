@@ -28,10 +28,18 @@ ROLES, CLUSTER_ROLES = "roles", "clusterroles"
 ROLE_BINDINGS, CLUSTER_ROLE_BINDINGS = "rolebindings", "clusterrolebindings"
 
 MAX_CACHED = 4096
-"""Maximum number of (user, namespace) pairs that are cached with their roles; after that, the cache is cleared."""
+"""Maximum number of (user, namespace) pairs that are cached with their roles; after that, the cache is cleared.
+
+It allows a controller in each of some thousand namespaces; a miss searches the bindings again.
+"""
 
 MAX_NAMESPACE_CHARS = 63
+"""The longest name of a namespace. A longer one cannot have bindings, and must not become a cache key."""
 MAX_INDEXED = 1000
+"""The permissions of a rule up to which each gets an index entry.
+
+A rule is the product of its lists, so a larger one is kept as it is, and searched for each request.
+"""
 
 NO_NAMES: frozenset[str] = frozenset()
 

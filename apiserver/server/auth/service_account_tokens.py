@@ -40,13 +40,19 @@ GENERATED_TOKEN_WARNING = (
 )
 DAY_S = 24 * 3600
 DELETION_LEEWAY_S = 60.0
-"""How long a token remains valid after the deletionTimestamp of its object."""
+"""How long a token remains valid after the deletionTimestamp of its object. Upstream uses go-jose's DefaultLeeway."""
 INVALIDATED = "service account token has been invalidated"
 
 MAX_TOKEN_BYTES = 16 * 1024
+"""A longer token is not parsed. Ours are far shorter, and the limit bounds the keys of the cache."""
 MAX_CACHED = 4096
+"""The tokens whose signature is known to be valid: one for each of some thousand pods.
+
+Beyond it, the cache is cleared.
+"""
 
 MIN_SECONDS, MAX_SECONDS = 600, 1 << 32
+"""The lifetimes that upstream's ValidateTokenRequest accepts."""
 DEFAULT_SECONDS = 3600
 WARN_ONLY_SECONDS = 3607
 """The lifetime that kubelets request. Such a token is valid for a year, and causes a warning after this time."""

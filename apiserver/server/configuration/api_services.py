@@ -28,6 +28,7 @@ _VERSION_PRIORITIES = {
     ("resource.k8s.io", "v1"): 21,
 }
 _VERSION_PRIORITY = 15
+"""These priorities are those that kube-apiserver registers. They determine the order of discovery."""
 
 
 async def sync_api_services(registry: Registry, catalog: Catalog, *, is_starting: bool = False) -> None:

@@ -45,7 +45,10 @@ GROUP = "apiextensions.k8s.io"
 VERSION = "v1"
 PLURAL = "customresourcedefinitions"
 RETRY_S = 0.5
-"""The backoff between retries, while the store is unreachable or finalizers block the deletion of objects."""
+"""The backoff between retries, while the store is unreachable or finalizers block the deletion of objects.
+
+A deleted CRD outlives its last object by up to this long, and each retry lists the objects.
+"""
 
 
 class CrdController:

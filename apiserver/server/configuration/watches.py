@@ -24,9 +24,16 @@ from kvcluster.process.tasks import cancel_tasks
 log = logging.getLogger(__name__)
 
 RETRY_S = 0.5
-"""The backoff between attempts to reach the store."""
+"""The backoff between attempts to reach the store.
+
+It is half of etcd's default election timeout, so little time is lost after a failover.
+"""
 PROPAGATION_TIMEOUT_S = 1.0
-"""The maximum time to wait for a write to take effect."""
+"""The maximum time to wait for a write to take effect.
+
+It is only reached if the store watch lags. Then the client gets its response before the change applies, as in
+Kubernetes.
+"""
 
 OnChange = Callable[[list[Object]], object]
 

@@ -19,7 +19,10 @@ from apiserver.server.admission import CallError
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session, tls_context
 
 MAX_RESPONSE_BYTES = 64 * 1024 * 1024
-"""The maximum response size. It is high because a conversion webhook responds with a whole list."""
+"""The maximum response size.
+
+It is high because a conversion webhook responds with a whole list. A larger response fails the call.
+"""
 _HEADERS = {
     "Accept": "application/json, */*",
     "Accept-Encoding": "identity",
@@ -38,7 +41,10 @@ _STATUSES = {
     504: "the server was unable to return a response in the time allotted, but may still be processing the request",
 }
 MAX_IDLE = 64
-"""The maximum number of idle connections in the pool."""
+"""The maximum number of idle connections in the pool.
+
+Beyond it, the oldest is closed, so only a burst of more concurrent calls pays for new TLS handshakes.
+"""
 
 
 class WebhookClient:

@@ -33,6 +33,7 @@ from apiserver.server.http import Request, authorization_request
 INJECTED = "injected fault"
 """The placeholder for the cause in Kubernetes' error messages."""
 RETRY_AFTER_S = 1
+"""The Retry-After of an injected 429: what kube-apiserver's max-in-flight filter sends."""
 
 
 def _forbidden(request: Request, catalog: Catalog) -> StatusError:

@@ -26,9 +26,16 @@ from apiserver.server.registry import Registry
 from kvcluster.timing.clock import Clock
 
 MAX_REQUESTS = 10_000
-"""The number of requests to keep before the oldest is dropped. Built-in components have a separate log of this size."""
+"""The number of requests to keep before the oldest is dropped.
+
+Built-in components have a separate log of this size. It is meant to hold all requests of one test, while a query, which
+reads the whole log, stays fast.
+"""
 MAX_CONTENT_BYTES = 32 * 1024 * 1024
-"""The total size of the bodies that are kept. Beyond it the oldest bodies are dropped."""
+"""The total size of the bodies that are kept.
+
+Beyond it the oldest bodies are dropped. It allows 3 KiB for each of MAX_REQUESTS.
+"""
 
 
 class LoggedRequest:

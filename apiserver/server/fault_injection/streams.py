@@ -12,7 +12,11 @@ from apiserver.server.storage import EncodedLines
 from kvcluster.timing.timers import TimerClock, TimerHandle
 
 MAX_HELD_BYTES = 64 * 1024 * 1024
-"""The limit on events held back for one watch. Beyond it the watch is terminated, as for a slow client."""
+"""The limit on events held back for one watch.
+
+Beyond it the watch is terminated, as for a slow client. It is 16 times WATCH_BUFFER_BYTES, because a test holds events
+on purpose.
+"""
 
 
 class CutBody:

@@ -58,7 +58,9 @@ from apiserver.server.http.requests import Request
 from apiserver.server.registry import WriteOptions
 
 MAX_MANAGER_BYTES = 128
+"""Upstream's FieldManagerMaxLength. A longer fieldManager is invalid."""
 MAX_QUOTED_CHARS = 10_000
+"""An error quotes this much of a patched object: all of a usual one, but not megabytes."""
 
 # Options --------------------------------------------------------------------------------------------------------------
 

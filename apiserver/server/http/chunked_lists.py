@@ -19,7 +19,10 @@ from apiserver.objects.meta import offload
 from apiserver.server.storage import EncodedLines, SharedChunks, Stored, end_of_chunk
 
 CHUNKED_LIST_BYTES = 1024 * 1024
-"""The size of the stored objects above which a list is sent in chunks."""
+"""The size of the stored objects above which a list is sent in chunks.
+
+A smaller list is cheaper as one write; a larger one would be copied whole for each reader, while other requests wait.
+"""
 
 Encode = Callable[[Sequence[Stored]], Awaitable[bytes]]
 

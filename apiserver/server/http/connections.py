@@ -32,10 +32,20 @@ from apiserver.server.http.responses import status_response
 from apiserver.server.http.timeouts import SWEEP_S
 
 MAX_LINE_BYTES = 256 * 1024
-"""The size limit of the request line and of each header. Selectors and tokens may be long."""
+"""The size limit of the request line and of each header.
+
+Selectors and tokens may be long. A request with a longer line is rejected. kube-apiserver allows 1 MiB for all of them
+together.
+"""
 FIRST_REQUEST_S = 32.0
+"""kube-apiserver's ReadHeaderTimeout. A new connection without a request is closed after it."""
 IDLE_TIMEOUT_S = 90.0
+"""kube-apiserver's IdleTimeout, which matches that of Go's clients. An idle connection is closed after it."""
 MAX_UNREAD_BYTES = 256 * 1024 * 1024
+"""The total of all write buffers: 64 watches at WATCH_BUFFER_BYTES.
+
+Beyond it, the connections with the largest buffers are closed.
+"""
 NEVER_S = 10 * 365 * 86400.0
 SHORTCUT_VERSIONS = ("3.10.", "3.11.", "3.12.", "3.13.", "3.14.")
 """The versions of aiohttp whose private attributes ShortcutConnection knows. Others serve the same responses more slowly."""

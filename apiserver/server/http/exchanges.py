@@ -32,13 +32,25 @@ from apiserver.server.storage import EncodedLines
 
 LINGER_S = 10.0
 LINGER_BYTES = 4 * 1024 * 1024
-"""The time and size limits for draining a rejected body."""
+"""The time and size limits for draining a rejected body.
+
+They let a client finish a body that is somewhat above the limit of 3 MiB, and so read its error. Beyond them, the
+connection is closed.
+"""
 CHUNK_BYTES = 1024 * 1024
-"""The chunk size for writing a large body."""
+"""The chunk size for writing a large body.
+
+The transport copies what the socket does not take, so this bounds the copy for a slow client.
+"""
 GZIP_BYTES = 128 * 1024
+"""Upstream's defaultGzipThresholdBytes. A smaller response is never compressed."""
 THREAD_BYTES = 512 * 1024
-"""The minimum body size for compressing in a thread."""
+"""The minimum body size for compressing in a thread.
+
+Below it, compression takes a few milliseconds, which is not worth the handover.
+"""
 MAX_AUDIT_ID = 64
+"""Upstream's maxAuditIDLength. A longer Audit-ID of a client is replaced by a generated one."""
 SERVER = "kvcluster"
 LAST_CHUNK = b"0\r\n\r\n"
 _REASONS = {status.value: status.phrase for status in HTTPStatus}

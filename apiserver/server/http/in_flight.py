@@ -37,9 +37,15 @@ READ_ONLY, MUTATING = "readOnly", "mutating"
 READ_ONLY_METHODS = ("GET", "HEAD")
 
 LEVEL_SEATS = 200
-"""Reserved seats of each priority level. Requests beyond them get status 429."""
+"""Reserved seats of each priority level.
+
+Requests beyond them get status 429. It equals the default of --max-mutating-requests-inflight.
+"""
 FLOW_SEATS = 25
-"""The number of seats of a level that one flow may take. Its further requests get status 429."""
+"""The number of seats of a level that one flow may take.
+
+Its further requests get status 429. It takes eight flows to fill a level, so one busy client cannot starve the others.
+"""
 
 _SYSTEM_AGENTS = ("kubelet", "kube-scheduler", "kube-controller-manager")
 _SYSTEM_USERS = ("system:kube-scheduler", "system:kube-controller-manager")

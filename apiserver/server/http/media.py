@@ -26,6 +26,7 @@ PARTIAL = "PartialObjectMetadata"
 PARTIAL_LIST = "PartialObjectMetadataList"
 AGGREGATED = "APIGroupDiscoveryList"
 MAX_ACCEPT_CHARS = 4096
+"""The rest of a longer Accept header is ignored. The headers of kubectl and client-go have a few hundred characters."""
 
 
 class ResponseFormat(NamedTuple):

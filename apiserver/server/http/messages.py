@@ -25,6 +25,7 @@ from apiserver.server.storage import EncodedLines
 LOG_TYPE = "text/plain"
 LOG_PROTOCOLS = ("", "binary.k8s.io", "base64.binary.k8s.io")
 CHUNK_BYTES = 32 * 1024
+"""The size of a WebSocket message: the buffer of Go's io.Copy, with which upstream sends. Longer data is split."""
 
 
 async def send_messages(incoming: web.BaseRequest, response: Response, offered: str) -> web.StreamResponse:

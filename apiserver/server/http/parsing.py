@@ -22,9 +22,14 @@ from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.http.media import MAX_ACCEPT_CHARS, accepts_gzip
 
 MAX_CACHED = 1024
-"""The number of parsed header blocks, of URLs, and of query strings that are cached."""
+"""The number of parsed header blocks, of URLs, and of query strings that are cached.
+
+A client repeats its headers, so this is about the number of clients that profit. A miss only costs the parsing.
+"""
 MAX_CACHED_BYTES = 4096
+"""Larger headers and URLs are not cached, so the keys of a cache take at most 4 MiB. A usual token fits."""
 MAX_PARAMETERS = 1000
+"""A query with more is rejected. No API needs as many, except for the arguments of an exec command."""
 _ALL_VALUES = {"command": "\0", "exclude": "\0", "ports": ","}
 """The repeatable query parameters, each with the separator that joins its values. Command arguments contain no NUL."""
 _JOINED = ("accept", "accept-encoding", "sec-websocket-protocol", "x-stream-protocol-version")
@@ -131,6 +136,10 @@ def _read_headers(raw: tuple[tuple[bytes, bytes], ...]) -> Headers:
 # Bodies ---------------------------------------------------------------------------------------------------------------
 
 MAX_UNFINISHED_BYTES = 64 * 1024 * 1024
+"""The total size of the bodies that are still arriving: 21 of the maximum size.
+
+Beyond it, the oldest of their connections are aborted.
+"""
 
 
 class BodyReader:

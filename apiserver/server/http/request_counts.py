@@ -15,11 +15,16 @@ from apiserver.server.http.requests import LONG_RUNNING_SUBRESOURCES, Request, R
 BUCKETS_S = (
     0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0, 45.0, 60.0,
 )  # fmt: skip
+"""The buckets of upstream's apiserver_request_duration_seconds."""
 METHODS = {"create": "POST", "update": "PUT", "deletecollection": "DELETE"}
 """Verbs that kube-apiserver counts under the name of the HTTP method."""
 _APPLY_PATCH = "application/apply-patch+yaml"
 MAX_SERIES = 20_000
-"""The cardinality limit, above which no series is added. Clients can define any number of custom resources."""
+"""The cardinality limit, above which no series is added.
+
+Clients can define any number of custom resources. It allows 20 combinations of verb, scope and subresource for each of
+1,000 resources.
+"""
 
 
 class Labels(NamedTuple):

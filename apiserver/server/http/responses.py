@@ -72,11 +72,20 @@ from kvcluster.errors import EtcdError, KvClusterError
 log = logging.getLogger(__name__)
 
 WATCH_BUFFER_BYTES = 4 * 1024 * 1024
-"""The size of the write buffer above which the connection of a watch or a log is closed."""
+"""The size of the write buffer above which the connection of a watch or a log is closed.
+
+It must exceed the largest event, which has an object of up to 3 MiB.
+"""
 YAML_FACTOR = 8
-"""The cost of encoding an object in YAML, relative to JSON."""
+"""The cost of encoding an object in YAML, relative to JSON.
+
+It is an estimate, and only decides from which size on a response is encoded in a thread.
+"""
 ENCODE_BATCH_SIZE = 200
-"""The number of objects of a list that are encoded in protobuf before other requests are served."""
+"""The number of objects of a list that are encoded in protobuf before other requests are served.
+
+A larger batch delays them longer; a smaller one needs more turns of the event loop.
+"""
 SHARED_CHUNK_BYTES, CHUNK_BYTES, SLOW_CHUNK_BYTES = 4 * CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES // 8
 """The chunk sizes of a long list: for stored JSON with shared chunks, for stored JSON, and for slower encodings."""
 META_VERSION, PARTIAL_MESSAGE = "meta.k8s.io/v1", "meta.v1.PartialObjectMetadata"
@@ -160,7 +169,9 @@ class Response(NamedTuple):
 
 MAX_WARNINGS_CHARS = 4096
 MAX_WARNING_CHARS = 256
-"""The length to which warnings are truncated if they exceed MAX_WARNINGS_CHARS in total. Clients reject long headers.
+"""The length to which warnings are truncated if they exceed MAX_WARNINGS_CHARS in total.
+
+Clients reject long headers. Both are upstream's: truncateAtTotalRunes and truncateItemRunes.
 """
 
 

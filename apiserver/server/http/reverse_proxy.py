@@ -26,9 +26,15 @@ from apiserver.server.upstreams import Upstream, open_session, upgrade
 Headers = Sequence[tuple[str, str]]
 
 QUIET_S = 0.05
-"""The idle time after which the client is considered to have caught up with the backend."""
+"""The idle time after which the client is considered to have caught up with the backend.
+
+Until then, the backend is read at the client's pace; afterwards, a client that falls behind is disconnected.
+"""
 MAX_BUFFERED_BYTES = 1024 * 1024
-"""The maximum size of a response that is buffered before it is sent."""
+"""The maximum size of a response that is buffered before it is sent.
+
+A larger one is streamed, so a proxied request holds little memory.
+"""
 _HOP_BY_HOP_HEADERS = frozenset((
     "connection", "keep-alive", "proxy-authenticate", "proxy-authorization", "proxy-connection", "te", "trailer",
     "transfer-encoding", "upgrade", "content-length", "expect", "host",

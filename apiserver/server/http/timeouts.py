@@ -13,6 +13,10 @@ import asyncio
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S
 
 SWEEP_S = 1.0
+"""The interval between checks of the deadlines.
+
+A request may exceed its timeout by this much, a sixtieth of the default.
+"""
 
 
 class RequestTimeout:

@@ -46,13 +46,27 @@ from apiserver.server.storage import (
 )
 
 MIN_TIMEOUT_S, MAX_TIMEOUT_S = 1800, 86_400
+"""The default of kube-apiserver's --min-request-timeout, and our cap on timeoutSeconds.
+
+A watch without a timeout lasts one to two times the former. Then the client starts another.
+"""
 BOOKMARK_S = 60.0
+"""The interval of upstream's bookmarks (defaultBookmarkFrequency)."""
 LAST_BOOKMARK_S = 2.0
-"""The time between the last bookmark and the timeout. The client's next watch resumes from that bookmark."""
+"""The time between the last bookmark and the timeout.
+
+The client's next watch resumes from that bookmark. The value is upstream's (cacheWatcher.nextBookmarkTime).
+"""
 INITIAL_LINES, INITIAL_BYTES = 100, 1024 * 1024
-"""The maximum number and size of the initial events in one chunk."""
+"""The maximum number and size of the initial events in one chunk.
+
+They bound how long other requests wait while a chunk is encoded; smaller chunks need more writes.
+"""
 MAX_QUEUED_BYTES, MAX_QUEUED_EVENTS = 16 * 1024 * 1024, 20_000
-"""The maximum bytes, or shared events, queued for an in-process caller. Beyond it, the watch is closed."""
+"""The maximum bytes, or shared events, queued for an in-process caller.
+
+Beyond it, the watch is closed. They hold one event for each pod of the largest cluster that we aim at (decision 0032).
+"""
 _random = Random()
 
 

@@ -31,6 +31,7 @@ from apiserver.server.registry.writes import Write
 from apiserver.server.storage import Stored
 
 MAX_ANNOTATIONS_BYTES = 256 * 1024
+"""Upstream's TotalAnnotationSizeLimitB. Beyond it, the last-applied annotation is dropped."""
 
 
 async def apply_object(

@@ -15,6 +15,7 @@ from apiserver.objects.meta import Object, deep_copy, encode, go_type
 
 GROUP = "apiextensions.k8s.io"
 TIMEOUT_S = 30.0
+"""Half of the request timeout, so that a client gets the error of a hanging webhook, not its own timeout."""
 _VERSIONS = ("v1", "v1beta1")
 _MUTABLE_METADATA = {
     "labels": (validate_labels, "metadata.labels"),

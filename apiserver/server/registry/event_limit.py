@@ -16,6 +16,10 @@ from kvcluster.errors import KvClusterError
 log = logging.getLogger(__name__)
 
 CHECK_S = 30.0
+"""The interval between checks.
+
+The limit can be exceeded by the Events of this long; a check of an idle cluster is wasted work.
+"""
 DELETE_BATCH_SIZE = 100
 """Number of deletions in a transaction; etcd allows 128."""
 

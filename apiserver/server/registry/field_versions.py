@@ -22,7 +22,10 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 MAX_CONVERSIONS = 200
-"""The maximum number of webhook calls in one run of the field manager. Beyond it, the run fails."""
+"""The maximum number of webhook calls in one run of the field manager.
+
+Beyond it, the run fails. The run starts again after each call, so the limit ends it if the results never suffice.
+"""
 
 
 class _WebhookNeededError(Exception):

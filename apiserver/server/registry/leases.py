@@ -12,7 +12,7 @@ from kvcluster.client import Client
 from kvcluster.timing.clock import Clock
 
 LEASE_REUSE_S = 60
-"""The time for which a lease is reused for objects with the same TTL, as in Kubernetes."""
+"""The default of kube-apiserver's --lease-reuse-duration-seconds. An object may outlive its TTL by this long."""
 
 
 class Leases:

@@ -42,7 +42,10 @@ _STATUS: FieldNode = {"f:status": {}}
 
 
 MAX_KEYS = 100_000
-"""The maximum number of keys for which `IdentityGenerator` counts created objects. Beyond it, all counts are reset."""
+"""The maximum number of keys for which `IdentityGenerator` counts created objects.
+
+Beyond it, all counts are reset. It is five times the pods of the largest cluster that we aim at (decision 0032).
+"""
 
 
 class IdentityGenerator:

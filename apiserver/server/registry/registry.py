@@ -86,9 +86,17 @@ from kvcluster.errors import RequestTooLargeError
 from kvcluster.timing.clock import Clock
 
 MAX_CONFLICTS = 100
+"""The attempts of a write before its client gets 409; upstream retries until the request times out.
+
+Each conflict means that another write has succeeded, so only an object under constant change exhausts them.
+"""
 NAME_ATTEMPTS = 8
+"""Upstream's maxNameGenerationCreateAttempts. If all generated names exist, the client gets 409."""
 MANY_LABELS = 1000
-"""The number of labels above which an object is validated in a thread, so that other requests do not wait."""
+"""The number of labels above which an object is validated in a thread, so that other requests do not wait.
+
+Each label is matched against regular expressions, and no real object has as many.
+"""
 
 
 FindCauses = Callable[[Object], list[Cause]]

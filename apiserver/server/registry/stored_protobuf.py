@@ -22,6 +22,7 @@ INTERNAL_KINDS = ("RangeAllocation",)
 """The kinds that kube-apiserver stores for itself, and does not serve."""
 PREFIX = b"/registry/"
 PAGE_KEYS = 1000
+"""The keys per read, so that a large store is not in memory twice. Smaller pages need more round trips."""
 
 
 def convert_stored(catalog: Catalog, value: bytes) -> bytes | None:

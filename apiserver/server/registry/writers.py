@@ -15,8 +15,13 @@ from typing import NamedTuple
 from kvcluster.timing.clock import Clock
 
 MAX_KEPT = 20_000
-"""The size of one generation of recorded writes. The current and the previous generation are kept."""
+"""The size of one generation of recorded writes.
+
+The current and the previous generation are kept. The history attributes older writes by their managedFields, which is
+less exact.
+"""
 MAX_WRITERS = 1000
+"""The distinct authors that share one record each. Further ones only take more memory."""
 
 
 class WriteAuthor(NamedTuple):

@@ -22,9 +22,15 @@ log = logging.getLogger(__name__)
 
 KEY = b"compact_rev_key"
 MAX_GROWTH_BYTES = 256 * 1024 * 1024
-"""The growth of the store that triggers an early compaction."""
+"""The growth of the store that triggers an early compaction.
+
+It is an eighth of etcd's default quota. A lower value would expire resourceVersions and continue tokens sooner.
+"""
 CHECKS = 20
-"""The number of times that the size of the store is read per interval."""
+"""The number of times that the size of the store is read per interval.
+
+With the default interval of five minutes, growth is noticed within 15 s.
+"""
 
 
 async def compact_once(kv: Client, version: int, revision: int) -> tuple[int, int]:

@@ -16,7 +16,11 @@ MAX_INTERNED_BYTES = 400
 """The maximum encoded size of an interned subtree. Larger ones are rarely equal, so only their children are compared.
 """
 MAX_INTERNED = 20_000
-"""The maximum number of interned subtrees, and of strings. Beyond it the table is cleared."""
+"""The maximum number of interned subtrees, and of strings.
+
+Beyond it the table is cleared. That only ends the sharing with earlier objects. The keys of a full table take at most 8
+MB.
+"""
 
 _subtrees: dict[bytes, Any] = {}
 _strings: dict[str, str] = {}

@@ -44,10 +44,14 @@ from kvcluster.timing.clock import backoff_s
 T = TypeVar("T")
 
 PAGE_KEYS = 1000
-"""The batch size for reading a page with a selector, so that a short page does not read a whole long list."""
+"""The batch size for reading a page with a selector, so that a short page does not read a whole long list.
+
+It is twice the page size of kubectl and client-go; a rare match needs several batches.
+"""
 RETRY_FOR_S = 15.0
 """The retry deadline: three leader elections with etcd's default timeouts. A request times out after a minute."""
 MIN_BACKOFF_S, MAX_BACKOFF_S = 0.02, 0.5
+"""The first retry is quick, for a lost connection; later ones come twice in etcd's default election timeout."""
 
 UNCERTAIN_ERRORS = (
     TimeoutError,

@@ -17,7 +17,11 @@ from apiserver.errors import StatusError, bad_request
 from apiserver.server.storage.stored import Stored
 
 MAX_SHARED_BYTES = 32 * 1024 * 1024
-"""The maximum size of the encoded chunks that are cached for one list. Further chunks are encoded for each reader."""
+"""The maximum size of the encoded chunks that are cached for one list.
+
+Further chunks are encoded for each reader. The cache is a second copy of the objects, so this is what sharing may cost
+in memory.
+"""
 _size_bytes = attrgetter("size_bytes")
 
 

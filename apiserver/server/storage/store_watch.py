@@ -34,13 +34,25 @@ log = logging.getLogger(__name__)
 
 PREFIX = b"/registry/"
 RETRY_S = 0.5
+"""The backoff if the watch cannot be opened: half of etcd's default election timeout. Reads wait meanwhile."""
 PROGRESS_DELAY_S = 0.01
-"""The delay before the first progress notification is requested. Most changes arrive sooner."""
+"""The delay before the first progress notification is requested.
+
+Most changes arrive sooner. A read after a write outside /registry/ takes this much longer (decision 0017).
+"""
 PROGRESS_INTERVAL_S = 0.1
+"""Upstream's progressRequestPeriod. Without exact progress notifications, a read goes to the store after it."""
 PLAIN_BYTES = 16 * 1024 * 1024
-"""The total size of the newest objects, which stay uncompressed. Reading a compressed object takes up to 50 µs more."""
+"""The total size of the newest objects, which stay uncompressed.
+
+Reading a compressed object takes up to 50 µs more. A small cluster therefore never pays for compression (decision
+0032).
+"""
 YIELD_EVERY = 100
-"""One in this many reads queries the store even when that is unnecessary, so that the reader yields to other tasks."""
+"""One in this many reads queries the store even when that is unnecessary, so that the reader yields to other tasks.
+
+A lower value costs more queries; with a higher one, a loop of reads starves other tasks for longer.
+"""
 _PROBE = b"/registry/revision"
 
 

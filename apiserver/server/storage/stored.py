@@ -60,7 +60,7 @@ MAX_DECODED, MAX_DECODED_BYTES = 20_000, 64 * 1024 * 1024
 """The limits on the number and stored size of objects that stay decoded (`obj`), in all caches together.
 
 Decoded objects take five times as much memory. Those that informers share do not count, because the informers keep them
-in memory anyway.
+in memory anyway. Beyond the limits, the oldest are decoded again when they are read.
 """
 MAX_RECENT, MAX_RECENT_BYTES = 5_000, 2 * 1024 * 1024
 """The same limits for objects that informers share.

@@ -58,15 +58,31 @@ from kvcluster.errors import CompactedError
 from kvcluster.process.tasks import cancel_tasks
 
 WAIT_S = 3.0
-"""The timeout of a read for a revision that the store has not reached."""
+"""The timeout of a read for a revision that the store has not reached.
+
+It is upstream's blockTimeout; then the client gets 504.
+"""
 MAX_WRITTEN = 1000
-"""Maximum number of decoded objects that wait for the store watch after a write; after that, all are dropped."""
+"""Maximum number of decoded objects that wait for the store watch after a write; after that, all are dropped.
+
+It is five times the default limit on writes in flight. A dropped object is only decoded again.
+"""
 MAX_PAGES = 8
-"""Maximum number of complete lists that are kept; after that, all are dropped."""
+"""Maximum number of complete lists that are kept; after that, all are dropped.
+
+There is one for each namespace that was listed since the last change, and building it again only walks the keys.
+"""
 LIST_KEYS = 10_000
-"""The batch size for listing. One response with 100,000 objects would block the event loop."""
+"""The batch size for listing.
+
+One response with 100,000 objects would block the event loop. The value is upstream's storageWatchListPageSize.
+"""
 SELECT_BYTES = 4 * 1024 * 1024
-"""The size of the objects that are filtered before yielding to the event loop. A selector may decode them."""
+"""The size of the objects that are filtered before yielding to the event loop.
+
+A selector may decode them. It bounds how long other requests wait; a smaller value makes a long list wait for them more
+often.
+"""
 
 
 class PageRequest(NamedTuple):

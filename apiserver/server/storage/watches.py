@@ -36,7 +36,11 @@ DELETED = "DELETED"
 BOOKMARK = "BOOKMARK"
 
 BATCH_DELAY_S, MIN_BATCH_DELAY_S, MAX_BATCH_DELAY_S = 0.0005, 0.01, 0.05
-"""A group's batching delay per watch, and its limits. A delay below the minimum (under 20 watches) is skipped."""
+"""A group's batching delay per watch, and its limits.
+
+A delay below the minimum (under 20 watches) is skipped. The delay grows with the socket writes that a batch saves. The
+maximum, reached at 100 watches, is the latency that this may add to an event.
+"""
 
 Accepts = Callable[[Stored], bool]
 """A predicate that selects objects."""

@@ -36,8 +36,11 @@ from apiserver.server.registry import (
 from apiserver.server.subresources.shared import created_response, set_condition_true
 
 MAX_DISRUPTED_PODS = 2000
+"""Upstream's MaxDisruptedPodSize. With more unconfirmed evictions, further ones are forbidden."""
 EVICTION_RETRIES = 20
+"""The steps of upstream's EvictionsRetry. After them, the client gets the conflict."""
 RETRY_AFTER_S = 10
+"""Upstream's Retry-After for a PDB whose status is stale."""
 
 _REJECTED = "Cannot evict pod as it would violate the pod's disruption budget."
 

@@ -37,7 +37,9 @@ HOST = "http://kubelet"
 """The base URL of a kubelet. The host name is never resolved."""
 KUBELET_PORT = 10250
 CONNECT_S = 5.0
+"""The timeout for reaching a kubelet. It allows for two lost SYNs (1 s + 2 s); then the request fails."""
 MAX_REJECTION_BYTES = 64 * 1024
+"""The rest of a kubelet's error message is not read. Such a message is one line."""
 
 
 def choose_container(pod: Object, requested: str) -> str:

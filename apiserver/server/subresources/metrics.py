@@ -30,6 +30,7 @@ from apiserver.server.subresources.kubelets import Kubelets
 from apiserver.server.upstreams import Upstream
 
 TIMEOUT_S = 5.0
+"""A slower kubelet is left out of the metrics. Every `kubectl top` waits this long while one hangs."""
 WINDOW = "1s"
 
 

@@ -33,9 +33,14 @@ if TYPE_CHECKING:
 P = TypeVar("P", bound=asyncio.BaseProtocol)
 
 CONNECT_S = 5.0
+"""It allows for two lost SYNs (1 s + 2 s), and leaves half of a webhook's default timeout. Then the request fails."""
 MAX_HEAD_BYTES = 64 * 1024
+"""The limit on a response's headers, as for lines in asyncio's streams. Beyond it, the connection counts as broken."""
 MAX_REJECTION_BYTES = 1024 * 1024
-"""The maximum body size that is read from a response that rejects an upgrade."""
+"""The maximum body size that is read from a response that rejects an upgrade.
+
+It is usually a short Status; the rest is dropped.
+"""
 _EXPIRED, _HOSTNAME_MISMATCH = (9, 10), 62  # X509_V_ERR_… of OpenSSL
 _NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
 

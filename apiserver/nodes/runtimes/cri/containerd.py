@@ -33,7 +33,12 @@ log = logging.getLogger(__name__)
 
 PAUSE_IMAGE = "localhost/pause:1"
 START_S = 20.0
+"""If containerd has not responded by then, the start fails with its last log line.
+
+It allows for a busy host, and is how long a user waits for that error.
+"""
 RESTART_S = 1.0
+"""The delay before containerd is started again. It only prevents a hot loop; the containers are unmanaged meanwhile."""
 
 _MOUNTS = """
 set -e

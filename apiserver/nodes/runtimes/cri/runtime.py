@@ -45,11 +45,22 @@ from kvcluster.errors import KvClusterError
 from kvcluster.process.private_dir import remove_dir
 
 POLL_S = 1.0
-"""The polling interval if the runtime sends no events."""
+"""The polling interval if the runtime sends no events.
+
+It is the relist period of the kubelet's PLEG; an exit is noticed this much later.
+"""
 POLL_WITH_EVENTS_S = 10.0
-"""The polling interval if the runtime sends events. Polling catches events that are lost during a runtime restart."""
+"""The polling interval if the runtime sends events.
+
+Polling catches events that are lost during a runtime restart. It equals RELIST_S of the kubelet, which could not see
+them any sooner.
+"""
 DELAYS_AFTER_EVENT_S = (0.02, 0.1, 0.5, 2.0)
-"""The delays of the polls after an event. containerd sends an event shortly before its lists show the change."""
+"""The delays of the polls after an event.
+
+containerd sends an event shortly before its lists show the change. They grow, so that a quick change is seen at once. A
+later one waits for the next regular poll.
+"""
 
 _EVENTS = 'topic~="/tasks/(start|exit|oom)"'
 _Response = TypeVar("_Response")

@@ -23,8 +23,12 @@ from apiserver.protocols.spdy import Opened, Received, SpdyConnection, SpdyError
 REMOTE_COMMAND_PROTOCOL, PORT_FORWARD_PROTOCOL = "v4.channel.k8s.io", "portforward.k8s.io"
 """The subprotocols on top of SPDY."""
 CHUNK_BYTES = 64 * 1024
+"""The size of a frame or a read: the capacity of a Linux pipe, from which the data comes. Longer data is split."""
 DETACH_S = 1.0
-"""How long to wait for the runtime to forward the remaining stdin when an `attach` is closed."""
+"""How long to wait for the runtime to forward the remaining stdin when an `attach` is closed.
+
+After it, the connection is closed, and what remains is lost.
+"""
 
 
 class SpdyClientSession(asyncio.Protocol):

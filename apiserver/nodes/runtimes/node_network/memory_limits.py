@@ -13,7 +13,11 @@ from apiserver.nodes.runtimes.node_network.bare_node import BareNode
 from apiserver.nodes.runtimes.node_network.namespace import NodeNamespace
 
 CHECK_S = 1.0
-"""The polling interval. A container can exceed its limit for this long."""
+"""The polling interval.
+
+A container can exceed its limit for this long. Each poll reads /proc for all processes, which speaks against a shorter
+one.
+"""
 
 
 class _Limit(NamedTuple):

@@ -39,7 +39,11 @@ POD_CIDR = IPv4Network("10.244.0.0/16")
 NODE_RANGE = IPv4Network("10.244.255.0/24")
 """The range for node addresses, at the end of the pod CIDR. All nodes share one network."""
 MAX_REQUESTS = 32
-"""The maximum number of concurrent requests to the init process. Additional ones are queued in this process."""
+"""The maximum number of concurrent requests to the init process.
+
+Additional ones are queued in this process. The init process serves one at a time, so more would only fill the socket's
+buffer.
+"""
 CODE_DIR = str(Path(__file__).resolve().parents[4])
 _IMPORT_PREFIX = f"import os, sys; sys.path.append({CODE_DIR!r}); from apiserver.nodes.runtimes.sandbox."
 _INIT_SCRIPT = _IMPORT_PREFIX + "node_init import main; main()"

@@ -14,7 +14,7 @@ import os
 import time
 
 MAX_ENTRY_BYTES = 16384
-"""The maximum size of a log entry. Longer lines are split."""
+"""The maximum size of a log entry. Longer lines are split. It is containerd's default max_container_log_line_size."""
 
 
 class ContainerLog:

@@ -49,7 +49,10 @@ from kvcluster.timing.clock import Clock, SystemClock
 _PAUSE_COMMAND = ["sh", "-c", "trap '' CHLD; exec sleep infinity"]
 """The command of PID 1 in pods with a shared PID namespace. It ignores SIGCHLD, so that no zombies remain."""
 LAST_OUTPUT_S = 2.0
-"""How long to wait for the remaining output after a container with a shared PID namespace has exited."""
+"""How long to wait for the remaining output after a container with a shared PID namespace has exited.
+
+Its children may keep the pipes open forever, so the exit is reported after this time.
+"""
 
 
 @dataclass(slots=True)

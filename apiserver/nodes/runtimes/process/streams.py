@@ -18,6 +18,7 @@ _END_OF_INPUT = b"\x04"
 """Ctrl-D, which means EOF on a terminal."""
 
 _WRITE_BYTES = 65536
+"""The capacity of a Linux pipe. A larger write would only copy bytes that the pipe cannot take."""
 
 
 class Output(asyncio.Protocol):

@@ -41,6 +41,7 @@ from apiserver.nodes.runtimes.sandbox.usage import read_layer_bytes, read_privat
 BRIDGE = "pods0"
 MAX_MESSAGE_BYTES = 65536
 MAX_DESCRIPTORS = 8
+"""The buffer sizes for one request. A longer request is rejected with EMSGSIZE, so large data is passed as a file."""
 _POD_NAMESPACES = {"net": kernel.CLONE_NEWNET, "uts": kernel.CLONE_NEWUTS, "ipc": kernel.CLONE_NEWIPC}
 
 

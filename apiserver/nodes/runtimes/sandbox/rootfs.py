@@ -42,7 +42,10 @@ _SYSTEM = (
 All other mounts become symlinks, because an overlay would keep a file system in use when the host unmounts it.
 """
 _DEPTH = 4
-"""Directories with mounts become symlinks at this depth or deeper."""
+"""Directories with mounts become symlinks at this depth or deeper.
+
+Each level adds overlays, and so time, to the start of every container.
+"""
 _MAX_ENTRIES = 200
 """In a directory with mounts and this many entries, all entries become symlinks, because each overlay takes 0.1 ms."""
 

@@ -19,7 +19,10 @@ from apiserver.objects.meta.cel import DYN, LIST, MAP, CelType, CompileError, St
 from apiserver.objects.meta.structural import Schema
 
 MAX_TYPES = 10
-"""The maximum number of kinds that a policy is checked against."""
+"""The maximum number of kinds that a policy is checked against.
+
+It is upstream's maxTypesToCheck; further kinds get no warnings.
+"""
 
 Kind = tuple[str, Type | Object]
 """The name of a kind, with its built-in type or the openAPIV3Schema of its CRD."""

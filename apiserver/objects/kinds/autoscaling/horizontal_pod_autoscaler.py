@@ -41,6 +41,7 @@ _RESOURCE_SOURCES = ("containerResource", "resource")
 _MAX_PERIOD_S = 1800
 _MAX_WINDOW_S = 3600
 _SHOWN_METRICS = 2
+"""The metrics in the column TARGETS, as in upstream's printers. Further ones are counted."""
 
 
 def cpu_metric(percent: int | None = None) -> Object:

@@ -57,6 +57,7 @@ _NO_BUDGET = "failed due to running out of cost budget, no further validation ru
 _TOO_EXPENSIVE = "no further validation rules will be run due to call cost exceeds limit for"
 _NO_TYPE = "rule compiler initialization error: failed to convert to declType for CEL validation rules"
 MAX_MESSAGE_BYTES = 5_120
+"""Upstream's MaxEvaluatedMessageExpressionSizeBytes. The static message replaces a longer one."""
 QUICK_COST = 10_000
 """The CEL cost that takes a few milliseconds to evaluate. Rules that cost more are evaluated in a thread."""
 

@@ -62,7 +62,10 @@ from apiserver.objects.meta.structural import (
 _STATUS_VERBS = ("get", "patch", "update")
 _INT32_MAX = 2**31 - 1
 LIGHT_PATTERN = 32
-"""Matching a regular expression of this many instructions takes as long as decoding JSON of the same length."""
+"""Matching a regular expression of this many instructions takes as long as decoding JSON of the same length.
+
+It is an estimate, and only decides from which size on an object is validated in a thread.
+"""
 # As in Kubernetes, CEL rules are not evaluated if there are errors of these types.
 _BLOCKING = (
     "FieldValueNotSupported",

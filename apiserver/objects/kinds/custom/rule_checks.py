@@ -24,11 +24,14 @@ from apiserver.objects.meta import Object, at, child, forbidden, internal, inval
 from apiserver.objects.meta.structural import Schema
 
 MAX_COST = 10_000_000
-"""The cost limit of one rule, summed over all values in one object to which the rule can apply."""
+"""The cost limit of one rule, summed over all values in one object to which the rule can apply.
+
+It is upstream's StaticEstimatedCostLimit; a CRD with a costlier rule is invalid.
+"""
 MAX_SCHEMA_COST = 100_000_000
-"""The cost limit of all rules of a schema."""
+"""The cost limit of all rules of a schema: upstream's StaticEstimatedCRDCostLimit."""
 _MAX_REPORTED = 4
-"""How many of the most expensive rules are reported when the total cost exceeds the limit."""
+"""How many of the most expensive rules are reported when the total cost exceeds the limit, as upstream."""
 
 _ADVICE = (
     "try simplifying the rule, or adding maxItems, maxProperties, and maxLength where arrays, maps, and strings are "

@@ -26,7 +26,11 @@ from apiserver.objects.placement import MAX_SELECTOR_COST, device_selector
 MAX_SELECTORS = 32
 MAX_SELECTOR_BYTES = 10 * 1024
 MAX_SELECTORS_CHARS = 128 * 1024
-"""Limit for all selectors of an object together. Kubernetes has no such limit, but compiles faster."""
+"""Limit for all selectors of an object together.
+
+Kubernetes has no such limit, but compiles faster. It allows twelve selectors of the maximum length; an object with more
+is invalid.
+"""
 COMPILE_WEIGHT = 100
 """The time to compile a selector, relative to decoding JSON of the same length. See `Resource.validation_cost`."""
 MAX_CONFIGURATIONS = 32

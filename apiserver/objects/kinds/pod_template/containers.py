@@ -413,7 +413,10 @@ def _validate_devices(container: Object, path: str, volumes: Mapping[str, Object
 # Warnings -------------------------------------------------------------------------------------------------------------
 
 _MAX_COMPARED = 10
-"""The maximum number of earlier ports to compare a port with. Without it, a pod could have millions of pairs."""
+"""The maximum number of earlier ports to compare a port with.
+
+Without it, a pod could have millions of pairs. Only warnings about further duplicates of the same port are lost.
+"""
 
 
 def warnings_for_containers(spec: Object, path: str) -> list[str]:

@@ -22,8 +22,9 @@ UNBOUNDED = 2**64 - 1
 """The largest cost and size. Upstream's arithmetic saturates at this value."""
 
 MAX_FORMAT_PATTERN = 128
-"""The length of the longest regular expression of a named format."""
+"""The length of the longest regular expression of a named format: upstream's MaxNameFormatRegexSize."""
 MAX_FORMAT_NAME = 64
+"""Upstream's MaxFormatSize."""
 
 
 class Size(NamedTuple):

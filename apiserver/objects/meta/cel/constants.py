@@ -19,6 +19,7 @@ from apiserver.objects.meta.structural.patterns import compile_pattern
 _CONVERSIONS = frozenset(("bool", "bytes", "double", "duration", "dyn", "int", "string", "timestamp", "type", "uint"))
 _SEARCHES = ("matches", "find", "findAll")
 _BUDGET = 10**9
+"""In effect no limit: folding converts one constant, whose size the length of the expression bounds."""
 
 
 def fold_constants(node: Expr, variables: Collection[str]) -> None:

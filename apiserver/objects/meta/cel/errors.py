@@ -12,9 +12,9 @@ Problem = tuple[int, str]
 """The position and the message of a compile error."""
 
 MAX_ERRORS = 100
-"""The maximum number of errors that are reported for one expression."""
+"""The maximum number of errors that are reported for one expression. As in cel-go, further ones are counted."""
 MAX_SNIPPET = 16_384
-"""The length of the longest line that an error shows."""
+"""The length of the longest line that an error shows. As in cel-go, a longer line is left out."""
 
 
 class CompileError(ValueError):

@@ -38,6 +38,7 @@ from apiserver.objects.meta.structural.patterns import compile_pattern
 LIST_COST = 10
 MAP_COST = 30
 STRUCT_COST = 40
+"""The base costs of literals: cel-go's ListCreateBaseCost, MapCreateBaseCost and StructCreateBaseCost."""
 
 MAX_INDENTATION, MAX_NESTED_NODES, MAX_LINES = 12, 40, 500
 """Beyond these limits, a node becomes a separate function.

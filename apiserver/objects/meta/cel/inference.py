@@ -10,7 +10,11 @@ from collections.abc import Sequence
 from apiserver.objects.meta.cel.types import ANY, DYN, LIST, MAP, NULL, TYPE, CelType
 
 MAX_STEPS = 2_000
-"""The step limit for one operation on types. A type can double in size with each macro, as in `map(x, {x: x})`."""
+"""The step limit for one operation on types.
+
+A type can double in size with each macro, as in `map(x, {x: x})`. Beyond it, the expression is rejected. A type that a
+person writes takes tens of steps.
+"""
 
 ERROR = CelType("!error!")
 """The type of an invalid expression."""

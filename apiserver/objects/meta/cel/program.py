@@ -28,7 +28,8 @@ WORK_FACTOR = 10
 MAX_WORK = 20_000_000
 """Work that Kubernetes does not count is limited to WORK_FACTOR times the cost budget, and to MAX_WORK.
 
-An expression that exceeds this limit is cancelled like one that exceeds its cost limit.
+An expression that exceeds this limit is cancelled like one that exceeds its cost limit. The factor leaves room for
+expressions that Kubernetes accepts; the cap bounds how long one object can occupy a thread.
 """
 
 

@@ -119,7 +119,7 @@ _NUMBERS = (int, float, Uint)
 KEY_TYPES = frozenset((*_NUMBERS, bool, str))
 _SCALARS = frozenset((*_NUMBERS, bool, str, bytes, type(None), Timestamp, Duration))
 CHARACTER = 0.1
-"""The cost of reading one character. Most other operations cost 1."""
+"""The cost of reading one character: cel-go's StringTraversalCostFactor. Most other operations cost 1."""
 
 
 def integer_bounds(kind: type) -> tuple[int, int]:

@@ -23,7 +23,9 @@ from itertools import islice
 from typing import Any
 
 MAX_PATH = 2_000
+"""A longer path is invalid. Kubernetes has no such limit; the paths of real printer columns fit on one line."""
 MAX_FOUND = 10_000
+"""Further matches of a step are dropped, because each wildcard multiplies them. A cell shows only the first."""
 
 Step = Callable[[Any], Iterator[Any]]
 _FIELD = re.compile(r"(?:[^\s.,\[\]$@{}\\]|\\.?)*+")

@@ -13,7 +13,10 @@ from functools import cache
 from apiserver.objects.meta.addresses import parse_ip
 
 MAX_COMMENT_DEPTH = 8
-"""An address with more deeply nested comments is invalid."""
+"""An address with more deeply nested comments is invalid.
+
+Go has no limit, but a regular expression needs one, and grows with it.
+"""
 
 
 @cache

@@ -23,6 +23,7 @@ _FLOAT32_OVERFLOW = 2**128 - 2**103
 """The lowest number that is rounded to infinity as a float32."""
 _MAX_EXACT = 2**53 - 1
 _TOLERANCE = 1e-9
+"""The relative distance within which a float counts as an integer, as in go-openapi's IsFloat64AJSONInteger."""
 
 
 def to_int64(value: float) -> int:

@@ -13,11 +13,21 @@ from functools import lru_cache
 from typing import Any
 
 MAX_PATTERN = 20_000
-"""Maximum length of a pattern, in characters."""
+"""Maximum length of a pattern, in characters.
+
+A longer one is rejected as too large, which bounds the time and memory for compiling it.
+"""
 MAX_CACHED_PATTERNS = 128
-"""The number of compiled patterns that are cached. The least recently used one is evicted."""
+"""The number of compiled patterns that are cached.
+
+The least recently used one is evicted. Each may hold megabytes of RE2's state, which speaks against more.
+"""
 MAX_CACHED_MATCHES, MAX_CACHED_CHARS = 4096, 128
-"""The number and length of strings whose results `has_match` caches. The least recently used result is evicted."""
+"""The number and length of strings whose results `has_match` caches.
+
+The least recently used result is evicted. Short strings, such as names, recur; together the limits bound the keys to
+512 KiB.
+"""
 
 # Go's message for each error of RE2.
 _GO_MESSAGES = {

@@ -39,7 +39,11 @@ from apiserver.objects.meta.structural.schema import MAP, SET, Schema
 Screen = Callable[[Any], bool]
 
 MAX_INLINED = 32
-"""The maximum number of properties that are checked inline. The rest are found by iterating over the value's fields."""
+"""The maximum number of properties that are checked inline.
+
+The rest are found by iterating over the value's fields. An inline check costs a lookup even if the field is absent, and
+the generated code grows with it.
+"""
 
 _GLOBALS = {"has_distinct_items": has_distinct_items, "has_match": has_match}
 """The names that generated code can use."""

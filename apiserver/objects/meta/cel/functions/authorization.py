@@ -10,7 +10,7 @@ from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.names import check_dns1123_label, check_dns1123_subdomain
 
 CHECK_COST = 350_000
-"""The cost of one authorization check. Two checks fit within the cost limit of an expression."""
+"""The cost of one authorization check, as upstream. Two checks fit within the cost limit of an expression."""
 
 
 class CheckResult(NamedTuple):

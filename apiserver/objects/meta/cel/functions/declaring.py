@@ -22,7 +22,10 @@ from apiserver.objects.meta.cel.values import CHARACTER, class_type
 _SIGNATURE = re.compile(r"(?:<(?P<target>.+?)>\.)?(?P<name>[^ (]+)\((?P<parameters>.*)\) (?P<result>[^ ].*)")
 
 PATTERN = 0.25
-"""The cost of each character of a regular expression. It is multiplied by the cost of reading the string."""
+"""The cost of each character of a regular expression.
+
+It is multiplied by the cost of reading the string. The value is cel-go's RegexStringLengthCostFactor.
+"""
 
 
 class Overload(NamedTuple):

@@ -20,6 +20,7 @@ from apiserver.objects.meta.cel.values import CHARACTER, Duration, Evaluation, T
 from apiserver.objects.meta.codec import go_quote
 
 DEFAULT_PRECISION = 6
+"""The digits of %f and %e without a precision, as in cel-go."""
 
 _CLAUSE = re.compile(r"%(?:\.([0-9]*+))?(.?)", re.DOTALL)
 _SUPERSCRIPTS = str.maketrans("-0123456789", "⁻⁰¹²³⁴⁵⁶⁷⁸⁹", "+")

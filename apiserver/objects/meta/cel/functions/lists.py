@@ -27,7 +27,7 @@ from apiserver.objects.meta.cel.values import (
 )
 
 NEW_LIST_COST = 11
-"""The cost of a call that creates a list, without its items."""
+"""The cost of a call that creates a list, without its items: 1 for the call, and cel-go's ListCreateBaseCost."""
 
 _NUMBERS = {"int": int, "uint": Uint, "double": float}
 _SUMMABLE = {**_NUMBERS, "duration": Duration}

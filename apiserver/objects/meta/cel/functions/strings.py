@@ -26,7 +26,10 @@ REMAINDER_WORK = CHARACTER / 30
 """The work (see `Evaluation.work`) per character after a match of `findAll`, which the next search may read."""
 
 CACHED_PATTERNS = 32
-"""The number of different patterns that one evaluation can use without being charged for compiling them."""
+"""The number of different patterns that one evaluation can use without being charged for compiling them.
+
+It is a quarter of MAX_CACHED_PATTERNS, so they stay compiled; more could evict each other in a loop.
+"""
 
 _LOWER = {code: code + 32 for code in range(ord("A"), ord("Z") + 1)}
 _UPPER = {code: code - 32 for code in range(ord("a"), ord("z") + 1)}

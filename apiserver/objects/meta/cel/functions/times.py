@@ -19,6 +19,7 @@ from apiserver.objects.meta.times import UNITS_NS
 ZONE_WORK = 2_000
 """The work (see `Evaluation.work`) of loading an uncached time zone from disk."""
 CACHED_ZONES = 64
+"""More zones than a rule is likely to name. An evicted one is loaded again, at ZONE_WORK."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _RFC3339 = re.compile(

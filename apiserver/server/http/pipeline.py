@@ -126,6 +126,7 @@ class Pipeline:
         Returns None if the request would have to wait, or the response is an error or larger than `max_bytes`. Then
         `handle` must serve a fresh copy of the request.
         """
+        # Both must see every request, and both are asynchronous.
         if self.interceptor is not None or self.auditor is not None or wants_pretty(request):
             return None
         started_s = perf_counter()
@@ -136,6 +137,7 @@ class Pipeline:
             if route is None or route[0] is not OBJECT_HANDLERS["get"]:
                 return None
             _, target, counts = route
+            # A deprecated resource needs a warning, which only `_dispatch` adds.
             response = None if target.resource.deprecation else find_object(self.registry, request, target)
         except Exception:  # `handle` will produce the error response
             return None
@@ -152,6 +154,8 @@ class Pipeline:
         try:
             if len(request.body) > MAX_BODY_BYTES:
                 raise too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}")
+            # This comes first: the seat depends on the user, and a denied client must not use one or have its body
+            # read.
             await authenticate_and_authorize(request, self._auth)
             seat = self.in_flight.try_acquire_seat(request)
             if seat is not None and request.unread is not None and request.method not in READ_ONLY_METHODS:
@@ -162,6 +166,7 @@ class Pipeline:
             return error_response(error, request.headers.get("accept", ""))
         if seat is None:
             return too_many_requests()
+        # A read can be cancelled at any point, so it needs no task of its own.
         if request.method in READ_ONLY_METHODS:
             return await self._dispatch(request, seat)
         return await self._await_write(request, seat)
@@ -177,12 +182,14 @@ class Pipeline:
         try:
             return await result  # works like asyncio.shield, at half the cost
         except asyncio.CancelledError:
+            # The response may have arrived just before the cancellation. Nobody else would release its stream.
             if not result.cancelled():
                 result.result().close()
             raise
 
     async def _write(self, request: Request, seat: Seat, result: asyncio.Future[Response]) -> None:
         agent, manager = request.headers.get("user-agent", ""), request.query.get("fieldManager", "")
+        # This is a context variable, so it is set in the write's own task and ends with it.
         set_write_author(request.user.name, agent, manager, request.info.subresource)
         try:
             response = await self._dispatch(request, seat)
@@ -209,6 +216,7 @@ class Pipeline:
             route = self._route(request)
             if route is None:
                 serve = self._serve_non_resource
+                # The extension comes first, because it adds the groups of other servers to our discovery documents.
                 response = await self._extension(request, serve) or await serve(request)
             else:
                 handler, target, counts = route
@@ -223,6 +231,7 @@ class Pipeline:
             warnings = dict.fromkeys(request.warnings)  # a retried write adds its warnings again
             response = response._replace(warnings=tuple(warnings))
         if counts is not None:
+            # As upstream, a watch is counted without a duration, which would distort the histogram.
             is_stream = request.info.is_long_running and response.stream is not None
             counts.record(response.status, None if is_stream else perf_counter() - started_s)
         return response
@@ -237,6 +246,7 @@ class Pipeline:
             self._routed, self._routes = catalog, {}
         verb, group, version, plural, namespace, name, subresource, _, extra = info
         key = (verb, group, version, plural, subresource, bool(name), bool(namespace), bool(extra))
+        # Only valid routes are cached, and without names, so clients cannot make the table grow.
         route = self._routes.get(key)
         if route is None:
             if not version or not catalog.serves(group, version):

@@ -181,6 +181,7 @@ class Registry(ServedResources):
         self, resource: Resource, namespace: str, obj: Object, options: WriteOptions = WriteOptions()
     ) -> Stored:
         """Creates an object, mutating the decoded body `obj`. Raises AlreadyExists, Invalid, Forbidden or BadRequest."""
+        # An update or apply of a missing object ends here, and was only authorized for its own verb.
         if options.may_create is not None:
             options.may_create()
         metadata = obj["metadata"]
@@ -193,6 +194,7 @@ class Registry(ServedResources):
         base = metadata.get("generateName")
         is_generated = bool(base) and not metadata.get("name")
         for _ in range(NAME_ATTEMPTS if is_generated else 1):
+            # An attempt changes the object, and the next one must start from what the client sent.
             candidate = deep_copy(obj) if is_generated else obj
             if is_generated:
                 candidate["metadata"]["name"] = self.identities.generate_name(resource, namespace, base)
@@ -214,6 +216,7 @@ class Registry(ServedResources):
         fill_system_fields(resource, obj, namespace, self.identities.uid(served, namespace, name), now)
         resource.defaults(obj)
         if options.tracks_fields:
+            # Before admission, so that the client does not own the fields that webhooks add.
             track_create(served, obj, options, now)
         attributes = Attributes(
             operation=CREATE, resource=resource, subresource="", namespace=namespace, name=name, obj=obj, old=None, objects=self,
@@ -223,6 +226,7 @@ class Registry(ServedResources):
         await mutate(steps.mutate, attributes)
         if is_unnamed or obj["metadata"].get("name", "") != name:  # a webhook may change the name
             attributes.name, attributes.is_unnamed = obj["metadata"]["name"], False
+        # After admission, so that a webhook cannot set what a client may not, such as the status.
         resource.prepare_create(obj)
         if resource.set_timestamps is not None:
             resource.set_timestamps(obj, None, now)
@@ -307,7 +311,10 @@ class Registry(ServedResources):
         if served is not resource:
             obj = changed_to_hub(write, obj, seen, old)
         check_identity(resource, obj, old, is_replaced=write.is_replaced)
+        # After `check_identity`, which needs the UID and resourceVersion that the client sent.
         restore_system_fields(obj, old)
+        # A spec that is still the stored one already has its defaults, and is shared with the cache, so it is
+        # read-only.
         has_new_spec = not shares_fields or (not write.is_internal and obj.get("spec") is not old["spec"])
         if has_new_spec and write.sets_defaults:
             resource.defaults(obj)
@@ -324,6 +331,8 @@ class Registry(ServedResources):
         steps = self._chain[UPDATE, resource, subresource]
         await mutate(steps.mutate, attributes)
         if not write.is_internal:
+            # After admission, so that a webhook cannot change what this subresource may not; and before the generation
+            # is decided, so that a discarded change does not raise it.
             _prepare_update(resource, subresource, obj, old)
             if resource.tracks_generation and subresource != "status" and resource.generation_changed(obj, old):
                 obj["metadata"]["generation"] = old["metadata"].get("generation", 0) + 1
@@ -344,6 +353,7 @@ class Registry(ServedResources):
         allocator = self._allocators.get(attributes.resource.storage_prefix)
         if allocator is None:
             return await self._check_and_store(attributes, find_causes, steps, before)
+        # Before validation, which must see the allocated addresses and ports.
         async with allocator.reserve(attributes.obj, attributes.old, attributes.options.dry_run) as reserved:
             stored = await self._check_and_store(attributes, find_causes, steps, before)
             reserved.stored_at = 0 if stored is None else stored.revision
@@ -371,6 +381,7 @@ class Registry(ServedResources):
                 attributes.options.warn(warning)
         for validate in steps.validate:
             await validate(attributes)
+        # Quotas come last, so that a request that another plugin denies is never charged.
         if steps.account:
             stored = await self._store_with_quotas(attributes, steps.account, before)
         else:
@@ -383,6 +394,7 @@ class Registry(ServedResources):
         self, attributes: Attributes, steps: Sequence[Step], before: Stored | None
     ) -> Stored | None:
         """Stores an object together with the other objects that `steps` update, such as ResourceQuotas."""
+        # Most writes change no quota, and need not wait for the lock. The others compute their usage again under it.
         if not await self._collect_quota_updates(attributes, steps):
             return await self._store(attributes, before)
         namespace, name = attributes.namespace, attributes.name
@@ -390,6 +402,8 @@ class Registry(ServedResources):
         async with self._quota_locks.setdefault(namespace, asyncio.Lock()):
             for _ in range(MAX_CONFLICTS):
                 stored = await self._store(attributes, before, await self._collect_quota_updates(attributes, steps))
+                # After a failed update, the caller reads the object again. A failed create is retried here, unless the
+                # name exists: then only a quota had changed.
                 if stored is not None or before is not None:
                     return stored
                 if await self.store(attributes.resource).find(namespace, name) is not None:
@@ -409,6 +423,7 @@ class Registry(ServedResources):
         resource, namespace, name = attributes.resource, attributes.namespace, attributes.name
         options = attributes.options
         assert isinstance(options, WriteOptions)
+        # A mutating webhook may have added fields that the schema does not have.
         if attributes.needs_pruning:
             resource.prune(attributes.obj)
         old = None if before is None else before.origin or before
@@ -420,6 +435,7 @@ class Registry(ServedResources):
                 return None if is_taken else Stored(store.key(namespace, name), encode_value(obj), 0)
         else:
             decoded = attributes.old if old is before else None  # because `old.obj` may have to decode it again
+            # A write would wake every watcher, and a controller that writes on each event would never rest.
             if is_unchanged(obj, decoded or old.obj):
                 return old
             is_gone = deletion.is_ready_for_removal(resource, obj)
@@ -467,6 +483,7 @@ class Registry(ServedResources):
             if old is None:
                 raise not_found(resource.group, resource.plural, name)
             known = old.obj if resource.hub is None else (await self.view(resource, old, is_fresh=True)).obj
+            # Only before our own write, which changes the resourceVersion that a precondition may name.
             if marked is None:
                 deletion.check_preconditions(resource, known, options)
             requested = name if is_named else ""
@@ -489,9 +506,11 @@ class Registry(ServedResources):
                     continue
                 if not is_gone:
                     return replaced, False
+                # The object is marked and then removed, as upstream, so that watches see its deletionTimestamp.
                 old = marked = replaced
             removed = await store.remove(old)
             if removed is not None:
+                # Only after the removal: otherwise another object could get an address that this one still has.
                 await self._release(resource, known, removed.revision)
                 return removed, True
         raise conflict(resource.group, resource.plural, name)
@@ -543,12 +562,14 @@ class Registry(ServedResources):
         try:
             value = encode_value(obj)
             if cache is not None:
+                # Before the write, because the store watch may deliver the event before the response arrives.
                 cache.expect(key, value, obj)
             if old is None:
                 stored = await store.create(namespace, name, value, lease=lease, related=related)
             else:
                 stored = await store.replace(old, value, lease=lease, related=related)
         except RequestTooLargeError as error:
+            # As upstream, an object is worth more than its managedFields, unless the write depends on them.
             if needs_owners or not obj["metadata"].pop("managedFields", None):
                 raise too_large(error.message) from None
             return await self._write(resource, namespace, name, old, obj, needs_owners=True, related=related)

@@ -152,6 +152,8 @@ class WatchCache:
                 self._listing = asyncio.create_task(self._list(), name=f"listing {self.store.prefix}")
                 self._listing.add_done_callback(self._on_listing_done)
             listing = self._listing
+            # All readers share one listing. Unlike `await listing`, this does not cancel it if one of them is
+            # cancelled.
             await asyncio.wait({listing})
             if listing.cancelled():
                 raise service_unavailable("the resource is no longer served")
@@ -176,6 +178,8 @@ class WatchCache:
         while True:
             await self.store_watch.start()
             generation = self.store_watch.generation
+            # The cache subscribes before it lists, and holds the events back. A change during the list is then never
+            # lost.
             self._held = []
             self.store_watch.add(self._prefix, self)
             try:
@@ -185,6 +189,7 @@ class WatchCache:
             except BaseException:
                 self._held = None
                 raise
+            # If the watch was lost meanwhile, the held events have a gap.
             if generation == self.store_watch.generation and self.store_watch.is_open:
                 break
         self._objects.update((stored.key, stored) for stored in items)  # an unlisted cache is empty
@@ -231,6 +236,7 @@ class WatchCache:
     @property
     def revision(self) -> int:
         """The store revision that the cached objects reflect."""
+        # A list can be newer than the last event that the store watch has delivered.
         return max(self.store_watch.revision, self._listed_revision)
 
     def __len__(self) -> int:
@@ -267,6 +273,7 @@ class WatchCache:
         if revision == 0:
             limit = 0  # resourceVersion 0 ignores the limit, as in Kubernetes
         at = (revision or 0) if is_exact else 0
+        # The cache has only the newest state, which equals an older one if this resource has not changed since.
         if await self._wait_until_fresh(revision) and (not is_exact or self.changed_revision <= at):
             if accepts is None:
                 return self.page(namespace, revision=at, limit=limit, position=position)
@@ -284,10 +291,11 @@ class WatchCache:
         else:
             is_fresh = await self.store_watch.wait_for_revision(revision, WAIT_S)
             if not is_fresh:
+                # Only the store can tell whether the revision is in the future, or the watch is behind.
                 newest = await self.store_watch.newest_revision()
                 if newest < revision:
                     raise too_large_resource_version(revision, newest)
-        if not self.is_listed:
+        if not self.is_listed:  # the store watch may have been lost during the wait
             await self.start()
         return is_fresh
 
@@ -393,6 +401,7 @@ class WatchCache:
             known.set_decoded(obj)
             return known
         stored.set_decoded(obj)
+        # Only the store watch changes `_objects`, so that they change in revision order. It takes the object from here.
         if self.is_listed and stored.revision > self.changed_revision:
             if len(self._written) >= MAX_WRITTEN:
                 self._written.clear()
@@ -429,6 +438,8 @@ class WatchCache:
         subscriber = Subscriber(self._limits, group, after, is_first)
         if after < self.changed_revision:
             self._replay(subscriber, after)
+        # Members all get the same bytes. This watch cannot yet: its first event is encoded differently, or it must skip
+        # the events up to `after`.
         if subscriber.is_first or after > self.revision:
             group.newcomers[subscriber] = None
         else:
@@ -492,6 +503,7 @@ class WatchCache:
         change = CacheEvent(revision, now, before)
         self.watches.publish(change)
         if now is None:
+            # After `publish`, whose selectors and encoders need the decoded object. The ring keeps only bytes.
             change.drop_decoded()
         elif not self._keeps_decoded:
             now.drop_decoded()

@@ -30,10 +30,12 @@ from apiserver.objects.meta import Object, forbidden, invalid, label_selector_of
 
 def _default(deployment: Object) -> None:
     spec = deployment.setdefault("spec", {})
+    # `setdefault` is for fields that are pointers in Go, where 0 is a value. `set_missing` also replaces a zero value.
     spec.setdefault("replicas", 1)
     default_pod_template(spec.setdefault("template", {}))
     strategy = spec.setdefault("strategy", {})
     set_missing(strategy, "type", ROLLING_UPDATE)
+    # Recreate forbids `rollingUpdate`, so a default there would make the object invalid.
     if strategy["type"] == ROLLING_UPDATE:
         rolling = strategy.setdefault("rollingUpdate", {})
         rolling.setdefault("maxUnavailable", "25%")
@@ -57,6 +59,7 @@ def _generation_changed(deployment: Object, old: Object) -> bool:
 
 def _validate(deployment: Object) -> Causes:
     spec = deployment.get("spec") or {}
+    # The checks are in upstream's order, because clients see the errors in that order.
     yield from fields_not_negative(spec, "spec", "replicas")
     yield from validate_selector_and_template(
         spec, "ReplicaSet", "empty selector is invalid for deployment", "invalid label selector"
@@ -64,6 +67,7 @@ def _validate(deployment: Object) -> Causes:
     yield from _validate_strategy(spec.get("strategy") or {})
     yield from fields_not_negative(spec, "spec", "minReadySeconds", "revisionHistoryLimit", "progressDeadlineSeconds")
     deadline = spec.get("progressDeadlineSeconds")
+    # Otherwise every rollout would exceed its deadline before its first pod counts as available.
     if deadline is not None and deadline <= spec.get("minReadySeconds", 0):
         yield invalid("spec.progressDeadlineSeconds", deadline, "must be greater than minReadySeconds")
 
@@ -88,6 +92,7 @@ def _validate_strategy(strategy: Object) -> list[Cause]:
         return [missing(path, "this should be defaulted and never be nil")]
     unavailable, surge = rolling.get("maxUnavailable", 0), rolling.get("maxSurge", 0)
     causes = int_or_percent(unavailable, f"{path}.maxUnavailable") + int_or_percent(surge, f"{path}.maxSurge")
+    # Such a rollout could neither remove an old pod nor add a new one.
     if percent_value(unavailable) == 0 and percent_value(surge) == 0:
         causes.append(invalid(f"{path}.maxUnavailable", unavailable, "may not be 0 when `maxSurge` is 0"))
     return causes + at_most_100_percent(unavailable, f"{path}.maxUnavailable")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections.abc import Callable
+from contextvars import copy_context
 from typing import Any
 
 from apiserver.client import TimerHandle
@@ -34,11 +35,12 @@ class ManualClock:
 
 
 class _ManualTimer:
-    __slots__ = ("args", "callback", "cancelled")
+    __slots__ = ("args", "callback", "cancelled", "context")
 
     def __init__(self, callback: Callable[..., object], args: tuple[Any, ...]) -> None:
         self.callback = callback
         self.args = args
+        self.context = copy_context()  # as for asyncio's timers
         self.cancelled = False
 
     def cancel(self) -> None:
@@ -95,5 +97,5 @@ class ManualTimerClock(ManualClock):
             if timer.cancelled:
                 continue
             super().advance(max(due_s - self.monotonic_s(), 0.0))
-            timer.callback(*timer.args)
+            timer.context.run(timer.callback, *timer.args)
         super().advance(max(end_s - self.monotonic_s(), 0.0))

@@ -111,7 +111,7 @@ class Fleet:
         nodes = self._informers.informer(NODES)
         self._nodes = SimulatedNodes(
             client, self._clock, self._informers, range(first, first + count), capacity, seed,
-            devices or DeviceSource(), renew_leases,
+            devices or DeviceSource(), renew_leases, self._features,
         )  # fmt: skip
         if node_specs is not None:
             self._nodes.replace(node_specs)

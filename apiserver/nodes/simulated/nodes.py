@@ -32,6 +32,7 @@ from apiserver.client import (
     WorkQueue,
 )
 from apiserver.errors import StatusError
+from apiserver.features import FeatureSet, using_features
 from apiserver.nodes.registration import LEASE_NAMESPACE, NODES, RENEW_INTERVAL_S, NodeRegistration
 from apiserver.nodes.reports import build_node_conditions, is_healthy
 from apiserver.nodes.simulated.addresses import PodAddresses, node_address, pod_network
@@ -137,11 +138,12 @@ class SimulatedNodes:
         seed: The seed for random delays.
         devices: The devices of every node.
         renew: Renews the leases of many nodes at once.
+        features: The version and the features that the nodes report.
     """
 
     def __init__(
         self, client: Client, clock: TimerClock, informers: InformerFactory, indexes: Iterable[int],
-        capacity: Mapping[str, str], seed: int, devices: DeviceSource, renew: RenewLeases,
+        capacity: Mapping[str, str], seed: int, devices: DeviceSource, renew: RenewLeases, features: FeatureSet,
     ) -> None:  # fmt: skip
         self._client = client
         self._clock = clock
@@ -149,6 +151,7 @@ class SimulatedNodes:
         self._capacity = capacity
         self._devices = devices
         self._renew = renew
+        self._features = features
         self._overwritten: set[str] = set()  # The nodes that must restore their status.
         self._driver = DeviceDriver(client, informers, self._pool_changed)
         self.device_status = DeviceStatus(client, informers, clock, self._is_healthy)
@@ -379,4 +382,6 @@ class SimulatedNodes:
         built = build_node(node.name, node.index, labels, pod_network(node.index))
         built["metadata"]["annotations"] |= socket_annotations(self.socket)
         capacity = {**self._capacity, **node.devices.capacity, **node.capacity}
-        return {**built, "status": build_status(node.name, node.index, capacity, node.address, self._clock.now_s())}
+        with using_features(self._features):  # a handle calls this in the task of a test
+            status = build_status(node.name, node.index, capacity, node.address, self._clock.now_s())
+        return {**built, "status": status}

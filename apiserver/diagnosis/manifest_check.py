@@ -39,6 +39,10 @@ from kvcluster.timing.virtual_clock import VirtualClock
 WAIT_S = 600.0
 """How long objects get to become ready: the default of a Deployment's progressDeadlineSeconds."""
 STEP_S = 30.0
+"""How far the clock advances before volumes are provided again.
+
+A PVC waits up to this long, and each step is one more list.
+"""
 APPLY_ORDER = (
     ("Namespace", "CustomResourceDefinition"),
     ("ResourceQuota", "LimitRange", "PriorityClass"),
@@ -130,12 +134,12 @@ def read_manifests(sources: Iterable[Path]) -> tuple[list[Manifest], list[Findin
         count = len(manifests) + len(findings)
         for file in _find_files(source):
             name = "standard input" if file == STDIN else str(file)
-            for found in _read(file, is_named=file == source):
-                if isinstance(found, ManifestError):
-                    message = str(found).removeprefix(name).lstrip(":, ")
+            for document in _read(file, is_named=file == source):
+                if isinstance(document, ManifestError):
+                    message = str(document).removeprefix(name).lstrip(":, ")
                     findings.append(Finding("unreadable", Manifest(name, {}), message))
                 else:
-                    manifests.append(Manifest(name, found))
+                    manifests.append(Manifest(name, document))
         if len(manifests) + len(findings) == count:
             raise ManifestError(f"{source}: there are no manifests ({', '.join(MANIFEST_SUFFIXES)})")
     return manifests, findings
@@ -174,7 +178,7 @@ def _find_files(source: Path) -> list[Path]:
         directories[:] = [name for name in directories if not name.startswith(".")]
         paths = (directory / name for name in names if not name.startswith("."))
         files += [path for path in paths if path.suffix in MANIFEST_SUFFIXES and path.is_file()]
-    included = {each for directory in built for each in find_included_directories(directory)}
+    included = {subdirectory for directory in built for subdirectory in find_included_directories(directory)}
     return sorted(files + [directory for directory in built if directory.resolve() not in included])
 
 
@@ -208,7 +212,10 @@ async def _find_unexamined(
     """Returns a finding for each object that the diagnosis has missed: a deleted pod, or one of an unlisted kind."""
     pods = {pod["metadata"]["uid"] for pod in await cluster.objects.list("pods")}
     resources = (await discover(cluster.client())).resources if unlisted else []
-    names = {(each.name.group, each.kind): f"{each.name.plural}.{each.name.group}".rstrip(".") for each in resources}
+    names = {
+        (resource.name.group, resource.kind): f"{resource.name.plural}.{resource.name.group}".rstrip(".")
+        for resource in resources
+    }
     findings = []
     for uid, manifest in manifests_of.items():
         group, kind = manifest.object["apiVersion"].rpartition("/")[0], manifest.object["kind"]
@@ -249,8 +256,8 @@ def _is_created_later(problem: Problem, manifests: Sequence[Manifest]) -> bool:
     if problem.obstacle.state is State.NO_ENDPOINTS:
         name = problem.object["metadata"]["name"]
         return any(
-            _may_write_endpoints(each.object) or _may_create(each.object, name, is_mountable=False)
-            for each in manifests
+            _may_write_endpoints(manifest.object) or _may_create(manifest.object, name, is_mountable=False)
+            for manifest in manifests
         )
     name = _find_missing_target(problem, "Secret", "ConfigMap") if problem.severity is Severity.WARNING else ""
     return bool(name) and any(_may_create(manifest.object, name, is_mountable=True) for manifest in manifests)
@@ -317,18 +324,18 @@ def _strings(value: Any) -> Iterator[str]:
     if isinstance(value, str):
         yield value
     elif isinstance(value, dict | list):
-        for each in value.values() if isinstance(value, dict) else value:
-            yield from _strings(each)
+        for member in value.values() if isinstance(value, dict) else value:
+            yield from _strings(member)
 
 
 def _commands(value: Any) -> Iterator[str]:
     """Yields the strings of every `command` and `args` in a value."""
     if isinstance(value, dict):
-        for field, each in value.items():
-            yield from _strings(each) if field in ("command", "args") else _commands(each)
+        for field, member in value.items():
+            yield from _strings(member) if field in ("command", "args") else _commands(member)
     elif isinstance(value, list):
-        for each in value:
-            yield from _commands(each)
+        for member in value:
+            yield from _commands(member)
 
 
 async def _apply(cluster: Target, manifests: Sequence[Manifest]) -> tuple[list[tuple[Manifest, Object]], list[Finding]]:
@@ -356,9 +363,9 @@ async def _apply(cluster: Target, manifests: Sequence[Manifest]) -> tuple[list[t
                 await apply(number)
         await cluster.clock.settle()  # lets policies take effect and quota usage be computed
     for number in range(len(manifests)):
-        if any(found.problem == "rejected" for found in findings[number]):
+        if any(finding.problem == "rejected" for finding in findings[number]):
             await apply(number)
-    return applied, [found for number in range(len(manifests)) for found in findings[number]]
+    return applied, [finding for number in range(len(manifests)) for finding in findings[number]]
 
 
 async def _provide_addresses(cluster: Target) -> None:

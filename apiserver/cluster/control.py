@@ -122,7 +122,9 @@ class Control(ABC):
     @property
     def advance(self) -> ApiMethod:
         """The method that advances the cluster's clock. It raises ValueError if that is the real clock."""
-        return ApiMethod(VirtualClock.advance, _reject_advance if self._clock is None else self._clock.advance)
+        if self._clock is None:
+            return ApiMethod(VirtualClock.advance, _reject_advance)
+        return ApiMethod(VirtualClock.advance, self._clock.advance)
 
     async def apply(self, name: str, verb: str) -> None:
         """Makes a `change`, and records which components are stopped."""

@@ -16,6 +16,7 @@ import griffe
 INTERNAL = (
     "apiserver.cluster.in_process.InProcessCluster.clock",
     "apiserver.cluster.in_process.InProcessCluster.control",
+    "apiserver.cluster.in_process.InProcessCluster.fault_injector",
     "apiserver.cluster.in_process.InProcessCluster.issue_kubeconfig",
     "apiserver.cluster.in_process.InProcessCluster.fleet",
     "apiserver.cluster.in_process.InProcessCluster.nodes",
@@ -24,7 +25,6 @@ INTERNAL = (
     "apiserver.cluster.snapshots.ClusterSnapshot.node_specs",
     "apiserver.cluster.snapshots.ClusterSnapshot.store",
     "apiserver.testing.aio.AsyncLocalCluster.commands_as",
-    "apiserver.testing.aio.AsyncLocalCluster.fault_injector",
     "apiserver.testing.objects.ObjectCommands.reference",
     "apiserver.scheduler.scheduler.Scheduler.schedule_one",
     "apiserver.server.fault_injection.request_log.LoggedRequest.__init__",

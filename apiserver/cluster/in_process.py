@@ -31,6 +31,7 @@ from apiserver.config import (
 from apiserver.nodes.simulated import Fleet, dry_run_devices
 from apiserver.server import Credentials
 from apiserver.server.auth import LOOPBACK_USER, User
+from apiserver.server.fault_injection import ApiFaultInjector
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
 from kvcluster.process.user_files import read_file
@@ -298,6 +299,14 @@ class InProcessCluster:
             self.failed.cancel()
 
     # -- the components and their state ---------------------------------------------------------------------------------
+
+    @property
+    def fault_injector(self) -> ApiFaultInjector:
+        """The request log (`requests`) and the fault injector (`faults`) of the API server.
+
+        With a virtual clock, logging begins at startup; otherwise it begins when this property is first read.
+        """
+        return self._started_builtin.intercept_requests()
 
     @property
     def fleet(self) -> Fleet:

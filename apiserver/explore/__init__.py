@@ -3,7 +3,7 @@
 results           the data types: points, faults, runs, alarms and the result
 explorer          drives an exploration: reference runs, plan, fault runs and their confirmation
 plan              finds the injection points, and the faults that can happen at each
-cluster_copy      a copy of the cluster, which reports the calls of the scenario
+cluster_copy      the interface of a copy of the cluster, which reports the calls of the scenario
 pool              the copies, for parallel runs
 runs              one run and its verdict
 injections        injects the fault of a run, and ends it

@@ -24,7 +24,7 @@ from apiserver.diagnosis.verdicts import name_of
 from kvcluster.client import Event, Watcher
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.cluster.in_process import InProcessCluster
 
 IGNORED_KINDS = frozenset(["Event", "Lease", "LeaseCandidate", "KopfPeering", "ClusterKopfPeering"])
 """The kinds that only record activity or liveness. They are not part of the end state."""
@@ -91,7 +91,7 @@ def decode_secret(value: str) -> str:
 class StateRecorder:
     """Records the writes to a cluster inside an `async with` block, which must not contain a reset."""
 
-    def __init__(self, cluster: AsyncLocalCluster) -> None:
+    def __init__(self, cluster: InProcessCluster) -> None:
         self._store = cluster.store.client()
         self._state = EndState()
         self._revision = 0

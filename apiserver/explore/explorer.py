@@ -9,7 +9,9 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
 from math import inf
 from time import monotonic
+from typing import TypeVar, cast
 
+from apiserver.explore.cluster_copy import ClusterCopy
 from apiserver.explore.comparison import ExpectedState, ReferencesDisagreeError
 from apiserver.explore.masks import Masks
 from apiserver.explore.plan import is_write, order_for_execution, plan_faults, select_faults
@@ -28,7 +30,6 @@ from apiserver.explore.results import (
 from apiserver.explore.runs import BaseRun, FaultRun, OperatorProfile, Reference, ReferenceRun, Subject
 from apiserver.explore.scenario import Scenario
 from apiserver.explore.supervisor import PortConflictError
-from apiserver.testing.sync import LocalCluster
 from kvcluster.security.pki import make_kubeconfig_key
 
 REFERENCES = 3
@@ -46,10 +47,12 @@ PORT_NOTE = (
     "Write {port} in its command to let them wait in parallel."
 )
 
+Copy = TypeVar("Copy", bound=ClusterCopy)
+
 
 def explore(
-    kube: LocalCluster,
-    scenario: Scenario,
+    create_copy: Callable[[], Copy],
+    scenario: Callable[[Copy], object],
     *,
     operator: Sequence[str | os.PathLike[str]],
     env: Mapping[str, str] | None,
@@ -60,15 +63,15 @@ def explore(
     patience: float,
     check: bool,
 ) -> Exploration:
-    """Runs an exploration. `LocalCluster.explore` documents the arguments and errors."""
+    """Runs an exploration on clusters from `create_copy`. `LocalCluster.explore` documents the arguments and errors."""
     __tracebackhide__ = True  # pytest shows the report without this source
     began_s = monotonic()
-    subject = _check_subject(scenario, operator, env or {}, patience)
+    subject = _check_subject(cast(Scenario, scenario), operator, env or {}, patience)
     kinds, ids, checked_masks = _check_kinds(faults), _check_ids(only), Masks(masks)
     if not isinstance(jobs, int) or jobs < 1:
         raise ValueError(f"jobs {jobs!r}: it must be a whole number, at least 1")
     # All arguments are checked by now: the reference runs take seconds, and a typo should not cost them.
-    with show_progress() as on_progress, ClusterPool(kube, jobs) as pool:
+    with show_progress() as on_progress, ClusterPool(create_copy, jobs) as pool:
         references = _run_references(pool, subject)
         try:
             expected = ExpectedState([reference.state for reference in references], checked_masks)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from concurrent.futures import Future, wait
 from typing import Any
 
 from apiserver.explore.cluster_copy import ClusterCopy
 from apiserver.explore.runs import BaseRun
-from apiserver.testing.sync import LocalCluster
 
 MAX_WAITING = 24
 """How many runs may wait for a timer at once, each with a cluster and an operator. Further runs start later.
@@ -22,25 +22,18 @@ It is small beside BRIEF_S, after which a run counts as waiting. A finished run 
 
 
 class ClusterPool:
-    """Starts runs on copies of a cluster in its present state. Leaving the `with` block stops all runs and copies.
+    """Starts runs on copies of a cluster. Leaving the `with` block stops all runs and copies.
 
     A run that waits for a timer frees its job slot.
 
     Attributes:
         max_waiting: How many runs may wait while another starts. With 0, operators never run concurrently in one job.
-
-    Raises:
-        ValueError: The cluster cannot be copied.
     """
 
-    def __init__(self, original: LocalCluster, jobs: int) -> None:
-        options = original.arguments
-        if options.get("runtime", "simulated") != "simulated" or options.get("etcd_servers"):
-            raise ValueError("explore needs a cluster with simulated nodes and its own store")
+    def __init__(self, create_copy: Callable[[], ClusterCopy], jobs: int) -> None:
         self.max_waiting = MAX_WAITING
         self._jobs = jobs
-        self._original = original
-        self._snapshot = original.snapshot()
+        self._create_copy = create_copy
         self._clusters: list[ClusterCopy] = []
         self._running: dict[BaseRun, Future[Any]] = {}
 
@@ -84,7 +77,7 @@ class ClusterPool:
         return finished
 
     def _add_cluster(self) -> ClusterCopy:
-        cluster = ClusterCopy(self._original, self._snapshot)
+        cluster = self._create_copy()
         self._clusters.append(cluster)
         cluster.start()
         return cluster

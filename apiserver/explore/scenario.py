@@ -7,12 +7,12 @@ import traceback
 from collections.abc import Callable
 from concurrent.futures import Future
 
-from apiserver.testing.sync import LocalCluster
+from apiserver.explore.cluster_copy import ClusterCopy
 
-Scenario = Callable[[LocalCluster], object]
+Scenario = Callable[[ClusterCopy], object]
 
 
-def start_scenario(scenario: Scenario, cluster: LocalCluster) -> Future[BaseException | None]:
+def start_scenario(scenario: Scenario, cluster: ClusterCopy) -> Future[BaseException | None]:
     """Starts a scenario. The future receives its error, or None."""
     outcome: Future[BaseException | None] = Future()
 

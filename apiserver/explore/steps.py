@@ -20,7 +20,6 @@ import yaml
 
 from apiserver.client import ManifestError, Object, load_manifests
 from apiserver.objects.meta.yaml_reader import describe_yaml_error, read_yaml
-from apiserver.testing.sync import LocalCluster
 from kvcluster.process.user_files import read_file
 
 
@@ -61,7 +60,7 @@ class Call(NamedTuple):
     options: Mapping[str, Any]
 
 
-def read_scenario(file: Path) -> Callable[[LocalCluster], None]:
+def read_scenario(file: Path) -> Callable[[object], None]:
     """Returns the scenario in a file. Raises ValueError if the file, or a manifest that it names, is invalid."""
     try:
         steps, duplicates = read_yaml(read_file(file))
@@ -82,7 +81,7 @@ def read_scenario(file: Path) -> Callable[[LocalCluster], None]:
     return partial(_run_steps, calls)
 
 
-def _run_steps(calls: Sequence[Call], kube: LocalCluster) -> None:
+def _run_steps(calls: Sequence[Call], kube: object) -> None:
     for method, arguments, options in calls:
         getattr(kube, method)(*arguments, **options)
 

@@ -21,7 +21,7 @@ from kvcluster.security.pki import PrivateKey
 from kvcluster.terminal import sanitize
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.cluster.in_process import InProcessCluster
 
 MAX_BACKOFF_S = 5.0
 """The longest delay before an operator that keeps exiting is restarted.
@@ -71,7 +71,7 @@ class Supervisor:
     """
 
     def __init__(
-        self, cluster: AsyncLocalCluster, command: Sequence[str], env: Mapping[str, str], key: PrivateKey
+        self, cluster: InProcessCluster, command: Sequence[str], env: Mapping[str, str], key: PrivateKey
     ) -> None:
         self._prefix = f"operator-{next(_run_numbers)}-"
         self.users = f"{self._prefix}*"

@@ -1,7 +1,7 @@
 """AsyncLocalCluster: the fake cluster in the caller's event loop. `LocalCluster` (sync.py) runs it in a thread.
 
 apiserver/cluster/in_process.py assembles and runs its components. This module adds the arguments that users give, and
-what only tests need: initial objects, kubectl-like commands, fault injection and the history of changes.
+what only tests need: initial objects, kubectl-like commands, routes of Services and the history of changes.
 """
 
 from __future__ import annotations
@@ -38,7 +38,6 @@ from apiserver.diagnosis.history import History
 from apiserver.features import KubernetesVersion
 from apiserver.nodes.simulated import Devices, DeviceSource
 from apiserver.scheduler import SchedulerConfig, check_config
-from apiserver.server.fault_injection import ApiFaultInjector
 from apiserver.testing.kube import Backend
 from apiserver.testing.objects import ObjectCommands
 from kvcluster.configuration.settings import split_list
@@ -234,14 +233,6 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         client = self.client(user_agent=f"{manager}/kvcluster")
         client.on_warning = on_warning
         return ObjectCommands(client, manager)
-
-    @property
-    def fault_injector(self) -> ApiFaultInjector:
-        """The request log (`requests`) and the fault injector (`faults`) of the API server.
-
-        With a virtual clock, logging begins at startup; otherwise it begins when this property is first read.
-        """
-        return self._started_builtin.intercept_requests()
 
     def service(self, name: str, url: str) -> None:
         """Routes a Service to a URL, until `reset`.

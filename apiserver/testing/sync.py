@@ -9,17 +9,24 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Collection, Mapping, Sequence
+import threading
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from concurrent.futures import Future
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.config import PATIENCE_S
+from apiserver.explore.cluster_copy import Call, Result
 from apiserver.nodes.simulated import Fleet
 from apiserver.server.fault_injection import ApiFaults
-from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.aio import SETTLE_S, AsyncLocalCluster
 from apiserver.testing.handles import Fault, Node, Pods, Requests
 from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
 from kvcluster.configuration.arguments import with_arguments_of
-from kvcluster.process.loop_thread import Effect, LoopThread, blocking
+from kvcluster.process.loop_thread import Effect, LoopThread, blocking, effect_of
 from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
 
 if TYPE_CHECKING:
@@ -143,8 +150,7 @@ class LocalCluster(FakeCluster):
     def __init__(self, *, time: Time = "real", **options: Any) -> None:
         clock = build_clock(time)
         super().__init__(LoopThread("the cluster", clock.new_event_loop), AsyncLocalCluster(time=clock, **options))
-        self.arguments: Mapping[str, Any] = {**options, "time": clock.mode}
-        """The arguments that the cluster was created with. `time` is the mode of its clock."""
+        self._arguments = {**options, "time": clock.mode}
 
     def explore(
         self,
@@ -193,10 +199,59 @@ class LocalCluster(FakeCluster):
         __tracebackhide__ = True  # pytest shows the report without this source
         from apiserver.explore.explorer import explore  # noqa: PLC0415 - few tests explore
 
+        if self._arguments.get("runtime", "simulated") != "simulated" or self._arguments.get("etcd_servers"):
+            raise ValueError("explore needs a cluster with simulated nodes and its own store")
+        create_copy = partial(_ClusterCopy, self, self.snapshot())
         return explore(
-            self, scenario, operator=operator, env=env, faults=faults, masks=masks, only=only, jobs=jobs,
+            create_copy, scenario, operator=operator, env=env, faults=faults, masks=masks, only=only, jobs=jobs,
             patience=patience, check=check,
         )  # fmt: skip
+
+
+class _ClusterCopy(LocalCluster):
+    """The `ClusterCopy` for `explore`: it has the arguments and the time of another cluster, and a snapshot's objects."""
+
+    intercept: Callable[[Call], Awaitable[object]]
+    _environment_lock = threading.RLock()
+
+    def __init__(self, original: LocalCluster, snapshot: ClusterSnapshot) -> None:
+        arguments = original._arguments
+        changes: dict[str, Any] = {
+            "time": VirtualClock(arguments["time"], original.now_s()),
+            "seed": arguments.get("seed") or 0,
+            "tls": True,  # clients send no credentials otherwise
+            # The original holds its ports and sockets, and the snapshot has the objects of `apply`.
+            "port": 0,
+            "store_port": None,
+            "socket_dir": None,
+            "apply": (),
+        }
+        super().__init__(**{**arguments, **changes})
+        self._snapshot = snapshot
+
+    async def _start(self) -> None:
+        """Makes the snapshot the baseline, once the controllers have adapted it, for example to this cluster's CA."""
+        await super()._start()
+        await self._inner.restore(self._snapshot)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._inner.clock.settle(), SETTLE_S)
+        await self._inner.set_baseline()
+
+    @property
+    def backend(self) -> AsyncLocalCluster:
+        return self._inner
+
+    def submit(self, function: Callable[[], Awaitable[Result]]) -> Future[Result]:
+        return self._thread.submit(function)
+
+    def _call(self, function: Callable[..., object], *arguments: object, **options: object) -> object:
+        call = Call(function.__name__, effect_of(function), partial(function, *arguments), arguments[1:], options)
+        return self._convert(function, self._thread.run(self.intercept, call))
+
+    @contextmanager
+    def env(self, *, service_account: str | None = None) -> Iterator[Path]:
+        with self._environment_lock, super().env(service_account=service_account) as path:  # all runs share os.environ
+            yield path
 
 
 class AwaitableLocalCluster(FakeCluster, AwaitableKubeCluster):

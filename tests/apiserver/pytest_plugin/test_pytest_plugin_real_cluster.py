@@ -284,7 +284,7 @@ def test_the_environment_selects_no_cluster_unless_a_context_is_named(kube, tmp_
         assert "1 passed" in run_pytest(tmp_path, suite)
         assert kube.requests.count() == 0
         assert "no context named 'other'" in run_pytest(tmp_path, suite, "--kvcluster-context", "other")
-        assert "assert 'pytest-" in run_pytest(tmp_path, suite, "--kvcluster-context", "kvcluster")
+        assert "assert 'pytest-" in run_pytest(tmp_path, suite, "--kvcluster-context=kvcluster")
 
 
 @pytest.mark.slow

@@ -33,7 +33,8 @@ $(RUN_STAMP): pyproject.toml constraints.txt $(BINARIES) | $(BIN)/pip
 
 $(TEST_STAMP): pyproject.toml constraints.txt $(BINARIES) | $(BIN)/pip
 	@echo 'Installing this project and its test tools into $(VENV). This happens once, and takes some minutes.'
-	@$(INSTALL) -e '.[test]' || $(EXPLAIN)
+	@$(INSTALL) -e . || $(EXPLAIN)
+	@$(BIN)/python tools/install_libraries.py test
 	@$(BIN)/python tools/binaries kubectl etcdctl etcdutl etcd
 	@PATH="$(CURDIR)/$(BIN):$$PATH" npm install --silent --no-fund --no-audit --fetch-retries=1 --fetch-retry-mintimeout=1000 --fetch-timeout=30000 --prefix $(VENV)/node $(NODE_CLIENT) \
 	  || echo 'no $(NODE_CLIENT): its tests will be skipped'
@@ -46,7 +47,7 @@ up: $(RUN_STAMP)  ## Start a cluster in one process, deploy examples/web.yaml, s
 demo: $(RUN_STAMP)  ## Run a shop on real nodes: a new version under load, a lost node (RUNTIME=cri: in containers)
 	@exec $(BIN)/python examples/shop/demo.py $(or $(RUNTIME),process)
 
-test: $(TEST_STAMP)  ## Run all tests, on all cores (ARGS='tests/kvcluster/raft' for a part)
+test: $(TEST_STAMP)  ## Run all but the slow tests, on all cores (ARGS='tests/kvcluster/raft' for a part)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -n auto --dist worksteal $(ARGS)
 
 # The compiled packages are installed there; the source stays as it is, so that an edit always counts in all other targets.
@@ -167,16 +168,23 @@ constraints: $(TOOLS)/uv  ## Pin the newest versions that pyproject.toml allows 
 	$(TOOLS)/uv pip compile --quiet --upgrade --universal --python-version 3.11 --all-extras --group packaging --no-annotate \
 	  --custom-compile-command 'make constraints' --output-file constraints.txt pyproject.toml
 
-# The wheel is built from the sdist, so both are tested. -I and -c keep the checkout's packages and settings out of the test.
-dist:  ## Build the sdist and the wheel in dist/, check them, and run a first test with the installed wheel
+# The wheel is built from the sdist, so both are tested. The newest versions are what pip gives a user.
+USER_PYTHON := build/dist/bin/python
+INSTALL_newest = $(USER_PYTHON) -m pip install --quiet --disable-pip-version-check "$$(echo dist/*.whl)[pytest$(EXTRAS:%=,%)]"
+INSTALL_lowest = $(TOOLS)/uv pip install --quiet --python $(USER_PYTHON) --compile-bytecode --resolution lowest-direct \
+  --only-binary :all: --requirements pyproject.toml --extra pytest$(EXTRAS:%=,%) dist/*.whl
+
+# -I and -c keep the checkout's packages and settings out of the tests.
+dist: $(TOOLS)/uv  ## Build dist/, and run every command of the installed wheel (VERSIONS=newest or lowest, EXTRAS=plots,dask,explain)
+	$(if $(INSTALL_$(or $(VERSIONS),newest)),,$(error VERSIONS must be newest or lowest))
 	rm -rf dist build/dist *.egg-info
-	$(PYTHON) -m venv build/dist/tools
-	build/dist/tools/bin/python -m pip install --quiet --disable-pip-version-check -c constraints.txt build twine
-	build/dist/tools/bin/python -m build --quiet
-	build/dist/tools/bin/twine check --strict dist/*
-	$(PYTHON) -m venv build/dist/user
-	build/dist/user/bin/python -m pip install --quiet --disable-pip-version-check dist/*.whl pytest
-	build/dist/user/bin/python -I -m pytest -q -c /dev/null --rootdir tools -p no:cacheprovider tools/dist_smoke.py
+	$(TOOLS)/python -m build --quiet
+	$(TOOLS)/twine check --strict dist/*
+	$(PYTHON) -m venv build/dist
+	$(INSTALL_$(or $(VERSIONS),newest))
+	PATH="$$PATH:$(CURDIR)/$(BIN)" $(USER_PYTHON) tools/binaries kubectl etcdctl
+	$(USER_PYTHON) -m pip freeze --disable-pip-version-check --exclude kvcluster | xargs
+	$(USER_PYTHON) -I -m pytest -q -c /dev/null --rootdir tools -p no:cacheprovider tools/dist_smoke.py $(ARGS)
 
 clean:  ## Remove the environment and caches
 	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .hypothesis build dist *.egg-info

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from dataclasses import replace
 
 import pytest
@@ -127,19 +128,19 @@ def respond_for_others_without_what_they_have_seen(patch: pytest.MonkeyPatch) ->
 
 BUGS = {
     # bug: (the first seed that finds it, to save time; the error that the simulator reports)
-    read_without_asking_a_quorum: (4, "stale"),
-    miss_cold_keys: (0, "read|was"),
-    forget_votes: (19, "both led term"),
-    vote_for_any_candidate: (1, "commit|lost"),
-    commit_alone: (1, "commit|lost"),
-    keep_conflicting_entries: (3, "commit|lost"),
+    read_without_asking_a_quorum: (10, "stale"),
+    miss_cold_keys: (1, "read|was"),
+    forget_votes: (102, "both led term"),
+    vote_for_any_candidate: (3, "commit|lost"),
+    commit_alone: (5, "commit|lost"),
+    keep_conflicting_entries: (4, "commit|lost"),
     acknowledge_before_sync: (0, "corrupt|lost"),
-    notify_only_leaders_of_new_members: (4, "after the last fault|commit"),
+    notify_only_leaders_of_new_members: (53, "after the last fault|commit"),
     skip_events_of_slow_watchers: (0, "watcher .* expected|background work"),
     send_old_events_to_watchers_of_future_revisions: (0, "watcher .* (after|needs)"),
-    lose_deletes_in_compactions: (40, "revision .* expected"),
+    lose_deletes_in_compactions: (44, "revision .* expected"),
     forget_leases_in_snapshots: (0, "applied index|but was"),
-    respond_for_others_without_what_they_have_seen: (27, "alive is reported as expired"),
+    respond_for_others_without_what_they_have_seen: (169, "alive is reported as expired"),
 }
 
 
@@ -152,3 +153,5 @@ def test_the_simulator_finds_the_bug(add_bug, monkeypatch):
         for seed in range(first_seed, MAX_SEEDS):
             options = replace(RESTARTS, steps=500) if add_bug is forget_votes else draw_options(seed, steps=600)
             Simulation(seed, options).run()
+    if seed != first_seed:  # any change of the store can change the runs, so this is no error
+        warnings.warn(f"to save time, change the first seed of {add_bug.__name__} to {seed}", stacklevel=1)

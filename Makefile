@@ -10,12 +10,13 @@ EXPLAIN = { echo 'If a package could not be built: it has no build for this vers
 BINARIES := $(wildcard tools/binaries/*)
 TOOLS := build/packaging/bin
 RUN_STAMP := $(VENV)/.installed
+QUICK_STAMP := $(VENV)/.installed-quick
 TEST_STAMP := $(VENV)/.installed-test
 
 # Python keeps its bytecode, whatever the shell says: tests start hundreds of Python processes.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up demo test fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-knee bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
+.PHONY: help up demo quick test fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-knee bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -31,6 +32,12 @@ $(RUN_STAMP): pyproject.toml constraints.txt $(BINARIES) | $(BIN)/pip
 	@$(BIN)/python tools/binaries kubectl etcdctl || true  # the cluster works without them
 	@touch $@
 
+$(QUICK_STAMP): pyproject.toml constraints.txt | $(BIN)/pip
+	@echo 'Installing this project and pytest into $(VENV). This happens once, and takes about a minute.'
+	@$(INSTALL) -e . || $(EXPLAIN)
+	@$(BIN)/python tools/install_libraries.py quick
+	@touch $@
+
 $(TEST_STAMP): pyproject.toml constraints.txt $(BINARIES) | $(BIN)/pip
 	@echo 'Installing this project and its test tools into $(VENV). This happens once, and takes some minutes.'
 	@$(INSTALL) -e . || $(EXPLAIN)
@@ -39,13 +46,16 @@ $(TEST_STAMP): pyproject.toml constraints.txt $(BINARIES) | $(BIN)/pip
 	@PATH="$(CURDIR)/$(BIN):$$PATH" npm install --silent --no-fund --no-audit --fetch-retries=1 --fetch-retry-mintimeout=1000 --fetch-timeout=30000 --prefix $(VENV)/node $(NODE_CLIENT) \
 	  || echo 'no $(NODE_CLIENT): its tests will be skipped'
 	@$(BIN)/python -m compileall -q apiserver kvcluster  # once, instead of in each of the first processes
-	@touch $@ $(RUN_STAMP)
+	@touch $@ $(RUN_STAMP) $(QUICK_STAMP)
 
 up: $(RUN_STAMP)  ## Start a cluster in one process, deploy examples/web.yaml, stay up until Ctrl-C
 	@exec $(BIN)/apiserver up --nodes 3 --apply examples/web.yaml
 
 demo: $(RUN_STAMP)  ## Run a shop on real nodes: a new version under load, a lost node (RUNTIME=cri: in containers)
 	@exec $(BIN)/python examples/shop/demo.py $(or $(RUNTIME),process)
+
+quick: $(QUICK_STAMP)  ## Run the tests that start no process; needs no binaries (ARGS='tests/kvcluster/raft' for a part)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m 'not slow and not process' -n auto --dist worksteal $(ARGS)
 
 test: $(TEST_STAMP)  ## Run all but the slow tests, on all cores (ARGS='tests/kvcluster/raft' for a part)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -n auto --dist worksteal $(ARGS)

@@ -17,7 +17,10 @@ from hypothesis import strategies as st
 
 from kvcluster.process.listening import raise_open_files_limit
 from kvcluster.version import build_version
-from tests import waiting  # noqa: F401 - a bad KVCLUSTER_TEST_WAIT_S stops the run here, with one message
+from tests import (
+    process_marker,
+    waiting,  # noqa: F401 - a bad KVCLUSTER_TEST_WAIT_S stops the run here, with one message
+)
 from tests.hypothesis_constants import ignore_local_constants
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -45,9 +48,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--rewrite", action="store_true", help="update Raft's transcripts and the known CRD differences")
 
 
-def pytest_xdist_auto_num_workers() -> int:
-    """One more than there are cores: tests of real processes often wait for them."""
-    return (os.cpu_count() or 1) + 1
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(process_marker)
+
+
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    """One for each core, and one more if tests of real processes run, which often wait for them."""
+    return (os.cpu_count() or 1) + ("not process" not in config.getoption("markexpr"))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -10,6 +10,7 @@ from tests.acceptance.player import play_all
 from tests.acceptance.script import load_scenarios
 
 
+@pytest.mark.process
 @pytest.mark.timeout(900)
 async def test_kubectl_works_with_running_containers(tmp_path):
     async with AsyncLocalCluster(nodes=1, runtime="process") as cluster:

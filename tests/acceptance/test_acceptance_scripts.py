@@ -14,6 +14,9 @@ from tests.acceptance.player import ONLY, CommandCounter, play_all
 from tests.acceptance.script import load_scenarios
 from tests.processes import find_binary
 
+pytestmark = pytest.mark.process
+
+
 SCENARIOS = load_scenarios()
 
 

@@ -42,6 +42,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("package", ["kvcluster", "apiserver"])
 def test_importing_a_package_does_not_load_its_modules(package: str):
     found = list_modules(f"import {package}, sys; print(*sys.modules)")
@@ -49,6 +50,7 @@ def test_importing_a_package_does_not_load_its_modules(package: str):
     assert "asyncio" not in found
 
 
+@pytest.mark.process
 def test_the_command_line_does_not_load_the_commands():
     """A cluster runs each of its parts as a process with one command, which must not load the modules of the other commands."""
     found = list_modules("import apiserver.cli.app, sys; print(*sys.modules)")
@@ -57,11 +59,13 @@ def test_the_command_line_does_not_load_the_commands():
     assert not ((RARELY_NEEDED | {"importlib.metadata"}) - {"click"}) & found
 
 
+@pytest.mark.process
 def test_a_cluster_loads_its_parts_when_it_starts():
     found = list_modules("from apiserver import LocalCluster; import sys; print(*sys.modules)")
     assert not {"apiserver.controllers.manager", "apiserver.objects.kinds.builtin", "kvcluster.raft"} & found
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("client", ["nodes.kubelet", "scheduler"])
 def test_clients_do_not_load_the_rules_of_kinds(client: str):
     found = list_modules(f"import apiserver.{client}, sys; print(*sys.modules)")
@@ -69,6 +73,7 @@ def test_clients_do_not_load_the_rules_of_kinds(client: str):
     assert not {name for name in found if name.startswith("apiserver.objects.kinds.")}
 
 
+@pytest.mark.process
 def test_a_cluster_does_not_load_rarely_needed_modules():
     found = list_modules(START_A_CLUSTER)
     assert "apiserver.server" in found
@@ -76,6 +81,7 @@ def test_a_cluster_does_not_load_rarely_needed_modules():
     assert not [name for name in found if name.startswith(EXTRAS)]
 
 
+@pytest.mark.process
 def test_the_process_that_starts_containers_loads_few_modules():
     """Each node has one, and forks it for each container, so every module that it loads costs memory and time."""
     found = list_modules("from apiserver.nodes.runtimes.sandbox import node_init; import sys; print(*sys.modules)")

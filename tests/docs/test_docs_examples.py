@@ -12,6 +12,7 @@ from tests.processes import RUN_PYTEST
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("options", [[], ["-m", "alone", "clients"]])
 def test_the_examples_pass(options: list[str]):
     run = subprocess.run([*RUN_PYTEST, *options], cwd=EXAMPLES, capture_output=True, text=True)

@@ -24,6 +24,7 @@ WAITING_S = 120
 """The time for which the lesson waits for controllers, in addition to the time that its commands take."""
 
 
+@pytest.mark.process
 @pytest.mark.skipif(MISSING != [], reason=f"not installed: {' '.join(MISSING)}")
 def test_the_lesson_with_real_nodes(tmp_path: Path):
     asyncio.run(skip_without_namespaces())

@@ -15,6 +15,7 @@ from tests.torture.load import Observer
 from tests.waiting import WAIT_S
 
 
+@pytest.mark.process
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(("rounds", "seed", "disks"), [(5, 3, False), (10, 20, True)])
 async def test_faults_cause_no_violation(rounds: int, seed: int, disks: bool):

@@ -14,6 +14,9 @@ from tests.acceptance.clients.conftest import SHIRT
 from tests.processes import find_binary
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.process
+
+
 TESTS = Path(__file__).parent / "client_node.test.mjs"
 MODULES = Path(sys.prefix) / "node"
 """Where `make test` installs the client."""

@@ -63,6 +63,7 @@ async def run_printed_etcdctl(lines: list[str]) -> str:
     return printed.decode()
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("arguments", [(), ("--replicas", "3")], ids=str)
 async def test_up_prints_the_cluster_and_deletes_its_files_at_the_end(tmp_path: Path, arguments: tuple[str, ...]):
     async with up(tmp_path, "--nodes", "3", "--apply", WEB, *arguments) as (process, lines):
@@ -100,6 +101,7 @@ spec: {containers: [{name: c, image: i, resources: {requests: {cpu: 1k}}}]}
 """
 
 
+@pytest.mark.process
 async def test_up_names_pods_that_do_not_start_and_keeps_the_cluster(tmp_path: Path):
     (tmp_path / "pods.yaml").write_text(PODS)
     async with up(tmp_path, "--nodes", "1", "--apply", "pods.yaml") as (process, lines):
@@ -111,12 +113,14 @@ async def test_up_names_pods_that_do_not_start_and_keeps_the_cluster(tmp_path: P
     assert unready.startswith("pod/large is not ready: Pending: 0/1 nodes are available: 1 Insufficient cpu.")
 
 
+@pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="pods need namespaces")
 async def test_up_says_why_a_cluster_with_real_nodes_needs_a_certificate(tmp_path: Path):
     async with up(tmp_path, "--nodes", "1", "--runtime", "process") as (_, lines):
         assert "clients need the kubeconfig's certificate (HTTPS and RBAC)" in "".join(lines)
 
 
+@pytest.mark.process
 async def test_a_second_cluster_does_not_take_the_kubeconfig_of_the_first(tmp_path: Path):
     async with up(tmp_path, "--nodes", "0"):
         first = (tmp_path / "kubeconfig").read_text()
@@ -129,6 +133,7 @@ async def test_a_second_cluster_does_not_take_the_kubeconfig_of_the_first(tmp_pa
         assert (tmp_path / "kubeconfig").read_text() == first
 
 
+@pytest.mark.process
 async def test_clusters_that_start_together_in_one_directory_write_different_kubeconfigs(tmp_path: Path):
     """Each `make up` runs without --kubeconfig."""
     running = [await start(tmp_path, "up", "--port", "0", "--nodes", "0") for _ in range(2)]
@@ -151,6 +156,7 @@ def children_of(pid: int) -> list[int]:
     return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
+@pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 async def test_killing_up_stops_its_processes(tmp_path: Path):
     async with up(tmp_path, "--nodes", "1", "--processes") as (process, _):
@@ -175,6 +181,7 @@ async def check_secure(directory: Path, lines: list[str]) -> None:
     assert any("--endpoints https://127.0.0.1:" in line and "--cert" in line for line in lines)
 
 
+@pytest.mark.process
 async def test_up_can_use_tls_and_rbac(tmp_path: Path):
     async with up(tmp_path, *SECURE) as (process, lines):
         await check_secure(tmp_path, lines)
@@ -183,6 +190,7 @@ async def test_up_can_use_tls_and_rbac(tmp_path: Path):
             assert await process.wait() == 0
 
 
+@pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 async def test_ctrl_c_also_stops_processes_that_do_not_respond(tmp_path: Path):
     async with up(tmp_path, *SECURE, "--processes", "--members", "3") as (process, lines):
@@ -197,6 +205,7 @@ async def test_ctrl_c_also_stops_processes_that_do_not_respond(tmp_path: Path):
         assert os.listdir(tmp_path) == []
 
 
+@pytest.mark.process
 async def test_the_scheduler_can_load_a_third_party_plugin(tmp_path: Path):
     manifest = tmp_path / "pods.yaml"
     pod = {
@@ -265,6 +274,7 @@ def test_invalid_arguments_are_explained_without_a_traceback(arguments: tuple[st
     assert "Traceback" not in run.stderr
 
 
+@pytest.mark.process
 async def test_a_setting_that_the_api_server_process_rejects_is_a_usage_error(tmp_path: Path):
     process = await start(tmp_path, "up", "--port", "0", "--processes", "--enable-admission-plugins", "Nope")
     _, error = await process.communicate()
@@ -293,6 +303,7 @@ def test_version():
     )
 
 
+@pytest.mark.process
 async def test_serve_connects_to_a_store_that_requires_client_certificates(tmp_path: Path):
     authority = make_ca()
     write_pair(tmp_path, "ca", authority)
@@ -321,6 +332,7 @@ async def test_serve_connects_to_a_store_that_requires_client_certificates(tmp_p
             await process.wait()
 
 
+@pytest.mark.process
 async def test_the_kubeconfig_command_creates_a_kubeconfig_for_a_user(tmp_path: Path):
     arguments = ("kubeconfig", "--server", "https://127.0.0.1:6443", "--cert-dir", str(tmp_path), "--user", "ada")
     process = await start(tmp_path, *arguments)

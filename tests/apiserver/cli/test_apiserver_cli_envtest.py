@@ -99,6 +99,7 @@ def serve_webhook() -> Iterator[dict[str, str]]:
         }
 
 
+@pytest.mark.process
 def test_the_binaries_start_with_envtests_flags_and_call_a_webhook(directory: Path):
     with new_environment(directory, "--kubernetes-version=1.34") as environment, serve_webhook() as client_config:
         environment.start_etcd()
@@ -298,6 +299,7 @@ def test_each_set_of_options_has_its_own_directory(tmp_path: Path):
     assert write_assets(tmp_path) == directories[0]
 
 
+@pytest.mark.process
 def test_parallel_calls_write_one_directory_and_repair_it(tmp_path: Path):
     with ThreadPoolExecutor(4) as pool:
         assert set(pool.map(lambda _: run_envtest([], tmp_path), range(4))) == {0}

@@ -4,9 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 import kvcluster
 from apiserver.client import Client, HttpTransport, load_kubeconfig
 from tests.apiserver.cli.processes import start, strip_waiting_notice
+
+pytestmark = pytest.mark.process
+
 
 DIALOGUE = """
 $ kill scheduler node-0

@@ -9,6 +9,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
 
+import pytest
+
 from tests.apiserver.cli.processes import ROOT, start
 
 PAGE = (ROOT / "docs/try.md").read_text()
@@ -25,6 +27,7 @@ def snippets(language: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", PAGE, re.M | re.S)
 
 
+@pytest.mark.process
 async def test_the_documented_example(tmp_path: Path):
     (tmp_path / "deploy").mkdir()
     for name, text in zip(re.findall(r"`(deploy/\w+\.yaml)`", PAGE), snippets("yaml"), strict=False):
@@ -36,6 +39,7 @@ async def test_the_documented_example(tmp_path: Path):
     assert "| rejected | ` deployment/web ` | ` deploy/shop.yaml ` | ` deployments.apps" in summary
 
 
+@pytest.mark.process
 async def test_manifests_give_no_commands_to_a_ci_service(tmp_path: Path):
     """GitHub, Azure and TeamCity interpret some output lines as commands."""
     for number, name in enumerate(("::error file=x::y", "##vso[task.setvariable]x", "##teamcity[buildStop]")):
@@ -46,6 +50,7 @@ async def test_manifests_give_no_commands_to_a_ci_service(tmp_path: Path):
     assert not re.search(r"^\s*::|##\w*\[", out, re.M)
 
 
+@pytest.mark.process
 async def test_a_named_pipe_is_no_manifest(tmp_path: Path):
     os.mkfifo(tmp_path / "pipe.yaml")
     (tmp_path / "map.yaml").write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
@@ -98,6 +103,7 @@ spec:
 """
 
 
+@pytest.mark.process
 async def test_mistakes_are_explained(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(MISTAKES)
     code, out, _ = await run(tmp_path, "all.yaml", "--summary", "summary.md")
@@ -159,6 +165,7 @@ spec: {volumes: [{name: tls, secret: {secretName: web-tls}}], containers: [{name
 """
 
 
+@pytest.mark.process
 async def test_missing_objects_are_mistakes_unless_a_controller_creates_them(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(INCOMPLETE)
     code, out, _ = await run(tmp_path, "all.yaml")
@@ -261,6 +268,7 @@ spec: {selector: {cluster: orders}, ports: [{port: 5432}]}
 """
 
 
+@pytest.mark.process
 async def test_objects_whose_target_is_missing_are_mistakes_unless_an_operator_makes_it(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(LOST)
     code, out, _ = await run(tmp_path, "all.yaml")
@@ -324,6 +332,7 @@ class Guard(BaseHTTPRequestHandler):
         """Prints nothing."""
 
 
+@pytest.mark.process
 async def test_webhooks_decide_about_the_other_manifests(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(WEBHOOK)
     with ThreadingHTTPServer(("127.0.0.1", 0), Guard) as server:
@@ -337,6 +346,7 @@ async def test_webhooks_decide_about_the_other_manifests(tmp_path: Path):
     assert (await run(tmp_path, "all.yaml", "--service=guard"))[0] == 2
 
 
+@pytest.mark.process
 async def test_pods_that_need_a_gpu_are_placed_if_the_nodes_have_devices(tmp_path: Path):
     (tmp_path / "train.yaml").write_text("""
 apiVersion: resource.k8s.io/v1
@@ -356,11 +366,13 @@ spec:
     assert await run(tmp_path, "train.yaml", "--devices", "h100") == (0, "2 objects: all are accepted and ready\n", "")
 
 
+@pytest.mark.process
 async def test_manifests_without_mistakes_and_without_files(tmp_path: Path):
     assert await run(tmp_path, str(ROOT / "examples/web.yaml")) == (0, "2 objects: all are accepted and ready\n", "")
     assert (await run(tmp_path, "."))[::2] == (2, "apiserver: .: there are no manifests (.yaml, .yml, .json)\n")
 
 
+@pytest.mark.process
 async def test_warnings_fail_only_with_strict(tmp_path: Path):
     (tmp_path / "all.yaml").write_text("""
 {apiVersion: v1, kind: ServiceAccount, metadata: {name: robot}, imagePullSecrets: [{name: registry}]}

@@ -11,6 +11,9 @@ import pytest
 from tests.apiserver.cli.processes import start
 from tests.processes import find_binary
 
+pytestmark = pytest.mark.process
+
+
 READY = "all are accepted and ready"
 MAP = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\n"
 LISTS = """

@@ -7,6 +7,8 @@ import sys
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import pytest
+
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from benchmarks.custom_resources import measure_server
@@ -24,6 +26,7 @@ assert found.keys() == testing.ROWS.keys()
 """
 
 
+@pytest.mark.process
 def test_every_row_is_measured():
     run = subprocess.run([sys.executable, "-c", MEASURE], cwd=ROOT, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stderr

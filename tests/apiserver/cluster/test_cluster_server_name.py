@@ -13,6 +13,8 @@ from apiserver.config import AccessConfig, ApiServerConfig
 from kvcluster.security.pki import write_pair
 from tests.kvcluster.test_trust import ROOT, issue
 
+pytestmark = pytest.mark.process
+
 
 def supervise(directory: Path, *, has_san: bool) -> SupervisedCluster:
     write_pair(directory, "apiserver", issue("localhost", ROOT, has_san=has_san))

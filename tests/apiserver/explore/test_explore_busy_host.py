@@ -19,6 +19,9 @@ from apiserver.explore.operator_process import OperatorProcess
 from apiserver.explore.supervisor import Supervisor
 from kvcluster.security.pki import make_kubeconfig_key
 
+pytestmark = pytest.mark.process
+
+
 EXAMPLES = Path(__file__).parents[3] / "examples" / "faulty_operators"
 
 

@@ -38,6 +38,7 @@ def verdicts(result: Exploration) -> dict[str, str]:
     return {run.fault.id: run.verdict for run in result.runs if run.fault}
 
 
+@pytest.mark.process
 def test_a_crash_between_two_writes_is_found_and_the_cluster_is_left_alone(kube: LocalCluster):
     with pytest.raises(AssertionError) as caught:
         kube.explore(scenario, operator=mirror("all-or-nothing"), faults=["kill"], patience=1, jobs=3)
@@ -94,8 +95,18 @@ def test_a_fixed_port_is_an_error_with_several_jobs_and_a_note_with_one(kube: Lo
         ({"only": "3", "operator": ["false"]}, ValueError, "only '3': expected the id of a run"),
         ({"jobs": 0}, ValueError, "at least 1"),
         ({"patience": 0}, ValueError, "above 0"),
-        ({"operator": ["no-such-operator"]}, ExplorationError, "cannot be started: .*no-such-operator"),
-        ({"operator": ["sh", "-c", "echo oops; exit 3"]}, ExplorationError, "code 3 before its first request: oops"),
+        pytest.param(
+            {"operator": ["no-such-operator"]},
+            ExplorationError,
+            "cannot be started: .*no-such-operator",
+            marks=pytest.mark.process,
+        ),
+        pytest.param(
+            {"operator": ["sh", "-c", "echo oops; exit 3"]},
+            ExplorationError,
+            "code 3 before its first request: oops",
+            marks=pytest.mark.process,
+        ),
         pytest.param({"only": "kill:create:secrets:blog:1"}, ExplorationError, "did you mean kill:", marks=slow),
         pytest.param({"operator": ["sleep", "600"]}, ExplorationError, "sent no request within", marks=slow),
         pytest.param({"scenario": lambda kube: None}, ExplorationError, "wrote nothing", marks=slow),
@@ -107,6 +118,7 @@ def test_bad_input_gets_one_sentence(kube: LocalCluster, arguments: dict, error:
         kube.explore(**{"scenario": scenario, "operator": mirror(), **arguments})
 
 
+@pytest.mark.process
 def test_an_operator_that_never_connects_is_quoted(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("apiserver.explore.runs.START_S", 1.0)
     with pytest.raises(ExplorationError, match="sent no request within .*: 401 Unauthorized$"):

@@ -15,6 +15,9 @@ import pytest
 from apiserver.cluster import write_kubeconfig
 from tests.processes import RUN_PYTEST
 
+pytestmark = pytest.mark.process
+
+
 ROOT = Path(__file__).resolve().parents[3]
 MAX_GROWTH_BYTES = 10_000
 
@@ -152,6 +155,7 @@ sizes = []
 @pytest.mark.parametrize("number", range(1, {count} + 1))
 def test_web(kube, number):
     if number % {count // 2} == 0:
+        kube.settle()  # while components restart after the reset, they have hundreds of objects more
         sizes.append({measure}())
     deploy(kube)
 

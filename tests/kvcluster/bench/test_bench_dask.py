@@ -7,6 +7,7 @@ import pytest
 from kvcluster.bench import LoadError, Plan, run_on_dask
 
 
+@pytest.mark.process
 async def test_too_few_threads_are_reported():
     """The reader would take the only thread, and wait for the writer for ever."""
     distributed = pytest.importorskip("distributed")

@@ -52,6 +52,7 @@ def count(request: Message, sent: bytes) -> int:
     return sent.count(len(payload).to_bytes(5) + payload)  # gRPC's prefix: not compressed, and the length
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("workload", [name for name in get_args(WorkloadName) if name not in TESTED_ELSEWHERE])
 async def test_the_server_gets_the_requests_of_the_workload(workload: WorkloadName):
     settings, requests = CASES[workload]

@@ -31,6 +31,9 @@ from tests.ports import free_ports
 from tests.processes import etcd_command, run_process
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.process
+
+
 PASSWORD = "s3cret:Zq7"
 SMALL = Plan(
     workload="put", conns=2, clients=2, total=40, put_total=20, streams=2, watch_per_stream=2, key_space_size=10,

@@ -13,6 +13,9 @@ from kvcluster.bench.report import build_text
 from kvcluster.client import connect, prefix_end
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.process
+
+
 SMALL = Plan(
     workload="watch", conns=2, clients=4, streams=3, watch_per_stream=5, put_total=60, watched_keys=6, warm_up_s=0.0,
     val_size=32, workers=2, timeout_s=WAIT_S,

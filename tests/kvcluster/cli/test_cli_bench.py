@@ -47,6 +47,7 @@ async def url() -> AsyncIterator[str]:
         yield await cluster.listen()
 
 
+@pytest.mark.process
 async def test_a_run_prints_its_results_and_writes_files(url: str, tmp_path: Path):
     files = {kind: tmp_path / f"r.{kind}" for kind in ("json", "csv", "html", "png")}
     flags = [text for kind, path in files.items() for text in (f"--{kind}", str(path))]
@@ -62,6 +63,7 @@ async def test_a_run_prints_its_results_and_writes_files(url: str, tmp_path: Pat
     assert again.code == 0 and again.out.splitlines()[1].split()[-1] == "1.00" and "No verdict" in again.out
 
 
+@pytest.mark.process
 async def test_runs_produce_one_side_of_a_comparison(url: str, tmp_path: Path):
     side = tmp_path / "side.json"
     output = await run_bench("put", "--endpoints", url, *SMALL, "--runs", "2", "--json", str(side))
@@ -69,6 +71,7 @@ async def test_runs_produce_one_side_of_a_comparison(url: str, tmp_path: Path):
     assert [run["operations"] for run in read_runs(side)] == [300, 300]
 
 
+@pytest.mark.process
 async def test_progress_is_printed_as_lines_without_a_terminal(url: str):
     process = await start_bench("put", "--endpoints", url, "--duration", "600", "--rate", "100")
     assert process.stderr is not None
@@ -81,6 +84,7 @@ async def test_progress_is_printed_as_lines_without_a_terminal(url: str):
     assert out.decode().startswith("INTERRUPTED: stopped by the user")
 
 
+@pytest.mark.process
 async def test_fail_if_gives_exit_code_1(url: str):
     output = await run_bench(
         "range", "--endpoints", url, *SMALL, "--fail-if", "errors > 0", "--fail-if", "throughput > 1"
@@ -89,6 +93,7 @@ async def test_fail_if_gives_exit_code_1(url: str):
     assert "kvcluster: throughput > 1: it is" in output.err and "errors" not in output.err
 
 
+@pytest.mark.process
 async def test_a_sweep_without_a_sustained_step_gives_exit_code_1(url: str, tmp_path: Path):
     step = ("--start", "200", "--max-steps", "1", "--duration", "0.1", "--warm-up", "0")
     files = ("--csv", str(tmp_path / "steps.csv"), "--json", str(tmp_path / "steps.json"))
@@ -99,6 +104,7 @@ async def test_a_sweep_without_a_sustained_step_gives_exit_code_1(url: str, tmp_
     assert (tmp_path / "steps.csv").read_text().splitlines()[1].startswith("ours,")
 
 
+@pytest.mark.process
 async def test_kube_watch_takes_the_server_from_a_kubeconfig():
     async with LocalCluster(nodes=0, controllers=None, scheduler=None) as kube:
         load = ("--informers", "3", "--put-total", "5", "--warm-up", "0", "--namespace", "load", "--no-progress")
@@ -134,6 +140,7 @@ def test_invalid_arguments_give_one_line_and_exit_code_2(
     assert text in error and len(error.splitlines()) == 1
 
 
+@pytest.mark.process
 async def test_an_unreachable_server_gives_one_line_and_exit_code_1():
     output = await run_bench("put", "--endpoints", "127.0.0.1:1", "--no-progress")
     assert (output.code, output.err) == (1, "kvcluster: http://127.0.0.1:1: Connection refused\n")

@@ -13,6 +13,9 @@ from kvcluster import Cluster, cli
 from kvcluster.client.sync import connect
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.process
+
+
 Command = Callable[..., str]
 
 

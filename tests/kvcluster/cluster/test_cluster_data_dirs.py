@@ -18,6 +18,8 @@ from kvcluster.server import extract_database, restore_snapshot
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.process
+
 
 @pytest.mark.parametrize("faults", [False, True])
 async def test_a_cluster_whose_members_were_all_killed_starts_again(tmp_path: Path, faults: bool):

@@ -108,6 +108,7 @@ async def check_users(client: RemoteClient, url: str) -> None:
             await alice.put(b"b", b"1")
 
 
+@pytest.mark.process
 async def test_a_real_etcd_continues_with_our_snapshot(tmp_path: Path):
     async with running() as server, await connect(server.client_url) as client:
         await fill(client)
@@ -128,6 +129,7 @@ async def test_a_real_etcd_continues_with_our_snapshot(tmp_path: Path):
             await check_users(client, client_url)
 
 
+@pytest.mark.process
 async def test_our_server_continues_with_a_snapshot_of_etcd(tmp_path: Path):
     with serving("etcd", 1, tmp_path) as side:
         async with await connect(side.urls, timeout_s=WAIT_S) as client:
@@ -192,6 +194,7 @@ def test_a_corrupt_snapshot_is_rejected(tmp_path: Path):
     assert not (tmp_path / "data").exists()
 
 
+@pytest.mark.process
 async def test_a_snapshot_of_an_empty_store_can_be_read_by_etcdutl(tmp_path: Path):
     async with running() as server:
         status = await save(server.client_url, tmp_path / "backup.db")

@@ -11,10 +11,14 @@ import re
 import subprocess
 
 import aiohttp
+import pytest
 
 from apiserver import LocalCluster
 from tests.processes import kubectl_command, needs_nftables
 from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.process
+
 
 SERVER = "import http.server as s; s.test(s.SimpleHTTPRequestHandler, port=8080)"
 WEB = f"""

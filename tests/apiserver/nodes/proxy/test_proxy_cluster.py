@@ -5,6 +5,8 @@ from __future__ import annotations
 import threading
 from urllib.request import urlopen
 
+import pytest
+
 from apiserver import LocalCluster
 from tests.processes import needs_nftables
 from tests.waiting import WAIT_S
@@ -90,6 +92,7 @@ def has_load_balancer(service: dict) -> bool:
     return "ingress" in service["status"]["loadBalancer"]
 
 
+@pytest.mark.process
 @needs_nftables
 def test_pods_find_a_service_by_name_and_updates_lose_no_request():
     with LocalCluster(nodes=1, runtime="process") as kube:

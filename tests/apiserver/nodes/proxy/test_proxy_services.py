@@ -19,6 +19,8 @@ from tests.ports import reserve
 from tests.processes import needs_nftables
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.process
+
 
 @pytest.mark.parametrize("world", [True, False], indirect=True)
 async def test_connections_are_distributed_to_the_pods(world):

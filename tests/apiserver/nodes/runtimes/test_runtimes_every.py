@@ -14,6 +14,8 @@ from apiserver.nodes.runtimes import DeviceNode, DnsConfig, Limits, Mount, PortM
 from tests.apiserver.nodes.runtimes.conftest import IGNORES_TERM, RUNS_UNTIL_TERM
 from tests.ports import free_ports
 
+pytestmark = pytest.mark.process
+
 
 def exist(*paths: str) -> bool:
     return any(map(os.path.exists, paths))

@@ -19,6 +19,9 @@ from apiserver.nodes.runtimes.node_network import NamespacesRejectedError, NodeN
 from kvcluster.process.private_dir import hide_from_pods
 from tests.apiserver.nodes.runtimes.conftest import Pods, find_python, find_user
 
+pytestmark = pytest.mark.process
+
+
 MOUNTS = """
 set -e
 mount --make-rshared /

@@ -20,6 +20,9 @@ from apiserver.nodes.runtimes.node_network import (
     open_http_proxy,
 )
 
+pytestmark = pytest.mark.process
+
+
 ENV = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 needs_nft = pytest.mark.skipif(shutil.which("nft", path=ENV["PATH"]) is None, reason="nftables is not installed")
 needs_ip = pytest.mark.skipif(shutil.which("ip", path=ENV["PATH"]) is None, reason="iproute2 is not installed")

@@ -9,6 +9,9 @@ import pytest
 from apiserver.nodes.runtimes import Mount, RuntimeFailure, Security, SecurityProfile
 from tests.apiserver.nodes.runtimes.conftest import find_user
 
+pytestmark = pytest.mark.process
+
+
 SHOW_RIGHTS = """
 import os
 print("kernel settings:", "read-only" if os.statvfs("/proc/sys").f_flag & os.ST_RDONLY else "writable")

@@ -351,7 +351,7 @@ async def test_closed_connections_are_freed_at_once(http):
     def count() -> int:
         return sum(issubclass(type(each), HttpConnection) for each in gc.get_objects())
 
-    gc.collect()
+    gc.freeze()  # so that `count` visits only new objects
     gc.disable()
     try:
         before = count()
@@ -363,3 +363,4 @@ async def test_closed_connections_are_freed_at_once(http):
         await until(lambda: count() == before)
     finally:
         gc.enable()
+        gc.unfreeze()

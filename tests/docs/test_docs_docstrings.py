@@ -19,6 +19,7 @@ from typing import Any
 
 import pytest
 
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from tests.docs.docstring_setups import SETUPS, SKETCHES
 from tests.waiting import WAIT_S
 
@@ -29,6 +30,8 @@ STATEMENT = re.compile(r"^ *(await |async (with|for) |(with|while) [\w.]+\(|from
 """Recognizes an example also if it has a syntax error."""
 STARTS_A_LOOP = re.compile(r"asyncio\.(run|Runner)\(")
 STARTS_PROCESSES = {"kvcluster.bench", "kvcluster.bench.workers", "kvcluster.cluster.processes"}
+NEED_A_VERSION = ("apiserver.features", "apiserver.objects")
+"""Internal packages whose callers set the Kubernetes version. All other examples must choose it themselves."""
 SMALLER = {"total=40_000": "total=40"}
 ETCD_ADDRESS = re.compile(r"127\.0\.0\.1:2?2379")
 
@@ -82,6 +85,8 @@ async def test_examples_in_docstrings_run(module: str, tmp_path: Path, monkeypat
     names = {} if examples[0].startswith("from ") else dict(vars(importlib.import_module(module)))
     async with asyncio.timeout(WAIT_S), AsyncExitStack() as stack:
         names["stack"] = stack
+        if module.startswith(NEED_A_VERSION):
+            stack.enter_context(using_features(find_features(DEFAULT_VERSION)))
         await run(SETUPS.get(module, ""), names)
         for example in examples:
             for large, small in SMALLER.items():

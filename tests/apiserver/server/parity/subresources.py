@@ -23,7 +23,9 @@ from typing import Any
 import yaml
 
 from apiserver.client import Object
-from apiserver.objects.kinds import BUILTIN, find_type
+from apiserver.features import DEFAULT_VERSION
+from apiserver.objects.kinds import BUILTIN
+from apiserver.objects.kinds.schemas import types_of
 from tests.apiserver.server.parity.api import NAMESPACE, TESTDATA, Api, Result, group_path
 from tests.apiserver.server.parity.changes import changes_of
 
@@ -63,7 +65,10 @@ class Prober:
         key = sample["apiVersion"], sample["kind"]
         resource = next((each for each in BUILTIN if (each.api_version, each.kind) == key), None)
         if resource is None:
-            self._schema, self._subresources = find_type(_SCALE), ["scale", "status"]  # a Widget has the same fields
+            self._schema, self._subresources = (
+                types_of(DEFAULT_VERSION).get(_SCALE),
+                ["scale", "status"],
+            )  # a Widget has the same fields
             scope = f"namespaces/{NAMESPACE}/widgets"
         else:
             self._schema = resource.schema
@@ -114,7 +119,7 @@ class Prober:
     async def _probe_other_kind(self, subresource: str) -> Outcomes:
         """For a Scale or a Binding. Only a real write shows what happens to the object."""
         is_scale = subresource == "scale"
-        schema = find_type(_SCALE if is_scale else "core.v1.Binding")
+        schema = types_of(DEFAULT_VERSION).get(_SCALE if is_scale else "core.v1.Binding")
         outcomes = {}
         for name, patch in changes_of(schema, {"kind": subresource}).items():
             path = await self._create()

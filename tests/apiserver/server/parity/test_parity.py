@@ -80,7 +80,6 @@ async def test_every_method_on_every_path_is_routed_as_in_kubernetes(api: Api, n
 
 
 @both_versions(NEWER_OUTCOMES)
-@pytest.mark.usefixtures("default_version")
 async def test_every_subresource_changes_the_same_fields_as_in_kubernetes(api: Api, newer: dict[str, str]):
     differences = {}
     for sample, recorded in subresources.load().items():

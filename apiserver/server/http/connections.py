@@ -47,7 +47,7 @@ MAX_UNREAD_BYTES = 256 * 1024 * 1024
 Beyond it, the connections with the largest buffers are closed.
 """
 NEVER_S = 10 * 365 * 86400.0
-SHORTCUT_VERSIONS = ("3.10.", "3.11.", "3.12.", "3.13.", "3.14.")
+SHORTCUT_VERSIONS = ("3.12.", "3.13.", "3.14.")
 """The versions of aiohttp whose private attributes ShortcutConnection knows. Others serve the same responses more slowly."""
 
 

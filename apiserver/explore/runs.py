@@ -298,6 +298,7 @@ class FaultRun(BaseRun):
         self._max_lasting_s = profile.duration_s + BRIEF_S
         self._lasting_since_s = inf
         self._excused_requests = 0  # a fault in effect may cause any number of retries
+        self._changed_before_step_s: float | None = None  # while a step executes: `changed_s` at its start
 
     async def execute(self) -> Run:
         """Executes the run, and returns it with its verdict."""
@@ -335,11 +336,15 @@ class FaultRun(BaseRun):
             while not await self._is_done() and monotonic() < deadline_s:  # noqa: ASYNC110 - there is no such event
                 await asyncio.sleep(POLL_S)
         while True:
+            if Effect.WRITES in call.effect:
+                self._changed_before_step_s = self._operator.changed_s
             try:
                 return await super()._invoke(call)
             except StatusError as error:  # the operator serves no webhooks while it is down
                 if "webhook" not in str(error) or error.code != 500 or monotonic() > deadline_s:
                     raise
+            finally:
+                self._changed_before_step_s = None
             await asyncio.sleep(QUIET_S)
 
     # ---- what the operator is doing ----
@@ -368,6 +373,8 @@ class FaultRun(BaseRun):
         """Returns whether a lasting fault must end. An operator that retries because of it never becomes idle."""
         if lasting_s > self._max_lasting_s:
             return True
+        if self._changed_before_step_s == self._operator.changed_s:
+            return False  # a slow step has not written yet, so the operator would miss nothing
         if min(lasting_s, self._operator.unchanged_s) < (REQUEUE_S if self._fault.kind == "stale-cache" else QUIET_S):
             return False
         return self._fault.kind == "down" or await self._is_idle()

@@ -10,6 +10,8 @@ from apiserver import LocalCluster
 from tests.apiserver.cli.processes import start
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.process
+
 
 @pytest.mark.parametrize(
     ("command", "lease"), [("scheduler", "kube-scheduler"), ("controllers", "kube-controller-manager")]

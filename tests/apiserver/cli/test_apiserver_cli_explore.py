@@ -68,6 +68,7 @@ CHECKED_STEPS = f"""
 """Steps that finish only with a ConfigMap from --setup, two nodes of 1.34, and without the controller that publishes the CA."""
 
 
+@pytest.mark.process
 async def test_a_replay_with_every_flag(tmp_path: Path):
     """The operator would retry within the default patience. Until then two Secrets are missing, and one is masked."""
     write_steps(tmp_path, CHECKED_STEPS)
@@ -106,6 +107,7 @@ async def test_a_bug_is_found_and_its_fix_is_replayed(tmp_path: Path):
     assert (code, [each["verdict"] for each in json.loads(out)["runs"]]) == (0, ["passed"])
 
 
+@pytest.mark.process
 async def test_an_unknown_kind_of_fault_is_rejected(tmp_path: Path):
     code, out, error = await run(tmp_path, "--faults", "kill,flood", "--", "true")
     assert (code, out) == (2, "") and "faults 'flood': expected one or more of" in error

@@ -401,6 +401,7 @@ spec:
 """
 
 
+@pytest.mark.process
 async def test_a_strict_check_on_github_with_more_nodes(tmp_path: Path):
     """With the default of three nodes, the Job is not ready. With four it runs, and its readiness is unknown."""
     (tmp_path / "job.yaml").write_text(ON_THE_FOURTH_NODE)

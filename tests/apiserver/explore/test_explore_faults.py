@@ -12,6 +12,8 @@ from apiserver import Exploration, LocalCluster
 from apiserver.explore.results import FAULT_KINDS, Run, Verdict
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.process
+
 WITNESS = [sys.executable, "-S", Path(__file__).with_name("witness_operator.py")]
 STALE = "misses its own update"
 BEGINNING = ["starts", "lists nothing"]

@@ -2,26 +2,39 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 
 from apiserver import LocalCluster
 from tests.apiserver.cli.processes import start
+from tests.builders import service
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.parametrize(
-    ("command", "lease"), [("scheduler", "kube-scheduler"), ("controllers", "kube-controller-manager")]
-)
-async def test_leader_election_uses_the_lease_of_the_upstream_component(tmp_path: Path, command: str, lease: str):
+@asynccontextmanager
+async def run_component(directory: Path, *arguments: str) -> AsyncIterator[LocalCluster]:
+    """Runs the command against a cluster that has only an API server."""
     async with LocalCluster(nodes=0, controllers=None, scheduler=None) as kube:
-        process = await start(tmp_path, command, "--kubeconfig", str(kube.kubeconfig_path), "--leader-elect")
+        process = await start(directory, *arguments, "--kubeconfig", str(kube.kubeconfig_path))
         try:
-            held = await kube.aio.wait(f"lease/{lease}", namespace="kube-system", timeout_s=WAIT_S)
+            yield kube
         finally:
             process.kill()
             await process.communicate()
-    assert held["spec"]["holderIdentity"]
+
+
+async def test_the_scheduler_is_elected_with_the_upstream_lease(tmp_path: Path):
+    async with run_component(tmp_path, "scheduler", "--leader-elect") as kube:
+        await kube.aio.wait("lease/kube-scheduler", namespace="kube-system", timeout_s=WAIT_S)
+
+
+async def test_the_controllers_are_elected_and_simulate_a_cloud(tmp_path: Path):
+    async with run_component(tmp_path, "controllers", "--leader-elect", "--cloud=simulated") as kube:
+        await kube.aio.wait("lease/kube-controller-manager", namespace="kube-system", timeout_s=WAIT_S)
+        await kube.aio.apply(service("web", type="LoadBalancer"))
+        await kube.aio.wait("service/web", lambda web: web["status"]["loadBalancer"].get("ingress"), timeout_s=WAIT_S)

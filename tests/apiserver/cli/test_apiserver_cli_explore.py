@@ -143,6 +143,8 @@ def test_steps_call_the_methods_of_the_cluster(kube: LocalCluster, tmp_path: Pat
     - wait: deployment/web
       namespace: shop
       until: {metadata: {labels: {a: b, c: null}}, status: {conditions: [{type: Available, status: "True"}]}}
+    - {set_status: namespace/shop, with: {conditions: [{type: Checked, status: "True"}]}}
+    - {wait: namespace/shop, until: Checked}
     - {delete: deployment/web, wait: false, namespace: shop}
     - {wait: namespace/shop, until: {status: {phase: Gone}}, timeout_s: 0.01}
     """

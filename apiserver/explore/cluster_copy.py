@@ -30,14 +30,12 @@ class Call(NamedTuple):
         return f"{self.method} {names[0]}" + (f" and {len(names) - 1} more" if names[1:] else "")
 
 
+Intercept = Callable[[Call], Awaitable[object]]
+"""Executes a call of the scenario, in the cluster's event loop."""
+
+
 class ClusterCopy(Protocol):
-    """A copy of the user's cluster, with its own event loop. A scenario receives it as its argument.
-
-    Attributes:
-        intercept: Executes each call of the scenario, in the cluster's event loop. A run sets it before its scenario starts.
-    """
-
-    intercept: Callable[[Call], Awaitable[object]]
+    """A copy of the user's cluster, with its own event loop."""
 
     @property
     def backend(self) -> InProcessCluster:
@@ -45,6 +43,9 @@ class ClusterCopy(Protocol):
 
     def submit(self, function: Callable[[], Awaitable[Result]]) -> Future[Result]:
         """Starts a coroutine function in the cluster's event loop."""
+
+    def play(self, intercept: Intercept) -> None:
+        """Calls the scenario with a new view of the cluster, all of whose calls go to `intercept`."""
 
     def start(self) -> None:
         """Starts the cluster. Its baseline is the state of the original."""

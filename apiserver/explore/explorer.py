@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import inspect
 import os
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
 from math import inf
 from time import monotonic
-from typing import TypeVar, cast
 
 from apiserver.explore.cluster_copy import ClusterCopy
 from apiserver.explore.comparison import ExpectedState, ReferencesDisagreeError
@@ -28,7 +26,6 @@ from apiserver.explore.results import (
     Run,
 )
 from apiserver.explore.runs import BaseRun, FaultRun, OperatorProfile, Reference, ReferenceRun, Subject
-from apiserver.explore.scenario import Scenario
 from apiserver.explore.supervisor import PortConflictError
 from kvcluster.security.pki import make_kubeconfig_key
 
@@ -47,12 +44,9 @@ PORT_NOTE = (
     "Write {port} in its command to let them wait in parallel."
 )
 
-Copy = TypeVar("Copy", bound=ClusterCopy)
-
 
 def explore(
-    create_copy: Callable[[], Copy],
-    scenario: Callable[[Copy], object],
+    create_copy: Callable[[], ClusterCopy],
     *,
     operator: Sequence[str | os.PathLike[str]],
     env: Mapping[str, str] | None,
@@ -66,7 +60,7 @@ def explore(
     """Runs an exploration on clusters from `create_copy`. `LocalCluster.explore` documents the arguments and errors."""
     __tracebackhide__ = True  # pytest shows the report without this source
     began_s = monotonic()
-    subject = _check_subject(cast(Scenario, scenario), operator, env or {}, patience)
+    subject = _check_subject(operator, env or {}, patience)
     kinds, ids, checked_masks = _check_kinds(faults), _check_ids(only), Masks(masks)
     if not isinstance(jobs, int) or jobs < 1:
         raise ValueError(f"jobs {jobs!r}: it must be a whole number, at least 1")
@@ -93,11 +87,7 @@ def _as_list(values: str | Collection[str]) -> list[str]:
     return list(dict.fromkeys(filter(None, [values] if isinstance(values, str) else values)))
 
 
-def _check_subject(
-    scenario: Scenario, operator: Sequence[str | os.PathLike[str]], env: Mapping[str, str], patience: float
-) -> Subject:
-    if not callable(scenario) or inspect.iscoroutinefunction(scenario):
-        raise TypeError("the scenario must be a plain function that takes the cluster, and not a coroutine function")
+def _check_subject(operator: Sequence[str | os.PathLike[str]], env: Mapping[str, str], patience: float) -> Subject:
     if not isinstance(operator, list | tuple) or not operator:
         raise TypeError(
             f'operator {operator!r}: expected an executable and its arguments, such as ["python", "main.py"]'
@@ -105,7 +95,7 @@ def _check_subject(
     if not isinstance(patience, int | float) or not 0 < patience < inf:
         raise ValueError(f"patience {patience!r}: it must be a number of seconds above 0")
     variables = {name: str(value) for name, value in env.items()}
-    return Subject(scenario, [*map(str, operator)], variables, patience, make_kubeconfig_key())
+    return Subject([*map(str, operator)], variables, patience, make_kubeconfig_key())
 
 
 def _check_kinds(faults: Collection[FaultKind] | None) -> list[str]:

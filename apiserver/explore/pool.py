@@ -12,7 +12,7 @@ from apiserver.explore.runs import BaseRun
 MAX_WAITING = 24
 """How many runs may wait for a timer at once, each with a cluster and an operator. Further runs start later.
 
-It bounds the memory: an operator in Python or Go takes tens of megabytes.
+It bounds the memory: an operator in Python or Go takes tens of megabytes, and its guard another ten.
 """
 CHECK_S = 0.1
 """How often the pool checks whether a run has begun to wait.
@@ -65,23 +65,16 @@ class ClusterPool:
         """Stops a run and its cluster, which the scenario might keep using."""
         if future := self._running.pop(run, None):
             future.cancel()
-            self._discard(run.kube)
+            run.kube.stop()
+            self._clusters.remove(run.kube)
 
     def collect(self) -> list[tuple[BaseRun, Future[Any]]]:
         """Waits briefly, and returns the runs that have finished with their results."""
         wait(self._running.values(), CHECK_S, "FIRST_COMPLETED")
-        finished = [(run, self._running.pop(run)) for run, future in list(self._running.items()) if future.done()]
-        for run, _ in finished:
-            if not run.has_scenario_returned:  # its threads could still call the cluster during the next run
-                self._discard(run.kube)
-        return finished
+        return [(run, self._running.pop(run)) for run, future in list(self._running.items()) if future.done()]
 
     def _add_cluster(self) -> ClusterCopy:
         cluster = self._create_copy()
         self._clusters.append(cluster)
         cluster.start()
         return cluster
-
-    def _discard(self, cluster: ClusterCopy) -> None:
-        cluster.stop()
-        self._clusters.remove(cluster)

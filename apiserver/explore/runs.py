@@ -25,7 +25,7 @@ from apiserver.explore.end_state import EndState, StateRecorder
 from apiserver.explore.injections import inject
 from apiserver.explore.plan import Trace
 from apiserver.explore.results import ExplorationError, PlannedFault, Run, Step, Verdict
-from apiserver.explore.scenario import Scenario, describe_error, start_scenario
+from apiserver.explore.scenario import describe_error, start_scenario
 from apiserver.explore.supervisor import Supervisor
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from kvcluster.process.loop_thread import Effect
@@ -87,7 +87,6 @@ class Subject(NamedTuple):
     The client certificates of all its processes have this key, because a new one costs 45 ms of CPU time.
     """
 
-    scenario: Scenario
     operator: Sequence[str]
     env: Mapping[str, str]
     patience: float
@@ -133,13 +132,11 @@ class BaseRun:
     Attributes:
         kube: The cluster, which is reset first.
         waiting_since_s: When the run began to wait for a timer, by `time.monotonic`; None if it has not.
-        has_scenario_returned: Whether the scenario has ended without an error.
     """
 
     def __init__(self, kube: ClusterCopy, subject: Subject, fault: PlannedFault | None = None) -> None:
         self.kube = kube
         self.waiting_since_s: float | None = None
-        self.has_scenario_returned = False
         self._subject = subject
         self._fault = fault
         self._steps: list[Step] = []
@@ -174,13 +171,11 @@ class BaseRun:
 
     async def _run_scenario(self) -> BaseException | None:
         """Runs the scenario until it ends or is stuck, and returns its error."""
-        self.kube.intercept = self._intercept
-        outcome = start_scenario(self._subject.scenario, self.kube)
+        outcome = start_scenario(self.kube, self._intercept)
         while not outcome.done():
             if self._is_stuck():
                 return TimeoutError("the scenario does not finish")
             await self._poll()
-        self.has_scenario_returned = outcome.result() is None
         return outcome.result()
 
     def _is_stuck(self) -> bool:

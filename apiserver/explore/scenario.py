@@ -4,21 +4,18 @@ from __future__ import annotations
 
 import threading
 import traceback
-from collections.abc import Callable
 from concurrent.futures import Future
 
-from apiserver.explore.cluster_copy import ClusterCopy
-
-Scenario = Callable[[ClusterCopy], object]
+from apiserver.explore.cluster_copy import ClusterCopy, Intercept
 
 
-def start_scenario(scenario: Scenario, cluster: ClusterCopy) -> Future[BaseException | None]:
-    """Starts a scenario. The future receives its error, or None."""
+def start_scenario(cluster: ClusterCopy, intercept: Intercept) -> Future[BaseException | None]:
+    """Starts the scenario. The future receives its error, or None."""
     outcome: Future[BaseException | None] = Future()
 
     def run() -> None:
         try:
-            scenario(cluster)
+            cluster.play(intercept)
         except BaseException as error:  # pytest.fail does not raise an Exception
             outcome.set_result(error)
         else:

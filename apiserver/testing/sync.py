@@ -8,6 +8,7 @@ controllers and nodes.
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
 import threading
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
@@ -15,11 +16,11 @@ from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.config import PATIENCE_S
-from apiserver.explore.cluster_copy import Call, Result
+from apiserver.explore.cluster_copy import Call, Intercept, Result
 from apiserver.nodes.simulated import Fleet
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.testing.aio import SETTLE_S, AsyncLocalCluster
@@ -199,11 +200,15 @@ class LocalCluster(FakeCluster):
         __tracebackhide__ = True  # pytest shows the report without this source
         from apiserver.explore.explorer import explore  # noqa: PLC0415 - few tests explore
 
+        if not callable(scenario) or inspect.iscoroutinefunction(scenario):
+            raise TypeError(
+                "the scenario must be a plain function that takes the cluster, and not a coroutine function"
+            )
         if self._arguments.get("runtime", "simulated") != "simulated" or self._arguments.get("etcd_servers"):
             raise ValueError("explore needs a cluster with simulated nodes and its own store")
-        create_copy = partial(_ClusterCopy, self, self.snapshot())
+        create_copy = partial(_ClusterCopy, self, self.snapshot(), scenario)
         return explore(
-            create_copy, scenario, operator=operator, env=env, faults=faults, masks=masks, only=only, jobs=jobs,
+            create_copy, operator=operator, env=env, faults=faults, masks=masks, only=only, jobs=jobs,
             patience=patience, check=check,
         )  # fmt: skip
 
@@ -211,10 +216,9 @@ class LocalCluster(FakeCluster):
 class _ClusterCopy(LocalCluster):
     """The `ClusterCopy` for `explore`: it has the arguments and the time of another cluster, and a snapshot's objects."""
 
-    intercept: Callable[[Call], Awaitable[object]]
-    _environment_lock = threading.RLock()
-
-    def __init__(self, original: LocalCluster, snapshot: ClusterSnapshot) -> None:
+    def __init__(
+        self, original: LocalCluster, snapshot: ClusterSnapshot, scenario: Callable[[LocalCluster], object]
+    ) -> None:
         arguments = original._arguments
         changes: dict[str, Any] = {
             "time": VirtualClock(arguments["time"], original.now_s()),
@@ -228,6 +232,7 @@ class _ClusterCopy(LocalCluster):
         }
         super().__init__(**{**arguments, **changes})
         self._snapshot = snapshot
+        self._scenario = scenario
 
     async def _start(self) -> None:
         """Makes the snapshot the baseline, once the controllers have adapted it, for example to this cluster's CA."""
@@ -244,9 +249,23 @@ class _ClusterCopy(LocalCluster):
     def submit(self, function: Callable[[], Awaitable[Result]]) -> Future[Result]:
         return self._thread.submit(function)
 
+    def play(self, intercept: Intercept) -> None:
+        # The view has every method of LocalCluster but `explore`, so scenarios can share helpers with ordinary tests.
+        self._scenario(cast(LocalCluster, _ScenarioView(self._thread, self._inner, intercept)))
+
+
+class _ScenarioView(FakeCluster):
+    """The cluster as one run's scenario sees it. A thread that outlives the run keeps this view, and cannot reach the next."""
+
+    _environment_lock = threading.RLock()
+
+    def __init__(self, thread: LoopThread, inner: AsyncLocalCluster, intercept: Intercept) -> None:
+        super().__init__(thread, inner)
+        self._intercept = intercept
+
     def _call(self, function: Callable[..., object], *arguments: object, **options: object) -> object:
         call = Call(function.__name__, effect_of(function), partial(function, *arguments), arguments[1:], options)
-        return self._convert(function, self._thread.run(self.intercept, call))
+        return self._convert(function, self._thread.run(self._intercept, call))
 
     @contextmanager
     def env(self, *, service_account: str | None = None) -> Iterator[Path]:

@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from concurrent.futures import CancelledError
 from pathlib import Path
 
 import pytest
@@ -46,6 +47,21 @@ def test_a_crash_between_two_writes_is_found_and_the_cluster_is_left_alone(kube:
         assert part in str(caught.value)
     assert "1 passed, 1 failed" in str(caught.value)
     assert kube.get("configmap/blog") is None
+
+
+@pytest.mark.process
+def test_a_scenario_that_outlives_its_run_cannot_reach_the_next(kube: LocalCluster):
+    earlier: list[LocalCluster] = []
+
+    def use_the_earlier_cluster(kube: LocalCluster) -> None:
+        if earlier:
+            with pytest.raises(CancelledError):
+                earlier[0].apply(BLOG)
+            raise ValueError("the call was cancelled")
+        earlier.append(kube)
+
+    with pytest.raises(ExplorationError, match="the call was cancelled"):
+        kube.explore(use_the_earlier_cluster, operator=mirror())
 
 
 @slow

@@ -215,6 +215,7 @@ class Fleet:
 
         Raises:
             ValueError: A node with this name already exists.
+            StatusError: The API server rejects the Node, for example for an invalid label.
             RuntimeError: The fleet has stopped.
         """
         await self.registered.wait()

@@ -230,7 +230,15 @@ class SimulatedNodes:
             raise ValueError(f"node {name!r} already exists")
         known = self._nodes.get(name)
         index = known.index if known is not None else 1 + max((node.index for node in self._nodes.values()), default=-1)
-        await self._register(self._add(self._build_spec(name, index, labels, capacity)))
+        node = self._add(self._build_spec(name, index, labels, capacity))
+        try:
+            await self._register(node)
+        except StatusError:
+            if not node.present:  # otherwise every restore would try to register the rejected node
+                del self._nodes[name]
+                if known is not None:
+                    self._nodes[name] = known
+            raise
 
     async def register_if_deleted(self, name: str) -> None:
         """Registers a node again, with its labels, capacity and devices, if its Node object was deleted."""

@@ -29,7 +29,7 @@ from kvcluster.process.fast_exit import fast_exit
 GC_THRESHOLD = 20_000
 """Garbage collector threshold, in allocations.
 
-With Python's default of 700, collections take a tenth of the startup time.
+With the default of Python 3.11, 700, collections take a tenth of the startup time.
 """
 
 

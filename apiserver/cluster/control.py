@@ -94,6 +94,8 @@ class Control(ABC):
                 }
             case ["advance"] if request.method == "POST":
                 arguments = decode_json(request.body or b"{}").obj
+                if not arguments:
+                    raise bad_request('expected a duration, such as {"seconds": 60}')
                 await _as_bad_request(lambda: call_method(self.advance, arguments))
             case [*names, verb] if names and verb in VERBS:
                 name = "/".join(names)
@@ -129,6 +131,9 @@ class Control(ABC):
     async def apply(self, name: str, verb: str) -> None:
         """Makes a `change`, and records which components are stopped."""
         await self.change(name, verb)
+        self._record(name, verb)
+
+    def _record(self, name: str, verb: str) -> None:
         self._stopped.pop(name, "")
         if verb != "start":
             self._stopped[name] = verb
@@ -197,6 +202,11 @@ class LocalControl(Control):
             await apply_verb({"kill": store.faults.kill, "pause": store.faults.pause, "start": start}, verb, name)
         else:
             await NodeControl(self._find_nodes()).change(name, verb)
+
+    async def apply_to_node(self, name: str, verb: str) -> None:
+        """Like `apply`, but the name means a node even if a store member or another component has it too."""
+        await NodeControl(self._find_nodes()).change(name, verb)
+        self._record(name, verb)
 
 
 class NodeControl(Control):

@@ -135,8 +135,10 @@ class ApiHandler:
                 methods = _methods(self._rule(id))
             case ["nodes", node, name]:
                 methods = _methods(self._cluster.fleet.node(node)) | {
-                    "fail": ApiMethod(NodeHandle.fail, partial(self._cluster.control.apply, node, "kill")),
-                    "recover": ApiMethod(NodeHandle.recover, partial(self._cluster.control.apply, node, "start")),
+                    "fail": ApiMethod(NodeHandle.fail, partial(self._cluster.control.apply_to_node, node, "kill")),
+                    "recover": ApiMethod(
+                        NodeHandle.recover, partial(self._cluster.control.apply_to_node, node, "start")
+                    ),
                 }
             case ["nodes", node, device, name]:
                 methods = _methods(self._cluster.fleet.node(node).device(device))

@@ -27,7 +27,7 @@ TUNNEL = "SPDY/3.1+portforward.k8s.io"
 SOCKET_PROTOCOLS = (TUNNEL, "v4.channel.k8s.io", "v4.base64.channel.k8s.io", "")
 SPDY_PROTOCOLS = ("portforward.k8s.io",)
 MAX_PORTS = 100
-"""The ports of one WebSocket session. Each takes two channels, whose number is one byte; further ports get none."""
+"""The ports of a WebSocket session: a round number below 128, as each takes two of 256 channels. Further ports get none."""
 READ_BYTES = 64 * 1024
 """The default buffer limit of asyncio's streams, so one read takes about all that is there."""
 

@@ -32,7 +32,7 @@ METADATA = 1
 REQUEST = 2
 REQUEST_RESPONSE = 3
 MAX_ID = 64
-"""Upstream's maxAuditIDLength. A longer Audit-ID of a client is replaced by a generated one."""
+"""A longer Audit-ID of a client is replaced by a generated one. Upstream keeps it, and truncates it to this in its logs."""
 _STATUS_FIELDS = ("status", "message", "reason", "details")
 
 

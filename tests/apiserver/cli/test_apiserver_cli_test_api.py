@@ -132,6 +132,13 @@ def test_the_control_api_and_the_test_api_agree_on_a_failed_node(kube: Kube):
     assert list_stopped() == {}
 
 
+def test_a_node_with_the_name_of_a_store_member_fails_alone(kube: Kube):
+    kube("add_node", name="m0")
+    kube("nodes/m0/fail")
+    kube("advance", minutes=1)
+    kube("wait", reference="node/m0", until="Ready=Unknown")
+
+
 def begin_advance(kube: Kube) -> socket.socket:
     """Advances the clock by a century, which takes hours. Returns the connection once the clock moves."""
     begin_s = kube("now_s")

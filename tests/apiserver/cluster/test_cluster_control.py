@@ -78,6 +78,13 @@ def test_a_restarted_node_registers_again_if_it_was_deleted(kube: LocalCluster, 
     assert len({each["status"]["podIP"] for each in running}) == len(running)
 
 
+def test_a_rejected_node_does_not_stay_in_the_fleet(kube: LocalCluster):
+    with pytest.raises(StatusError, match="metadata.labels"):
+        kube.add_node("wrong", labels={"-size": "s"})
+    kube.restore(kube.snapshot())
+    assert kube.get("node/wrong") is None
+
+
 def test_nothing_counts_as_stopped_after_a_reset(kube: LocalCluster):
     for name, verb in (("scheduler", "kill"), ("controllers", "pause"), ("node-1", "kill")):
         assert send(kube.url, f"{name}/{verb}") == (200, {})
@@ -106,6 +113,7 @@ def test_wrong_requests_are_explained(kube: LocalCluster):
     assert code == 400 and "available nodes: node-0, node-1" in message
     assert send(kube.url, "nodes/kill")[0] == 400
     assert send(kube.url, "advance", {"seconds": "many"}) == (400, "seconds 'many': expected a number")
+    assert send(kube.url, "advance", {}) == (400, 'expected a duration, such as {"seconds": 60}')
     assert send(kube.url, "node-0/kill", method="GET")[0] == 405
     assert send(kube.url, "members")[0] == 405
     assert send(kube.url, "node-0/explode")[0] == 404

@@ -129,6 +129,8 @@ class KubeCluster(SyncFacade[Backend], ABC):
 
     Example:
 
+        from apiserver import KubeCluster, LocalCluster
+
         def deploy(kube: KubeCluster) -> None:
             kube.apply("site.yaml")
             kube.wait("deployment/blog", "Available")
@@ -243,6 +245,8 @@ class AwaitableKubeCluster(AsyncFacade, KubeCluster):
     """A view of a `KubeCluster` whose methods are coroutines, as returned by `kube.aio`.
 
     Example:
+
+        from apiserver import KubeCluster, LocalCluster
 
         async def deploy(kube: KubeCluster) -> None:
             await kube.aio.apply("site.yaml")

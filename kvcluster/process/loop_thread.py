@@ -244,11 +244,9 @@ class SyncFacade(LoopCaller, Generic[Inner]):
 class AsyncFacade(SyncFacade[Any]):
     """The awaitable form of a facade: `await cluster.aio.wait(…)` leaves the caller's event loop free.
 
-    A facade has no state but its thread and its inner object, so both forms wrap the same two:
+    A facade has no state but its thread and its inner object, so both forms are constructed from the same two.
 
-        class AwaitableCluster(AsyncFacade, ClusterFacade): ...
-
-        AwaitableCluster(cluster._thread, cluster._inner)
+    class AwaitableCluster(AsyncFacade, ClusterFacade): ...
     """
 
     async def _call(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:

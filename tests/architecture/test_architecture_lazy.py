@@ -37,6 +37,7 @@ def test_type_checkers_see_exactly_the_lazy_exports(path: Path):
     assert {(module, name) for module, names in exports.items() for name in names} == declared
 
 
+@pytest.mark.process
 def test_a_cluster_runs_from_a_zip_file(tmp_path: Path):
     with zipfile.PyZipFile(tmp_path / "packages.zip", "w") as archive:
         for package in PACKAGES:

@@ -79,8 +79,9 @@ def test_files_that_are_not_images_are_rejected(run, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.skipif(find_engine() is None, reason="needs buildah, podman or docker")
 def test_an_image_is_built_from_a_dockerfile(run, tmp_path):
+    if find_engine() is None:  # not in a marker: every worker would start the engine while it collects the tests
+        pytest.skip("needs buildah, podman or docker")
     (tmp_path / "page").write_text("hello")
     (tmp_path / "Dockerfile").write_text('FROM scratch\nADD page /page\nENTRYPOINT ["/page"]\n')
     code, lines = run("build", "-t", "web:1", str(tmp_path))

@@ -26,7 +26,7 @@ from tests.ports import free_ports
 from tests.processes import find_binary, find_bundled, run_process
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")
+needs_etcd = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")
 ETCDCTL, ETCDUTL = find_bundled("etcdctl") or "", find_bundled("etcdutl") or ""
 
 
@@ -109,6 +109,7 @@ async def check_users(client: RemoteClient, url: str) -> None:
 
 
 @pytest.mark.process
+@needs_etcd
 async def test_a_real_etcd_continues_with_our_snapshot(tmp_path: Path):
     async with running() as server, await connect(server.client_url) as client:
         await fill(client)
@@ -130,6 +131,7 @@ async def test_a_real_etcd_continues_with_our_snapshot(tmp_path: Path):
 
 
 @pytest.mark.process
+@needs_etcd
 async def test_our_server_continues_with_a_snapshot_of_etcd(tmp_path: Path):
     with serving("etcd", 1, tmp_path) as side:
         async with await connect(side.urls, timeout_s=WAIT_S) as client:
@@ -195,6 +197,7 @@ def test_a_corrupt_snapshot_is_rejected(tmp_path: Path):
 
 
 @pytest.mark.process
+@needs_etcd
 async def test_a_snapshot_of_an_empty_store_can_be_read_by_etcdutl(tmp_path: Path):
     async with running() as server:
         status = await save(server.client_url, tmp_path / "backup.db")

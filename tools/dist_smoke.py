@@ -34,7 +34,8 @@ TIMEOUT_S = 300
 """The limit of a script, which is only reached if a command hangs."""
 
 PRELUDE = """
-trap 'code=$?; set +x; [ $code = 0 ] || { kvcluster down; apiserver down; }; exit $code' EXIT
+trap 'code=$?; set +ex; [ $code = 0 ] || { kvcluster down; apiserver down; }; exit $code' EXIT
+trap 'exit 143' TERM
 retry() { for _ in {1..300}; do "$@" && return; sleep 0.2; done; false; }
 one_step() {  # of a sweep; its exit code is 1 if a busy host does not sustain the step
     "$@" --start 20 --max 20 --duration 0.2 --warm-up 0 >report || [ $? = 1 ]

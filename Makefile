@@ -74,7 +74,7 @@ test-fast: fast $(TEST_STAMP)  ## Run the tests on the compiled packages (ARGS='
 	  $(BIN)/python -m pytest -n auto --dist worksteal $(or $(ARGS),tests/kvcluster tests/apiserver)
 
 slow: $(TEST_STAMP) $(if $(ARGS),,test-fast)  ## Run what `make test` leaves out: more seeds, kubectl on every store, the compiled build
-	@$(BIN)/python tools/binaries kubeadm kubelet kube-proxy kube-apiserver kube-controller-manager kube-scheduler || true  # or tests skip
+	@$(BIN)/python tools/binaries kubeadm kubelet kube-proxy kube-apiserver kube-controller-manager kube-scheduler || test -z "$$STRICT_INSTALL"  # or tests skip
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m slow $(or $(ARGS),-n auto --dist worksteal)
 
 repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and replay each bug ten times

@@ -14,6 +14,9 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
+env:
+  STRICT_INSTALL: "1" # a test library or binary that cannot be installed is an error, not a reason to skip
+
 jobs:
   lint:
     runs-on: ubuntu-24.04
@@ -44,7 +47,7 @@ jobs:
       - name: Prepare the runner for the tests of real nodes
         run: |
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends nftables iproute2 uidmap busybox-static
+          sudo apt-get install --yes --no-install-recommends nftables iproute2 uidmap busybox-static nginx-light containernetworking-plugins
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: make test
 

@@ -9,6 +9,9 @@ on:
 permissions:
   contents: read
 
+env:
+  STRICT_INSTALL: "1" # a test library or binary that cannot be installed is an error, not a reason to skip
+
 jobs:
   make:
     name: make ${{ matrix.target }}
@@ -37,6 +40,6 @@ jobs:
       - name: Prepare the runner for the tests of real nodes
         run: |
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends nftables iproute2 uidmap busybox-static
+          sudo apt-get install --yes --no-install-recommends nftables iproute2 uidmap busybox-static nginx-light containernetworking-plugins
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: make ${{ matrix.target }}

@@ -35,3 +35,16 @@ def test_only_a_listed_library_skips_a_test(module: str, outcome: str, tmp_path:
     report = pytest.CollectReport("test_client.py", "failed", f"ModuleNotFoundError: No module named {module!r}", [])
     missing_libraries.skip_if_library_is_missing(report)
     assert report.outcome == outcome
+
+
+@pytest.mark.parametrize("ci", ["", "1"], ids=["for a user", "in CI"])
+def test_a_library_that_cannot_be_installed_blocks_only_ci(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ci: str):
+    monkeypatch.setenv("STRICT_INSTALL", ci)
+    monkeypatch.setattr(install_libraries, "MISSING", tmp_path / "missing.txt")
+    monkeypatch.setattr(install_libraries, "install_wheels", lambda lines: not any("kopf" in line for line in lines))
+    if ci:
+        with pytest.raises(SystemExit, match="CI must not skip the tests that need kopf"):
+            install_libraries.main("test")
+    else:
+        install_libraries.main("test")
+        assert install_libraries.MISSING.read_text() == "kopf\n"

@@ -20,8 +20,8 @@ from kvcluster.cli.click_flags import (
     PATH,
     Group,
     click_type,
+    list_option,
     non_blank,
-    non_blank_path,
     option,
     version_option,
     with_flags,
@@ -38,7 +38,7 @@ def app() -> None:
 kubeconfig_option = option(
     "--kubeconfig", type=PATH, required=True, help="Kubeconfig file of the API server to connect to."
 )
-feature_gates_option = option(
+feature_gates_option = list_option(
     "--feature-gates",
     default="",
     help="Feature gates to set, separated by commas. Use the same ones as for the API server.",
@@ -69,7 +69,7 @@ devices_option = option(
 output_option = option(
     "--output", "-o", type=click.Choice(["text", "json", "junit"]), default="text", help="Format of the result."
 )
-controllers_option = option(
+controllers_option = list_option(
     "--controllers",
     default="*",
     help='Built-in controllers to run, separated by commas: "*" is all of them, "-NAME" disables one.',
@@ -199,7 +199,7 @@ def down(state_dir: Path | None) -> None:
 @app.command(name="try")
 @click.argument(
     "manifests",
-    type=non_blank_path,
+    type=PATH,
     nargs=-1,
     required=True,
     metavar="PATH...",
@@ -253,7 +253,7 @@ def try_(
 @option("--steps", type=PATH, required=True, metavar="FILE", help="The scenario: a YAML list of steps.")
 @option(
     "--setup",
-    type=non_blank_path,
+    type=PATH,
     multiple=True,
     metavar="PATH",
     help="Manifests that exist before each run, such as CRDs. Can be repeated.",
@@ -264,7 +264,7 @@ def try_(
     metavar="NAME=VALUE",
     help="Variable for the operator, with the same placeholders. Can be repeated.",
 )
-@option(
+@list_option(
     "--faults",
     default="",
     metavar="KINDS",
@@ -423,7 +423,7 @@ def scheduler(
 @scheduler.command()
 @option(
     "--nodes",
-    type=non_blank_path,
+    type=PATH,
     multiple=True,
     required=True,
     metavar="PATH",
@@ -431,7 +431,7 @@ def scheduler(
 )
 @option(
     "--pods",
-    type=non_blank_path,
+    type=PATH,
     multiple=True,
     metavar="PATH",
     help="YAML file with pods or workloads, such as Deployments and Jobs. Can be repeated. Default: those in the --nodes files.",

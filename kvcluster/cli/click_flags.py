@@ -21,7 +21,6 @@ Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 INTERRUPTED = 130
 """The shell's exit code for Ctrl-C (SIGINT)."""
-PATH = click.Path(path_type=Path)
 PASS_ON_UNKNOWN = {"ignore_unknown_options": True, "allow_extra_args": True}
 """The context settings of a command that finds all other arguments in `context.args`."""
 
@@ -33,6 +32,16 @@ class Group(click.Group):
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.commands)
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Rejects the options of a group that is also a command before a subcommand, which would ignore them."""
+        name, command, rest = super().resolve_command(ctx, args)
+        for parameter in self.params:
+            if ctx.get_parameter_source(parameter.name or "") is click.ParameterSource.COMMANDLINE:
+                ctx.fail(f"{parameter.opts[0]} has no effect before {name}.")
+        return name, command, rest
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
@@ -48,6 +57,11 @@ def option(*names: str, **attributes: Any) -> Decorator:
     )
 
 
+def list_option(name: str, default: str, **attributes: Any) -> Decorator:
+    """An option whose value has items that are separated by commas. If it is repeated, the items accumulate."""
+    return option(name, default=[default], multiple=True, callback=lambda _, __, values: ",".join(values), **attributes)
+
+
 def with_options(*options: Decorator) -> Decorator:
     """Combines decorators, as if they were written one below the other."""
     return lambda command: functools.reduce(lambda decorated, add: add(decorated), reversed(options), command)
@@ -60,9 +74,14 @@ def non_blank(argument: str) -> str:
     return argument
 
 
-def non_blank_path(argument: str | Path) -> Path:
+class _NonBlankPath(click.Path):
     """Rejects an empty path, which would mean the current directory."""
-    return Path(non_blank(str(argument)))
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return super().convert(non_blank(str(value)), param, ctx)
+
+
+PATH = _NonBlankPath(path_type=Path, readable=False)
 
 
 def click_type(kind: Any, minimum: int | None = None, maximum: int | None = None) -> Any:
@@ -90,7 +109,7 @@ def _option_of(setting: Setting) -> Decorator:
         attributes["type"] = str
     elif get_origin(setting.kind) is tuple:
         item = get_args(setting.kind)[0]
-        attributes |= {"multiple": True, "type": {Path: non_blank_path, str: non_blank}.get(item, item)}
+        attributes |= {"multiple": True, "type": {Path: PATH, str: non_blank}.get(item, item)}
         attributes["metavar"] = flag.metavar or {Path: "PATH", str: "TEXT"}.get(item)
     elif setting.kind in (bool, bool | None):
         attributes["is_flag"] = True

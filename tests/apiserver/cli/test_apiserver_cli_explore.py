@@ -108,8 +108,8 @@ async def test_a_bug_is_found_and_its_fix_is_replayed(tmp_path: Path):
 
 
 @pytest.mark.process
-async def test_an_unknown_kind_of_fault_is_rejected(tmp_path: Path):
-    code, out, error = await run(tmp_path, "--faults", "kill,flood", "--", "true")
+async def test_an_unknown_kind_of_fault_is_rejected_also_if_the_flag_is_repeated(tmp_path: Path):
+    code, out, error = await run(tmp_path, "--faults", "kill,flood", "--faults", "500", "--", "true")
     assert (code, out) == (2, "") and "faults 'flood': expected one or more of" in error
 
 

@@ -81,6 +81,18 @@ def test_the_command_places_bound_pods_only_with_reschedule(tmp_path: Path):
         assert ("default/a" in result.output) == bool(flags)
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "message"),
+    [
+        (["--scheduler-config", "config.yaml"], [], "--scheduler-config has no effect before simulate"),
+        ([], ["--scheduler-config="], "must not be empty"),
+    ],
+)
+def test_the_command_ignores_no_flag(dump: str, before: list[str], after: list[str], message: str):
+    result = CliRunner().invoke(app, ["scheduler", *before, "simulate", "--nodes", dump, *after])
+    assert result.exit_code == 2 and message in result.output
+
+
 def test_the_command_prints_placements_and_the_usage_of_nodes(dump: str):
     result = CliRunner().invoke(app, ["scheduler", "simulate", "--nodes", dump, "--scores"], env={"COLUMNS": "200"})
     assert result.exit_code == 1, "the exit code does not show that b fits nowhere"

@@ -28,7 +28,10 @@ def _matches_hint(value: object, hint: Any) -> bool:
         return True  # the method validates the value
     if isinstance(value, bool | int | str):
         return expected_type is type(value) or (expected_type is float and type(value) is int)
-    return isinstance(value, expected_type)
+    try:
+        return isinstance(value, expected_type)
+    except TypeError:  # a Protocol, such as that of the models of other clients; no JSON value has its methods
+        return False
 
 
 def call_method(method: ApiMethod, arguments: dict[str, Any]) -> Any:

@@ -112,6 +112,11 @@ def test_a_device_of_a_node_can_fail(kube: Kube):
     assert [device["name"] for device in pool["spec"]["devices"] if "taints" in device] == ["gpu-3"]
 
 
+def test_several_manifests_are_applied_in_one_call(kube: Kube):
+    namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}
+    assert [obj["kind"] for obj in kube("apply", manifests=[namespace, WEB])] == ["Namespace", "Deployment"]
+
+
 def test_the_pods_of_a_lost_node_are_replaced(kube: Kube):
     kube("apply", manifests=WEB)
     kube("wait", reference="deployment/web", until="Available")

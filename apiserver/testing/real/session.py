@@ -8,9 +8,12 @@ from contextlib import contextmanager
 from typing import Any
 
 from apiserver.client import Object, load_manifests
+from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.real.cluster import RealCluster, build_real_cluster, format_skip_reason
 from apiserver.testing.real.transport import Created, Scope, Skip
+from kvcluster.configuration.arguments import check_call
 from kvcluster.kubeconfig import ContextDocument
+from kvcluster.timing.virtual_clock import build_clock
 
 NAMESPACE_PREFIX = "pytest-"
 IGNORED_ARGUMENTS = ("apply", "authorization", "seed", "tls", "tune_gc")
@@ -43,10 +46,14 @@ class RealSession:
         return Scope(NAMESPACE_PREFIX + secrets.token_hex(5), self._inventory, self._skip)
 
     def check_marker(self, arguments: Mapping[str, Any]) -> None:
-        """Skips the test if the real cluster does not match these arguments of its markers."""
+        """Skips the test if the real cluster does not match these arguments of its markers.
+
+        Raises TypeError or ValueError for an unknown argument or clock mode, as the fake cluster does.
+        """
+        check_call(AsyncLocalCluster.__init__, (None,), arguments, "LocalCluster")
         for name, value in arguments.items():
             if name == "time":
-                if value != "real":
+                if build_clock(value).mode != "real":
                     self._skip(format_skip_reason("virtual time"))
             elif name == "version":
                 if value and value != (version := self.cluster.version()):

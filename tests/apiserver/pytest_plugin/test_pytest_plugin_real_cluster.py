@@ -256,6 +256,18 @@ def test_matching_marker(kube): pass
     assert "needs Kubernetes 1.34, but the real cluster has 1.37" in report
 
 
+def test_a_misspelt_marker_is_an_error_and_not_a_skip(kube, tmp_path: Path):
+    suite = """
+@pytest.mark.kube(nodse=2)
+def test_name(kube): pass
+
+@pytest.mark.kube(time="manaul")
+def test_value(kube): pass
+"""
+    report = run_on(kube, tmp_path, suite)
+    assert "2 errors" in report and "did you mean 'nodes'?" in report, report
+
+
 def test_objects_for_the_session_are_applied_once(kube, theirs, tmp_path: Path):
     suite = """
 @pytest.fixture(scope="session")

@@ -140,7 +140,10 @@ def current_features() -> FeatureSet:
     """Returns the features of the cluster that the current task belongs to. Raises RuntimeError if none are set."""
     features = CURRENT_FEATURES.get(None)
     if features is None:  # not the variable's own LookupError, which callers would take for a missing object
-        raise RuntimeError("no Kubernetes version is set in this task or thread; choose one with using_features")
+        raise RuntimeError(
+            "no Kubernetes version is set in this task or thread; run this code in a cluster, a ControllerManager or a "
+            "Scheduler, which set one with using_features"
+        )
     return features
 
 

@@ -540,8 +540,8 @@ class Client(KV, Watch, Lease, Protocol):
 
         async with await kvcluster.connect("http://127.0.0.1:2379") as client:
             await client.put(b"greeting", b"hello")
-            found = await client.get(b"greeting")
-            assert found.kv.value == b"hello"
+            response = await client.get(b"greeting")
+            assert response.kv.value == b"hello"
     """
 
     async def status(self) -> Status:

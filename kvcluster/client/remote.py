@@ -84,8 +84,8 @@ class RemoteClient(UnaryCalls, Watch):
 
         async with await connect("http://127.0.0.1:2379") as client:
             await client.put(b"greeting", b"hello")
-            found = await client.get(b"greeting")
-            assert found.kv.value == b"hello"
+            response = await client.get(b"greeting")
+            assert response.kv.value == b"hello"
     """
 
     def __init__(

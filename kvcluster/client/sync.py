@@ -85,8 +85,8 @@ class SyncClient(LoopCaller):
 
         with connect("http://127.0.0.1:2379") as client:
             client.put(b"greeting", b"hello")
-            found = client.get(b"greeting")
-            assert found.kv.value == b"hello"
+            response = client.get(b"greeting")
+            assert response.kv.value == b"hello"
     """
 
     def __init__(self, thread: LoopThread, client: RemoteClient) -> None:

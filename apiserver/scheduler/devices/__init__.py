@@ -3,8 +3,8 @@
     inventory.set_slice(slice)                           the inventory: ResourceSlices, DeviceClasses, DeviceTaintRules
     in_use.add(claim)                                    the usage: the devices of all allocated claims
     requests = PodDeviceRequests(claims, inventory)      once per pod: its unallocated claims, in the pod's order
-    found = allocate(requests, node, inventory, in_use)  per node: a DeviceChoice, or a DeviceRejection
-    found.allocations(new_uid)                           for the chosen node: the `status.allocation` of each claim
+    choice = allocate(requests, node, inventory, in_use) per node: a DeviceChoice, or a DeviceRejection
+    choice.allocations(new_uid)                          for the chosen node: the `status.allocation` of each claim
     explain(requests, node, inventory, in_use)           diagnostics: the devices available to each request
 
 All claims of a pod are allocated together, or none. Objects are plain dicts and never modified.

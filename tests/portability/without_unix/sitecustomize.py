@@ -5,9 +5,10 @@ imitate how another operating system behaves.
 """
 
 import asyncio
+import importlib
 import os
 import select
-import shutil  # the standard library chooses its implementation by the platform when it is imported
+import shutil
 import signal
 import socket
 import sys
@@ -31,7 +32,8 @@ ATTRIBUTES = {
 # On Windows, these functions of the standard library work without the hidden names.
 os.environ.setdefault("HOME", os.path.expanduser("~"))
 socket.socketpair.__defaults__ = (socket.AF_UNIX, socket.SOCK_STREAM, 0)
-shutil._use_fd_functions = False
+os.supports_dir_fd.clear()
+importlib.reload(shutil)  # it chooses its implementation of rmtree by that set when it is imported
 if hasattr(os, "process_cpu_count"):  # Python 3.13
     os.process_cpu_count = os.cpu_count
 

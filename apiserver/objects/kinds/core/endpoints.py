@@ -69,7 +69,7 @@ def _warn(endpoints: Object, old: Object | None) -> list[str]:
         for index, subset in enumerate(endpoints.get("subsets") or ())
         for field in ("addresses", "notReadyAddresses")
         for position, address in enumerate(subset.get(field) or ())
-        for warning in warnings_for_ip(address["ip"], f"subsets[{index}].{field}[{position}].ip")
+        for warning in warnings_for_ip(address.get("ip", ""), f"subsets[{index}].{field}[{position}].ip")
     ]
 
 

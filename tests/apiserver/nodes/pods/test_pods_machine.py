@@ -302,7 +302,7 @@ def test_a_deleted_pod_terminates_within_its_grace_period(data: st.DataObject):
     deleted_s = sim.now_s - START_S
     ending = {action.name for _, action in sim.done if action.verb == "stop" or action.detail == "preStop"}
     killed_before = len(sim.killed)
-    if data.draw(st.booleans(), "deleted by force"):
+    if data.draw(st.booleans(), label="deleted by force"):
         grace_s = 0
         sim.state_machine.on_pod_delete()
         sim.settle()

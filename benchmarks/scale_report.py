@@ -80,13 +80,13 @@ if __name__ == "__main__":
 
 
 def install(commit: str, directory: Path) -> str:
-    """Installs a commit and pytest in a new environment. Returns its interpreter."""
+    """Installs a commit and pytest in a new environment, with that commit's pins. Returns its interpreter."""
     source, python = directory / "source", str(directory / "bin/python")
     subprocess.run([sys.executable, "-m", "venv", directory], check=True)
     source.mkdir()
     files = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
     subprocess.run(["tar", "-xC", source], input=files, check=True)
-    pip = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-c", ROOT / "constraints.txt"]
+    pip = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-c", source / "constraints.txt"]
     subprocess.run([*pip, source, "pytest"], check=True)
     return python
 

@@ -13,6 +13,7 @@ EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 
 
 @pytest.mark.process
+@pytest.mark.timeout(900)  # a whole suite in one test: with 16 workers on two cores, it takes more than 300 s
 @pytest.mark.parametrize("options", [[], ["-m", "alone", "clients"]])
 def test_the_examples_pass(options: list[str]):
     run = subprocess.run([*RUN_PYTEST, *options], cwd=EXAMPLES, capture_output=True, text=True)

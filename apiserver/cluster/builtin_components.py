@@ -1,4 +1,4 @@
-"""Builds the controllers, the scheduler and the nodes of an AsyncLocalCluster. Each restore builds new instances."""
+"""Builds the controllers, the scheduler and the nodes of an InProcessCluster. Each restore builds new instances."""
 
 # ruff: noqa: PLC0415 - a cluster loads only the components that it starts
 

@@ -1,4 +1,4 @@
-"""Snapshots of an AsyncLocalCluster, and the reset to its baseline.
+"""Snapshots of an InProcessCluster, and the reset to its baseline.
 
     restore:  stop the components ─▶ end faults and writes ─▶ restore the store ─▶ relist ─▶ build new components
 
@@ -53,7 +53,7 @@ class _ClockReading(NamedTuple):
 
 
 class ClusterSnapshots:
-    """Creates and restores the snapshots of one cluster. The methods are documented in AsyncLocalCluster."""
+    """Creates and restores the snapshots of one cluster. The methods are documented in InProcessCluster."""
 
     def __init__(
         self, store: AsyncCluster, components: BuiltinComponents, records: Records, clock: VirtualClock | None

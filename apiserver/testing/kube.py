@@ -2,7 +2,8 @@
 
     KubeCluster                    objects, addresses and clients; its Backend runs in the event loop of a thread
     ├── FakeCluster                adds faults, time and simulated nodes (sync.py)
-    │   └── LocalCluster           adds the constructor and `explore`
+    │   ├── LocalCluster           adds the constructor and `explore`
+    │   └── _ScenarioView          reports each call to a run of `explore`
     └── RealCluster                skips the test at a method of the fake cluster (real/cluster.py)
 
 A new command is a method of `ObjectCommands`, and one line here. The awaitable forms, real clusters, the test API and

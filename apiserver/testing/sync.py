@@ -43,7 +43,7 @@ async def _open_dashboard(cluster: AsyncLocalCluster) -> str:
 
 
 class FakeCluster(KubeCluster):
-    """The methods of `LocalCluster` and of its awaitable form that no real cluster has."""
+    """The methods that no real cluster has, for `LocalCluster`, its awaitable form and the scenarios of `explore`."""
 
     _inner: AsyncLocalCluster
     _token_s = 365 * 86_400

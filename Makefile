@@ -133,8 +133,8 @@ bench-scale: $(TEST_STAMP)  ## Measure 5,000 nodes, 50,000 pods, requests and te
 bench-tests: $(TEST_STAMP)  ## Measure what a test pays for a cluster: start, reset, a pod
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.testing
 
-bench-resets: $(TEST_STAMP)  ## Measure what a test with the fixture kube costs, beside an older commit (BEFORE=a0532f1b)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.resets $(BEFORE)
+bench-resets: $(TEST_STAMP)  ## Measure what a test with the fixture kube costs, in five pairs with an older commit (BEFORE=5927dad4, or a checkout)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.resets $(if $(BEFORE),--before $(BEFORE))
 
 sim: $(TEST_STAMP)  ## A long run of the deterministic simulation (SEEDS=200)
 	$(BIN)/python -m tests.simulation --seeds $(or $(SEEDS),200)

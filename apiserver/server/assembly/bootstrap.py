@@ -8,18 +8,22 @@ Upstream: the post-start hooks in pkg/controlplane and pkg/registry/rbac/rest.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable
+from functools import partial
 
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource, decode_object
-from apiserver.objects.meta import Object, deep_copy
+from apiserver.objects.meta import Object, ResultCache, deep_copy, format_time
 from apiserver.server.assembly.initial_objects import InitialObject
-from apiserver.server.registry import Registry, Write
+from apiserver.server.registry import Registry, Write, WriteOptions, fill_system_fields, track_create
+from apiserver.server.storage import encode_value, read_with_retries
 from kvcluster.client import Client, Compare, PutOp
 
 TRANSACTION_OPS = 100
 """The objects per transaction. etcd rejects more than 128 operations by default (--max-txn-ops)."""
+_UID, _NOW = "ffffffff-ffff-ffff-ffff-ffffffffffff", "9999-12-31T23:59:59Z"
+_templates: ResultCache[bytes] = ResultCache()
+"""The encoded objects, with the placeholders _UID and _NOW. All servers of a process create nearly the same ones."""
 
 
 async def bootstrap(registry: Registry, kv: Client, objects: Iterable[InitialObject]) -> None:
@@ -30,17 +34,18 @@ async def bootstrap(registry: Registry, kv: Client, objects: Iterable[InitialObj
     Raises StatusError, and propagates store errors.
     """
     wanted = [(registry.catalog.builtin(initial.group, "v1", initial.plural), initial) for initial in objects]
-    exist = await asyncio.gather(*(_update(registry, resource, initial) for resource, initial in wanted))
+    keys = [registry.store(resource).key(*_namespace_and_name(initial.obj)) for resource, initial in wanted]
+    existing = await _find_existing(kv, keys)
+    now = format_time(registry.clock.now_s())
     missing, services = [], []
-    for (resource, initial), exists in zip(wanted, exist, strict=True):
-        if exists:
-            continue
-        obj = _decode(resource, initial.obj)
-        if resource.plural == "services":
-            services.append((resource, obj))
+    for (resource, initial), key in zip(wanted, keys, strict=True):
+        if key in existing:
+            await _update(registry, resource, initial)
+        elif resource.plural == "services":
+            services.append((resource, _decode(resource, initial.obj)))
         else:
-            key = registry.store(resource).key(obj["metadata"].get("namespace", ""), obj["metadata"]["name"])
-            missing.append((key, registry.encode_initial(resource, obj)))
+            uid = registry.new_uid(resource, *_namespace_and_name(initial.obj))
+            missing.append((key, _encode(resource, initial.obj, uid, now)))
     for start in range(0, len(missing), TRANSACTION_OPS):
         await _put(kv, missing[start : start + TRANSACTION_OPS])
     for resource, service in services:
@@ -51,19 +56,51 @@ async def bootstrap(registry: Registry, kv: Client, objects: Iterable[InitialObj
                 raise
 
 
-async def _update(registry: Registry, resource: Resource, initial: InitialObject) -> bool:
-    """Updates the stored object if necessary. Returns False if it does not exist."""
-    namespace, name = initial.obj["metadata"].get("namespace", ""), initial.obj["metadata"]["name"]
-    stored = await registry.store(resource).find(namespace, name)
-    if stored is None:
-        return False
-    if initial.update is None:
-        return True
+def _namespace_and_name(obj: Object) -> tuple[str, str]:
+    return obj["metadata"].get("namespace", ""), obj["metadata"]["name"]
+
+
+async def _find_existing(kv: Client, keys: list[bytes]) -> set[bytes]:
+    """Returns the stored keys among `keys`, and some others. A small store takes one request."""
+    existing: set[bytes] = set()
+    unknown = sorted(keys)
+    while unknown:
+        read = partial(kv.range, unknown[0], unknown[-1] + b"\x00", limit=TRANSACTION_OPS, keys_only=True)
+        result = await read_with_retries(read)
+        existing.update(stored.key for stored in result.kvs)
+        unknown = [key for key in unknown if result.more and key > result.kvs[-1].key]
+    return existing
+
+
+def _encode(resource: Resource, obj: Object, uid: str, now: str) -> bytes:
+    """Encodes a new object for the store. It skips admission and validation, and keeps its status."""
+    key = _templates.key_of(resource, obj)
+    template = _templates.find(key) or _templates.put(key, _build_template(resource, _decode(resource, obj)))
+    return template.replace(_UID.encode(), uid.encode()).replace(_NOW.encode(), now.encode())
+
+
+def _build_template(resource: Resource, obj: Object) -> bytes:
+    status = obj.pop("status", None)
+    fill_system_fields(resource, obj, obj["metadata"].get("namespace", ""), _UID, _NOW)
+    resource.defaults(obj)
+    track_create(resource, obj, WriteOptions(), _NOW)
+    resource.prepare_create(obj)
+    if resource.set_timestamps is not None:
+        resource.set_timestamps(obj, None, _NOW)
+    if status is not None:
+        obj["status"] = status
+    return encode_value(obj)
+
+
+async def _update(registry: Registry, resource: Resource, initial: InitialObject) -> None:
+    """Updates the stored object if necessary."""
+    namespace, name = _namespace_and_name(initial.obj)
+    if initial.update is None or (stored := await registry.store(resource).find(namespace, name)) is None:
+        return
     wanted, update = _decode(resource, initial.obj), initial.update
     resource.defaults(wanted)
     if update(wanted, stored.obj) is not None:
         await registry.update(Write(resource, namespace, name, lambda old: deep_copy(update(wanted, old) or old)))
-    return True
 
 
 def _decode(resource: Resource, obj: Object) -> Object:

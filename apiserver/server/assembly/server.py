@@ -13,13 +13,13 @@ import asyncio
 import logging
 import socket
 from collections.abc import Coroutine, Iterable
-from functools import cached_property, partial
+from functools import cached_property, lru_cache, partial
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from apiserver.config import ApiServerConfig, features_of
 from apiserver.errors import service_unavailable
-from apiserver.features import using_features
+from apiserver.features import FeatureSet, using_features
 from apiserver.objects.kinds import METRICS, Catalog, catalog_of
 from apiserver.objects.kinds.runtime_config import disable_resources, find_unserved_versions, parse_runtime_config
 from apiserver.objects.meta import format_time
@@ -30,7 +30,7 @@ from apiserver.server.assembly.admission_chain import build_plugins
 from apiserver.server.assembly.bootstrap import bootstrap
 from apiserver.server.assembly.identity import Credentials, ServerIdentity
 from apiserver.server.assembly.in_process import InProcessTransport
-from apiserver.server.assembly.initial_objects import ServerNetwork, initial_objects
+from apiserver.server.assembly.initial_objects import InitialObject, ServerNetwork, initial_objects
 from apiserver.server.assembly.lease_renewals import renew_leases
 from apiserver.server.assembly.repair import RepairLoop
 from apiserver.server.auth import LOOPBACK_USER, User, issue_for_secret
@@ -41,6 +41,7 @@ from apiserver.server.configuration import (
     EmptyResources,
     StoredWebhooks,
     build_policy_plugins,
+    local_api_services,
 )
 from apiserver.server.http import (
     Extension,
@@ -75,6 +76,11 @@ It is far above the time of a write to a healthy store, and is what a stop costs
 """
 STORE_CHECK_S = 2.0
 """The default of kube-apiserver's --etcd-healthcheck-timeout. A slower store fails the health checks."""
+MAX_CATALOGS = 16
+"""The catalogs that the servers of a process share, with their documents: four settings for each Kubernetes version.
+
+Beyond it, the least recently used one is built again.
+"""
 CONTROL_PATH = "/kvcluster/"
 WILDCARDS = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """The address by which local clients reach a server that listens on all interfaces."""
@@ -97,11 +103,10 @@ class ApiServer:
         self, config: ApiServerConfig, kv: Client, clock: TimerClock | None = None, *, kinds: Catalog | None = None
     ) -> None:
         kinds = kinds or build_catalog(config)
-        kinds = kinds.with_custom_resources(METRICS) if config.has_own_nodes else kinds
+        kinds = _with_metrics(kinds) if config.has_own_nodes else kinds
         clock = clock or LoopClock()
         self._config = config
         self._kv = kv
-        self._catalog = kinds
         check_access_config(config.access, config.host)
         self.registry = Registry(kinds, kv, clock, features_of(config), seed=config.seed, lifetime_s=config.event_ttl_s)
         """The registry, which reads and writes the server's objects without HTTP."""
@@ -210,11 +215,12 @@ class ApiServer:
             now = format_time(self.registry.clock.now_s())
             objects = [*initial_objects(network, self._access.authentication_data(self._identity), now, config)]
             await self._services.repair()
-            await bootstrap(self.registry, self._kv, (*objects, *self._access.initial_objects(network, self._identity)))
-            # All watch caches start before the first request: a watch cannot resume from a list that is older than
-            # its cache.
-            stored = [resource for resource in self._catalog.resources() if not resource.is_virtual]
-            await asyncio.gather(*(self.registry.cache(resource) for resource in stored))
+            await self.custom_resources.load()
+            local_services = local_api_services(self.registry.catalog)
+            api_services = (InitialObject(API_SERVICES, "apiservices", service) for service in local_services)
+            access_objects = self._access.initial_objects(network, self._identity)
+            await bootstrap(self.registry, self._kv, (*objects, *access_objects, *api_services))
+            await self.registry.start()
             await self._access.start()
             await self.custom_resources.start()
             self._watches.add(API_SERVICES, "apiservices", self._aggregator.set_services)
@@ -377,10 +383,21 @@ def _bind(host: str, port: int) -> socket.socket:
 
 def build_catalog(config: ApiServerConfig) -> Catalog:
     """Returns the built-in resources to serve, and warns about settings that have no effect. Raises ConfigError."""
-    features = features_of(config)
-    catalog = catalog_of(features.version)
-    runtime_config = parse_runtime_config(config.runtime_config, catalog, features)
-    unsupported = [*features.find_unsupported(), *find_unserved_versions(runtime_config)]
+    catalog, unsupported = _select_resources(features_of(config), tuple(config.runtime_config))
     if unsupported:
-        log.warning("these feature gates and APIs are not implemented: %s", ", ".join(unsupported))
-    return disable_resources(catalog, runtime_config, features)
+        log.warning("these feature gates and APIs are not implemented: %s", unsupported)
+    return catalog
+
+
+@lru_cache(MAX_CATALOGS)
+def _select_resources(features: FeatureSet, settings: tuple[str, ...]) -> tuple[Catalog, str]:
+    """Returns the catalog, and the settings that have no effect."""
+    catalog = catalog_of(features.version)
+    runtime_config = parse_runtime_config(settings, catalog, features)
+    unsupported = [*features.find_unsupported(), *find_unserved_versions(runtime_config)]
+    return disable_resources(catalog, runtime_config, features), ", ".join(unsupported)
+
+
+@lru_cache(MAX_CATALOGS)
+def _with_metrics(catalog: Catalog) -> Catalog:
+    return catalog.with_custom_resources(METRICS)

@@ -2,6 +2,7 @@
 
 watches           watches the configuration objects, and reports changes
 custom_resources  serves the resources of CRDs, and writes their status
+compiled_crds     the compiled CRDs that the servers of a process share
 api_services      the APIServices of the groups that this server serves itself
 plugins           admission webhooks (webhook_calls) and policies; tracks whether any LimitRange or ResourceQuota exists
 authorizers       the authorization modes, such as RBAC and Node
@@ -11,6 +12,7 @@ Upstream: apiserver/pkg/admission/configuration and the controllers of apiextens
 """
 
 from apiserver.server.configuration.api_services import GROUP as API_SERVICES
+from apiserver.server.configuration.api_services import local_api_services
 from apiserver.server.configuration.authorizers import MODES, RBAC_GROUP, build_authorizer
 from apiserver.server.configuration.custom_resources import CrdController
 from apiserver.server.configuration.plugins import EmptyResources, StoredWebhooks, build_policy_plugins

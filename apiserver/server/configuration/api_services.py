@@ -38,7 +38,7 @@ async def sync_api_services(registry: Registry, catalog: Catalog, *, is_starting
     """
     managed = (ALWAYS, ON_START) if is_starting else (ALWAYS,)
     resource = registry.catalog.builtin(GROUP, "v1", "apiservices")
-    wanted = {api_service["metadata"]["name"]: api_service for api_service in _desired_services(catalog)}
+    wanted = {api_service["metadata"]["name"]: api_service for api_service in local_api_services(catalog)}
     known = {stored.obj["metadata"]["name"]: stored.obj for stored in (await registry.list(resource)).items}
     missing = [service for name, service in wanted.items() if name not in known]
     await asyncio.gather(*(_create(registry, resource, service) for service in missing))
@@ -48,7 +48,8 @@ async def sync_api_services(registry: Registry, catalog: Catalog, *, is_starting
                 await registry.delete(resource, "", name, DeleteOptions())
 
 
-def _desired_services(catalog: Catalog) -> list[Object]:
+def local_api_services(catalog: Catalog) -> list[Object]:
+    """Returns the APIService of each group version in the catalog."""
     services = []
     for group, versions in catalog.groups():
         if group == GROUP:

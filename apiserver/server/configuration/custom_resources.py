@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -33,10 +33,12 @@ from apiserver.objects.kinds.apiextensions.crd_status import (
     set_condition,
     structural_condition,
 )
-from apiserver.objects.meta import Object, format_time, is_condition_true
+from apiserver.objects.meta import Object, deep_copy, format_time, is_condition_true
 from apiserver.server.configuration.api_services import sync_api_services
+from apiserver.server.configuration.compiled_crds import load_crd, share_catalog
 from apiserver.server.configuration.watches import ConfigurationWatch
 from apiserver.server.registry import DeleteOptions, Registry, Write, as_change
+from apiserver.server.storage import Stored
 from kvcluster.process.tasks import cancel_tasks
 
 log = logging.getLogger(__name__)
@@ -50,6 +52,9 @@ RETRY_S = 0.5
 A deleted CRD outlives its last object by up to this long, and each retry lists the objects.
 """
 
+Declared = dict[str, tuple[Any, list[Resource]]]
+"""The resources of the established CRDs by UID, each with the inputs from which they were built."""
+
 
 class CrdController:
     """Syncs the catalog with the CRDs. `builtin` has the resources that are always served."""
@@ -60,7 +65,7 @@ class CrdController:
         self._resource = builtin.builtin(GROUP, VERSION, PLURAL)
         self._watch = ConfigurationWatch(registry, self._resource, self._on_change)
         self._crds: list[Object] = []
-        self._declared: dict[str, tuple[Any, list[Resource]]] = {}  # by uid: (their inputs, the resources)
+        self._declared: Declared = {}
         # By uid: (spec, condition NonStructuralSchema).
         self._structural: dict[str, tuple[Object, Object | None]] = {}
         self._published: dict[str, str] = {}  # by uid: the resourceVersion that is served
@@ -69,10 +74,31 @@ class CrdController:
         self._task: asyncio.Task[None] | None = None
         self._removals: dict[str, asyncio.Task[None]] = {}
 
+    async def load(self) -> None:
+        """Adds the established CRDs to the catalog. Call it before the registry starts."""
+        await self._watch.start(self._load)
+
+    def _load(self, items: Sequence[Stored]) -> None:
+        """Serves the stored CRDs, and reuses what earlier servers have compiled."""
+        crds = []
+        try:
+            for stored in items:
+                crd, compiled = load_crd(stored, _declare_resources)
+                crds.append(crd)
+                if compiled is not None:
+                    uid = crd["metadata"]["uid"]
+                    self._structural[uid] = (compiled.spec, compiled.structural)
+                    self._declared[uid] = ((compiled.spec, compiled.names, False), compiled.resources)
+        except Exception:  # a CRD that cannot be compiled must not hide the others
+            log.exception("compiling the stored CRDs")
+            crds = [stored.obj for stored in items]
+        if crds:
+            self._on_change(crds)
+            self._declared = self._declare(crds)
+            self._registry.serve(share_catalog(self._builtin, _all_resources(self._declared)))
+
     async def start(self) -> None:
-        """Starts the controller. Returns when all established CRDs are served."""
-        await self._watch.start()
-        await self._publish(self._crds)
+        """Starts the controller, after `load` and the start of the registry."""
         await sync_api_services(self._registry, self._registry.catalog, is_starting=True)
         self._start_tasks()
 
@@ -196,7 +222,7 @@ class CrdController:
         def change(newest: Object) -> Object:
             changed = {**newest, "metadata": dict(newest["metadata"])}  # shares the spec, which may be large
             if newest["metadata"]["uid"] == uid and newest.get("status") == seen:
-                changed["status"] = status  # otherwise the CRD has changed, and is reconciled again
+                changed["status"] = deep_copy(status)  # otherwise the CRD has changed, and is reconciled again
             return changed
 
         await self._update(name, change)
@@ -209,7 +235,20 @@ class CrdController:
 
     async def _publish(self, crds: list[Object]) -> bool:
         """Serves the established CRDs. Returns whether the catalog has changed."""
-        declared: dict[str, tuple[Any, list[Resource]]] = {}
+        declared = self._declare(crds)
+        if declared.keys() == self._declared.keys() and all(declared[uid] is self._declared[uid] for uid in declared):
+            return False
+        served = _all_resources(declared)
+        removed_caches = self._registry.serve(self._builtin.with_custom_resources(served))
+        self._declared = declared
+        for cache in removed_caches:
+            await cache.stop()
+        await self._registry.follow(resource.stored for resource in served)
+        return True
+
+    def _declare(self, crds: list[Object]) -> Declared:
+        """Returns the resources of the established CRDs. Those of unchanged CRDs are reused."""
+        declared: Declared = {}
         for crd in crds:
             if not is_condition_true(crd, "Established"):
                 continue
@@ -225,17 +264,7 @@ class CrdController:
             if self._settled.get(metadata["uid"]) == version:
                 self._published[metadata["uid"]] = version  # this version needs no more work
         self._published = {uid: version for uid, version in self._published.items() if uid in declared}
-        if declared.keys() == self._declared.keys() and all(declared[uid] is self._declared[uid] for uid in declared):
-            return False
-        served = [resource for _, resources in declared.values() for resource in resources]
-        removed_caches = self._registry.serve(self._builtin.with_custom_resources(served))
-        self._declared = declared
-        for cache in removed_caches:
-            await cache.stop()
-        # Start the watch caches now: a watch cannot resume from a list that is older than its cache.
-        for hub in {resource.stored: None for resource in served}:
-            await self._registry.cache(hub)
-        return True
+        return declared
 
     # ---- removing ----
 
@@ -280,6 +309,14 @@ class CrdController:
         metadata["finalizers"] = [finalizer for finalizer in metadata.get("finalizers") or () if finalizer != FINALIZER]
         if not metadata["finalizers"]:
             del metadata["finalizers"]
+
+
+def _all_resources(declared: Declared) -> tuple[Resource, ...]:
+    return tuple(resource for _, resources in declared.values() for resource in resources)
+
+
+def _declare_resources(crd: Object) -> list[Resource]:
+    return _build_resources(crd, (False,), None)
 
 
 def _build_resources(crd: Object, depends_on: Any, known: tuple[Any, list[Resource]] | None) -> list[Resource]:

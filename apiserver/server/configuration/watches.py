@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager
 
 from apiserver.errors import StatusError
+from apiserver.features import using_features
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.registry import Allocator, Registry, Reservation
@@ -47,16 +48,25 @@ class ConfigurationWatch:
         self._on_change = on_change
         self._seen: tuple[int, int] | None = None
         self._items: dict[bytes, Stored] = {}  # by key, as last passed to `on_change`
-        self._changed = asyncio.Event()
+        self._is_changed = False
         self._is_closed = False
+        self._is_stopped = False
         self._task: asyncio.Task[None] | None = None
 
-    async def start(self) -> None:
-        """Subscribes to the watch cache. Propagates store errors."""
+    async def start(self, on_start: Callable[[Sequence[Stored]], object] | None = None) -> None:
+        """Subscribes to the watch cache. Propagates store errors.
+
+        `on_start` replaces the first call of `on_change`, and receives the objects without decoding them.
+        """
+        if on_start is not None:
+            cache = await self._registry.cache(self.resource)
+            self._seen = (cache.listings, cache.changed_revision)
+            with self._logging_errors():
+                on_start(cache.page().items)
         await self._subscribe()
-        self._task = asyncio.get_running_loop().create_task(self._run(), name=f"watching {self.resource.plural}")
 
     async def stop(self) -> None:
+        self._is_stopped = True
         if self._task is not None:
             await cancel_tasks([self._task])
 
@@ -83,9 +93,14 @@ class ConfigurationWatch:
             return
         self._seen = state
         items = cache.page().items
-        try:
+        with self._logging_errors():
             self._reuse_decoded(items)
             self._on_change([stored.obj for stored in items])
+
+    @contextmanager
+    def _logging_errors(self) -> Iterator[None]:
+        try:
+            yield
         except Exception:  # a newer server may have accepted an object that this server cannot use
             log.exception("%s cannot be used", self.resource.plural)
 
@@ -98,24 +113,32 @@ class ConfigurationWatch:
         self._items = {stored.key: stored for stored in items}
 
     def _on_event(self, lines: EncodedLines) -> bool:
-        self._changed.set()
+        self._schedule()
         return True
 
     def _on_close(self, error: StatusError | None) -> None:
         self._is_closed = True
-        self._changed.set()
+        self._schedule()
+
+    def _schedule(self) -> None:
+        """Handles a change in a task. Most watches never get one, so the task exists only while it has work."""
+        self._is_changed = True
+        if not self._is_stopped and (self._task is None or self._task.done()):
+            with using_features(self._registry.features):
+                self._task = asyncio.get_running_loop().create_task(
+                    self._run(), name=f"watching {self.resource.plural}"
+                )
 
     async def _run(self) -> None:
-        while True:
-            await self._changed.wait()
-            self._changed.clear()
+        while self._is_changed:
+            self._is_changed = False
             try:
                 if self._is_closed:
                     await self._subscribe()
                 await self.refresh()
             except (StatusError, KvClusterError, OSError, TimeoutError):
                 await asyncio.sleep(RETRY_S)
-                self._changed.set()
+                self._is_changed = True
 
 
 class _PropagationHook:

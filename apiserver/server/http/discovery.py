@@ -124,8 +124,12 @@ def find_document(request: Request, catalog: Catalog, address: str) -> Response 
         return _aggregated(request, catalog, format, core=segments[0] == "api")
     build: Callable[[], Object | None]
     match segments:
-        case ["api"]:
-            build = partial(api_versions, catalog, address)
+        case ["api"]:  # not cached: it has this server's address, and servers share their catalog
+            response = bytes_response(
+                encode_as(format.media, api_versions(catalog, address)), content_type=format.media
+            )
+            response.headers["Vary"] = "Accept"
+            return response
         case ["apis"]:
             build = partial(api_group_list, catalog)
         case ["apis", group]:

@@ -20,7 +20,14 @@ from apiserver.server.admission import DeleteOptions, WriteOptions
 from apiserver.server.registry.apply import apply_object, check_configuration
 from apiserver.server.registry.deletion import delete_warnings, parse_delete_options
 from apiserver.server.registry.event_limit import enforce_limit_periodically
-from apiserver.server.registry.metadata import check_identity, check_names, check_namespace, clear_resource_version
+from apiserver.server.registry.metadata import (
+    check_identity,
+    check_names,
+    check_namespace,
+    clear_resource_version,
+    fill_system_fields,
+    track_create,
+)
 from apiserver.server.registry.registry import Allocator, Registry, Reservation
 from apiserver.server.registry.resources import as_served
 from apiserver.server.registry.stored_protobuf import convert_stored, find_unreadable

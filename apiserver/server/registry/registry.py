@@ -259,22 +259,6 @@ class Registry(ServedResources):
         for validate in steps.validate:
             await validate(attributes)
 
-    def encode_initial(self, resource: Resource, obj: Object) -> bytes:
-        """Encodes a new object that the server itself creates, for the store.
-
-        The object skips admission and validation, and keeps its status.
-        """
-        now = format_time(self.clock.now_s())
-        status = obj.pop("status", None)
-        namespace, name = obj["metadata"].get("namespace", ""), obj["metadata"]["name"]
-        fill_system_fields(resource, obj, namespace, self.new_uid(resource, namespace, name), now)
-        resource.defaults(obj)
-        track_create(resource, obj, WriteOptions(), now)
-        resource.prepare_create(obj)
-        if status is not None:
-            obj["status"] = status
-        return encode_value(obj)
-
     # ---- update ----
 
     async def update(self, write: Write) -> Stored:
@@ -558,7 +542,7 @@ class Registry(ServedResources):
         """
         store, lifetime_s = self.store(resource), resource.lifetime_s
         lease = await self._leases.get(lifetime_s) if lifetime_s else 0
-        cache, key = self._caches.get(resource.storage_prefix), store.key(namespace, name) if old is None else old.key
+        cache, key = self._find_cache(resource), store.key(namespace, name) if old is None else old.key
         try:
             value = encode_value(obj)
             if cache is not None:

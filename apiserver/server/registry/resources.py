@@ -9,7 +9,7 @@ Upstream: apiserver/pkg/registry/generic/registry/storage_factory.go.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from apiserver.errors import no_such_resource, not_found, service_unavailable
@@ -21,6 +21,7 @@ from apiserver.server.registry.stored_protobuf import convert_stored
 from apiserver.server.registry.writers import Writers
 from apiserver.server.storage import (
     NEWEST,
+    InitialLists,
     ObjectStore,
     Page,
     PageRequest,
@@ -29,6 +30,7 @@ from apiserver.server.storage import (
     WatchCache,
     clear_interned,
     encode_value,
+    find_prefix,
 )
 from kvcluster.client import Client
 from kvcluster.timing.clock import Clock
@@ -44,7 +46,8 @@ class ServedResources:
         self.features = features
         self.clock = clock
         self._kv = kv
-        self._store_watch = StoreWatch(kv)
+        self._store_watch = StoreWatch(kv, self._on_unclaimed)
+        self._initial_lists = InitialLists(self._store_watch)
         self.writers = Writers(clock)
         # By storage prefix, because a custom resource whose CRD changes becomes another Resource with the same objects.
         self._stored: dict[str, Resource] = {}
@@ -72,6 +75,7 @@ class ServedResources:
         removed = [prefix for prefix in self._stores if prefix not in stored]
         for prefix in removed:
             del self._stores[prefix]
+            self._initial_lists.take(prefix)
         self._stored = stored
         self._by_name = {resource.full_name: resource for resource in stored.values()}
         return [self._caches.pop(prefix) for prefix in removed if prefix in self._caches]
@@ -79,6 +83,17 @@ class ServedResources:
     def _to_json(self, value: bytes) -> bytes | None:
         with using_features(self.features):  # any task may cause a relist
             return convert_stored(self.catalog, value)
+
+    async def start(self) -> None:
+        """Reads the objects of all resources, so that a watch can resume from any later list. Raises store errors."""
+        await self._initial_lists.read(self._stores, skipped=list(self._caches))
+        await self.follow(self._stored.values())
+
+    async def follow(self, resources: Iterable[Resource]) -> None:
+        """Makes sure that a watch of these resources can start at any later revision. Raises store errors."""
+        for resource in list(resources):
+            if not self._initial_lists.has(resource.storage_prefix):
+                await self.cache(resource)
 
     async def stop(self) -> None:
         """Terminates all watches, and prevents new ones from starting."""
@@ -101,17 +116,40 @@ class ServedResources:
             raise service_unavailable("the server is shutting down")
         cache = self._caches.get(resource.storage_prefix)
         if cache is None:
-            store = self.store(resource)
-            cache = self._caches[resource.storage_prefix] = WatchCache(
-                store, self._store_watch, keeps_decoded=not resource.lifetime_s
-            )
+            cache = self._create_cache(resource)
         if not cache.is_listed:
             await cache.start()
         return cache
 
+    def _create_cache(self, resource: Resource) -> WatchCache:
+        """Creates a watch cache. It is unlisted if the resource has no initial list."""
+        prefix = resource.storage_prefix
+        cache = WatchCache(self.store(resource), self._store_watch, keeps_decoded=not resource.lifetime_s)
+        self._caches[prefix] = cache
+        if (items := self._initial_lists.take(prefix)) is not None:
+            cache.fill(items, self._initial_lists.revision)
+        return cache
+
+    def _find_cache(self, resource: Resource) -> WatchCache | None:
+        """Returns the watch cache of a resource, or None if it would take a request to the store to create it."""
+        cache = self._caches.get(resource.storage_prefix)
+        if cache is None and self._initial_lists.has(resource.storage_prefix) and not self._is_stopped:
+            return self._create_cache(resource)
+        return cache
+
+    def _on_unclaimed(self, key: bytes) -> WatchCache | None:
+        """Creates the watch cache of a resource at its first change."""
+        prefix = find_prefix(key, self._stored)
+        if prefix is None:
+            return None
+        cache = self._find_cache(self._stored[prefix])
+        self._initial_lists.take(prefix)  # a list that is still being read may miss the change
+        return cache if cache is not None and cache.is_listed else None
+
     def caches(self) -> list[tuple[Resource, WatchCache]]:
-        """Returns the watch caches that exist: each is created when it is first needed."""
-        return [(self._stored[prefix], cache) for prefix, cache in self._caches.items()]
+        """Returns the watch caches of all resources."""
+        caches = ((resource, self._find_cache(resource)) for resource in self._stored.values())
+        return [(resource, cache) for resource, cache in caches if cache is not None]
 
     def evict_changes(self, revision: int) -> None:
         """Frees memory: drops encoded lists, and the changes up to `revision`. Watches can no longer start earlier."""
@@ -213,7 +251,7 @@ class ServedResources:
         resource = self._by_name.get(resource_name)
         if resource is None:
             return None
-        cache = self._caches.get(resource.storage_prefix)
+        cache = self._find_cache(resource)
         stored = cache.find(namespace, name) if cache is not None and cache.is_listed else None
         if stored is None:  # the cache may be slightly behind the store; `read` makes sure that there is no such object
             stored = await (await self.cache(resource)).read(namespace, name)

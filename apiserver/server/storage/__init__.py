@@ -3,6 +3,7 @@
 object_store     reads and writes the objects of one resource in the store, without a cache
 store_watch      one watch of the store for all resources
 watch_cache      the objects of one resource and their recent changes, in memory
+initial_lists    the objects at the start, from which a watch cache is built on first use
 watches          dispatches events to the watches of clients
 stored           one stored object: its bytes and its revision
 pagination       pages of lists, shared chunks of encoded lists, and continue tokens
@@ -13,6 +14,7 @@ Upstream: apiserver/pkg/storage.
 """
 
 from apiserver.server.storage.compaction import compact_periodically
+from apiserver.server.storage.initial_lists import InitialLists, find_prefix
 from apiserver.server.storage.interning import clear_interned
 from apiserver.server.storage.object_store import (
     UNCERTAIN_ERRORS,

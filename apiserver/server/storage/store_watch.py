@@ -73,13 +73,18 @@ class Receiver(Protocol):
 class StoreWatch:
     """The watch of the store.
 
+    Args:
+        kv: The client of the store.
+        on_unclaimed: Called with the key of a change that has no receiver. It may add one, and return it.
+
     Attributes:
         generation: The number of times that the watch was opened.
         revision: The revision up to which the receivers have every change.
     """
 
-    def __init__(self, kv: Client) -> None:
+    def __init__(self, kv: Client, on_unclaimed: Callable[[bytes], Receiver | None] = lambda _: None) -> None:
         self.kv = kv
+        self._on_unclaimed = on_unclaimed
         self.revision = 0
         self.generation = 0
         share_packed = getattr(kv, "share_packed", None)  # only an in-process store has this method
@@ -193,7 +198,7 @@ class StoreWatch:
             if receiver is None:  # /registry/<group>/<plural>/…
                 offset = key.find(b"/", offset) + 1
                 receiver = receivers.get(key[:offset])
-                if receiver is None:
+                if receiver is None and (receiver := self._on_unclaimed(key)) is None:
                     continue
             try:
                 receiver.on_event(event)

@@ -172,11 +172,12 @@ class Stored:
         """The decoded object, with its resourceVersion. It is read-only."""
         obj = self._obj
         if obj is None:
-            obj = self._decode()
+            obj = self.decode()
             self._cache_decoded(obj)
         return obj
 
-    def _decode(self) -> Object:
+    def decode(self) -> Object:
+        """Returns a new decoded object, which the caller may change."""
         obj: Object = orjson.loads(self.value)
         metadata = obj["metadata"] = obj.get("metadata") or {}
         if self.revision:
@@ -200,7 +201,7 @@ class Stored:
         return self._shared or self._share(None)
 
     def _share(self, former: Stored | None) -> Object:
-        obj = self._obj or self._decode()
+        obj = self._obj or self.decode()
         metadata = {key: value for key, value in obj["metadata"].items() if key != "managedFields"}
         known = (None, None) if former is None else (former._shared, former._obj)
         shared = self._shared = interned_copy({**_FIRST, **obj, "metadata": metadata}, *known)

@@ -1,0 +1,84 @@
+"""The compiled CRDs that the servers of a process share.
+
+Each test starts a server on a new store, often with the same CRDs, which differ only in metadata and status. Decoding and
+compiling their specs would take much longer than the test. A known spec is recognized by comparing the stored bytes,
+which is faster than hashing them, and is then skipped.
+
+No request can reach what is shared: a spec is decoded for this cache alone, and not taken from a watch cache. Its
+resources only memoize results that depend on nothing but the spec and the features.
+
+Upstream: none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import lru_cache
+from typing import NamedTuple
+
+import orjson
+
+from apiserver.features import current_features
+from apiserver.objects.kinds import Catalog, Resource
+from apiserver.objects.kinds.apiextensions.crd_status import structural_condition
+from apiserver.objects.meta import Object, SizedCache, deep_copy, shrink_to_fit
+from apiserver.server.storage import Stored
+
+MAX_SPECS = 4
+"""The specs that are kept for one CRD name, such as those before and after an upgrade. Each is compared at a start."""
+MAX_CATALOGS = 8
+"""The sets of CRDs whose catalog is kept, with its documents. A suite has one for each value of `apply=`."""
+_SPEC = b',"spec":'
+
+
+class CompiledCrd(NamedTuple):
+    """What a server derives from the spec of an established CRD. All of it is read-only.
+
+    Attributes:
+        encoded: The spec, as JSON.
+        names: The accepted names, from which the resources were built too.
+        structural: The condition NonStructuralSchema, or None.
+    """
+
+    encoded: bytes
+    spec: Object
+    names: Object
+    structural: Object | None
+    resources: list[Resource]
+
+
+_compiled: SizedCache[tuple[CompiledCrd, ...]] = SizedCache()
+
+
+def load_crd(stored: Stored, declare: Callable[[Object], list[Resource]]) -> tuple[Object, CompiledCrd | None]:
+    """Decodes a CRD, and compiles it with `declare` unless it is known. Without accepted names it is not compiled."""
+    key = (current_features(), stored.key)
+    known = _compiled.get(key) or ()
+    for compiled in known:
+        crd = _decode_with(stored, compiled)
+        if crd is not None and (crd.get("status") or {}).get("acceptedNames") == compiled.names:
+            return crd, compiled
+    crd = stored.decode()
+    names = (crd.get("status") or {}).get("acceptedNames") or {}
+    if not names.get("plural") or not names.get("kind"):
+        return crd, None
+    encoded = shrink_to_fit(orjson.dumps(crd["spec"]))
+    compiled = CompiledCrd(encoded, crd["spec"], deep_copy(names), structural_condition(crd), declare(crd))
+    _compiled.add(key, (compiled, *known[: MAX_SPECS - 1]), len(encoded))
+    return crd, compiled
+
+
+def _decode_with(stored: Stored, compiled: CompiledCrd) -> Object | None:
+    """Decodes all of a CRD but its spec. Returns None unless the spec is the compiled one."""
+    value = stored.value
+    start = value.find(_SPEC) + len(_SPEC)
+    if start < len(_SPEC) or not value.startswith(compiled.encoded, start):
+        return None
+    crd = Stored(stored.key, value[:start] + b"0" + value[start + len(compiled.encoded) :], stored.revision).decode()
+    return {**crd, "spec": compiled.spec} if crd.get("spec") == 0 else None  # the match may have been a nested field
+
+
+@lru_cache(MAX_CATALOGS)
+def share_catalog(builtin: Catalog, custom: tuple[Resource, ...]) -> Catalog:
+    """Returns the catalog that has these resources."""
+    return builtin.with_custom_resources(custom)

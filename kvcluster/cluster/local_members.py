@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from random import Random
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from kvcluster.cluster.roles import ROLES, resolve_roles
@@ -23,8 +24,11 @@ from kvcluster.peer import MemoryNetwork
 from kvcluster.raft import MemoryStorage
 from kvcluster.rpc import RpcServices
 from kvcluster.security.tls import ReloadingTls
-from kvcluster.server import ClientListener, Driver
+from kvcluster.server import Driver
 from kvcluster.timing.virtual_clock import VirtualClock
+
+if TYPE_CHECKING:
+    from kvcluster.server import ClientListener
 
 ROUNDING_TICKS = 1e-6
 """The tolerance for float error: a clock that was advanced to a tick may be slightly before it."""
@@ -54,6 +58,8 @@ class ClientPorts:
             await self._listen(driver, services, url, tls)
 
     async def _listen(self, driver: Driver, services: RpcServices | None, url: str, tls: TlsFiles) -> str:
+        from kvcluster.server import ClientListener  # noqa: PLC0415 - HTTP/2 is slow to load, and most members have no port
+
         listener = ClientListener(driver, services, tls=ReloadingTls(tls) if tls.is_on else None)
         url = await listener.start(url)
         self._listeners.append(listener)

@@ -16,11 +16,12 @@ call_counts    call counters, for metrics
 Upstream: grpc-go's internal/transport.
 """
 
+from typing import TYPE_CHECKING
+
+from kvcluster.lazy import lazy_getattr
 from kvcluster.wire import codes
 from kvcluster.wire.call_counts import CallCounts
-from kvcluster.wire.client import CLIENT_LIMITS, ClientConnection, ClientStream, Outcome
 from kvcluster.wire.frames import PREFACE
-from kvcluster.wire.limits import WireLimits
 from kvcluster.wire.metadata import Metadata, parse_timeout
 from kvcluster.wire.method import (
     BIDI,
@@ -33,4 +34,17 @@ from kvcluster.wire.method import (
     ServerStreamHandler,
     ServiceCall,
 )
-from kvcluster.wire.server import ServerConnection
+
+if TYPE_CHECKING:
+    from kvcluster.wire.client import CLIENT_LIMITS, ClientConnection, ClientStream, Outcome
+    from kvcluster.wire.limits import WireLimits
+    from kvcluster.wire.server import ServerConnection
+else:  # an embedded member has no connections
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "kvcluster.wire.client": ["CLIENT_LIMITS", "ClientConnection", "ClientStream", "Outcome"],
+            "kvcluster.wire.limits": ["WireLimits"],
+            "kvcluster.wire.server": ["ServerConnection"],
+        },
+    )

@@ -1,6 +1,6 @@
 """The built-in kinds that the API server serves, and their discovery and OpenAPI documents.
 
-Most directories are an API group, with one module for each kind. `builtin.py` lists the modules, and `catalog_of`
+Most directories are an API group, with one module for each kind. `index.py` lists the modules, and `catalog_of`
 returns their resources in a version of Kubernetes. Modules are imported lazily.
 
 Upstream: pkg/apis (defaults and validation), pkg/registry (strategies), pkg/printers (tables).

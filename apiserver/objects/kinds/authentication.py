@@ -8,6 +8,6 @@ from __future__ import annotations
 from apiserver.objects.kinds.declare import declare
 
 RESOURCES = (
-    declare("authentication.k8s.io/v1 selfsubjectreviews", is_virtual=True),
-    declare("authentication.k8s.io/v1 tokenreviews", is_virtual=True),
+    declare("authentication.k8s.io/v1 selfsubjectreviews"),
+    declare("authentication.k8s.io/v1 tokenreviews"),
 )

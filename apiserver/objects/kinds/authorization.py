@@ -8,8 +8,8 @@ from __future__ import annotations
 from apiserver.objects.kinds.declare import declare
 
 RESOURCES = (
-    declare("authorization.k8s.io/v1 localsubjectaccessreviews", is_virtual=True),
-    declare("authorization.k8s.io/v1 selfsubjectaccessreviews", is_virtual=True),
-    declare("authorization.k8s.io/v1 selfsubjectrulesreviews", is_virtual=True),
-    declare("authorization.k8s.io/v1 subjectaccessreviews", is_virtual=True),
+    declare("authorization.k8s.io/v1 localsubjectaccessreviews"),
+    declare("authorization.k8s.io/v1 selfsubjectaccessreviews"),
+    declare("authorization.k8s.io/v1 selfsubjectrulesreviews"),
+    declare("authorization.k8s.io/v1 subjectaccessreviews"),
 )

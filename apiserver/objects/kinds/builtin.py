@@ -1,59 +1,72 @@
 """The catalog of built-in kinds: all resources that Kubernetes serves by default.
 
-To add a kind, write its module and add the module's name to MODULES.
+The module of a kind is imported when one of its hooks is first read. Most processes use only a few kinds.
 
 Upstream: pkg/controlplane/instance.go (the enabled resources and their storage providers).
 """
 
 from __future__ import annotations
 
+from dataclasses import fields
 from functools import cache
 from importlib import import_module
+from typing import Any
 
 from apiserver.features import DEFAULT_VERSION
 from apiserver.objects.kinds.catalogs import Catalog
-from apiserver.objects.kinds.declare import redeclare
+from apiserver.objects.kinds.index import KINDS, is_served, read_index
 from apiserver.objects.kinds.resource import Resource
 
-MODULES = {
-    "": "authentication authorization storagemigration",
-    "admissionregistration": "mutating_admission_policy mutating_admission_policy_binding "
-    "mutating_webhook_configuration validating_admission_policy validating_admission_policy_binding "
-    "validating_webhook_configuration",
-    "apiextensions": "custom_resource_definition",
-    "apiregistration": "api_service",
-    "apps": "controller_revision daemon_set deployment replica_set stateful_set",
-    "autoscaling": "horizontal_pod_autoscaler horizontal_pod_autoscaler_v1",
-    "batch": "cron_job job",
-    "certificates": "certificate_signing_request cluster_trust_bundle pod_certificate_request",
-    "coordination": "lease",
-    "core": "binding component_status config_map endpoints event limit_range namespace node persistent_volume "
-    "persistent_volume_claim pod pod_template replication_controller resource_quota secret service service_account",
-    "devices": "device_class device_taint_rule resource_claim resource_claim_template resource_slice",
-    "discovery": "endpoint_slice",
-    "events": "event",
-    "flowcontrol": "flow_schema priority_level_configuration",
-    "networking": "ingress ingress_class ip_address network_policy service_cidr",
-    "node": "runtime_class",
-    "policy": "pod_disruption_budget",
-    "rbac": "cluster_role cluster_role_binding role role_binding",
-    "scheduling": "priority_class",
-    "storage": "csi_driver csi_node csi_storage_capacity storage_class volume_attachment volume_attributes_class",
-}
-"""Maps each directory to its modules that declare a RESOURCE or RESOURCES."""
+
+class _UnloadedResource(Resource):
+    """A built-in resource that has only the fields of the index.
+
+    Reading another field copies the rest from the kind's module, and turns the object into a plain Resource, whose
+    fields are faster to read. Threads that do so at the same time write equal values.
+    """
+
+    def __init__(self, name: str, kubernetes_version: str, hub: Resource | None) -> None:
+        vars(self).update(read_index(name, kubernetes_version), **({"hub": None} if hub is None else {"_stored": hub}))
+
+    @property
+    def stored(self) -> Resource:
+        return vars(self).get("_stored", self)
 
 
-def _resources(name: str) -> tuple[Resource, ...]:
-    module = import_module(f"apiserver.objects.kinds.{name}")
-    return getattr(module, "RESOURCES", None) or (module.RESOURCE,)
+class _UnloadedField:
+    """Stands in for a field until the instance has it."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, resource: Resource, _: type) -> Any:
+        _load(resource)
+        return vars(resource)[self._name]
 
 
-BUILTIN = tuple(
-    resource
-    for directory, names in MODULES.items()
-    for name in names.split()
-    for resource in _resources(f"{directory}.{name}".removeprefix("."))
-)
+for _field in fields(Resource):
+    setattr(_UnloadedResource, _field.name, _UnloadedField(_field.name))
+
+
+def _load(resource: Resource) -> None:
+    module = import_module(f"apiserver.objects.kinds.{KINDS[f'{resource.api_version} {resource.plural}'].module}")
+    declarations = getattr(module, "RESOURCES", None) or (module.RESOURCE,)
+    declared = next(declared for declared in declarations if declared.plural == resource.plural)
+    loaded = {field.name: getattr(declared, field.name) for field in fields(Resource)}
+    loaded["hub"] = declared.hub and declared.hub._replace(resource=resource.stored)
+    vars(resource).update(loaded | vars(resource))
+    object.__setattr__(resource, "__class__", Resource)
+
+
+def _list_resources(kubernetes_version: str) -> tuple[Resource, ...]:
+    resources: dict[str, Resource] = {}
+    for name, kind in KINDS.items():
+        if is_served(name, kubernetes_version):
+            resources[name] = _UnloadedResource(name, kubernetes_version, resources.get(kind.hub))
+    return tuple(resources.values())
+
+
+BUILTIN = _list_resources(DEFAULT_VERSION)
 
 catalog = Catalog(BUILTIN)
 """The catalog of the newest version, which has the kinds of all versions."""
@@ -62,4 +75,4 @@ catalog = Catalog(BUILTIN)
 @cache
 def catalog_of(version: str) -> Catalog:
     """Returns the catalog of a Kubernetes version, such as "1.34"."""
-    return catalog if version == DEFAULT_VERSION else Catalog(redeclare(BUILTIN, version))
+    return catalog if version == DEFAULT_VERSION else Catalog(_list_resources(version))

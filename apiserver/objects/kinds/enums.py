@@ -69,3 +69,6 @@ def enum(go_name: str) -> tuple[str, ...]:
 
 def is_enum(go_name: str) -> bool:
     return go_name in _VALUES
+
+
+PROTOCOLS = enum("v1.Protocol")

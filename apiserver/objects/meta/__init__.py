@@ -16,6 +16,8 @@ Only `add_zero_values`, `decode_typed`, `decode_changed` and `set_field` change 
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from apiserver.objects.meta.addresses import (
     INVALID_CIDR,
     INVALID_IP,
@@ -74,7 +76,6 @@ from apiserver.objects.meta.codec import (
     sorted_json,
     summarize_body,
 )
-from apiserver.objects.meta.cron import CronError, Schedule, parse_schedule
 from apiserver.objects.meta.field_set import Node as FieldNode
 from apiserver.objects.meta.field_set import difference, set_of_path
 from apiserver.objects.meta.field_set import has as has_field
@@ -177,3 +178,9 @@ from apiserver.objects.meta.times import (
     parse_time,
 )
 from apiserver.objects.meta.typed import DecodeError, add_zero_values, decode_changed, decode_typed
+from kvcluster.lazy import lazy_getattr
+
+if TYPE_CHECKING:
+    from apiserver.objects.meta.cron import CronError, Schedule, parse_schedule
+else:  # zoneinfo is slow to load
+    __getattr__ = lazy_getattr(__name__, {"apiserver.objects.meta.cron": ["CronError", "Schedule", "parse_schedule"]})

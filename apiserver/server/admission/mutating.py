@@ -10,7 +10,8 @@ from contextlib import suppress
 from typing import Any
 
 from apiserver.errors import Cause, StatusError, bad_request, invalid
-from apiserver.objects.kinds import Resource, apply_scale, check_type_meta, find_type, restore, subresource_schema
+from apiserver.objects import kinds  # loads the modules for OpenAPI on first use
+from apiserver.objects.kinds import Resource, apply_scale, check_type_meta, find_type, restore
 from apiserver.objects.meta import DecodeError, Object, decode_typed, deep_copy, equal_json
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.admission.chain import CREATE, Attributes, Reinvoke
@@ -40,7 +41,7 @@ def decode_patched(attributes: Attributes, version: Resource, patched: Any, *, i
         check_type_meta(patched, expected["group"], expected["version"], expected["kind"])
     except StatusError as error:
         raise DecodeError(error.message.partition(": ")[2]) from None
-    schema_name = version.schema_name if subresource is None else subresource_schema(version, subresource)
+    schema_name = version.schema_name if subresource is None else kinds.subresource_schema(version, subresource)
     if not schema_name:  # the options of a CONNECT request
         return
     unknown = decode_typed(patched, version.schema if subresource is None else find_type(schema_name))

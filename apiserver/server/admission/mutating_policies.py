@@ -16,7 +16,6 @@ from typing import Any
 
 from apiserver.errors import PatchError, StatusError, internal_error
 from apiserver.objects.kinds import Resource
-from apiserver.objects.kinds.admissionregistration.mutating_admission_policy import PATCHES
 from apiserver.objects.meta import DecodeError, Object, deep_copy, equal_json, json_patch, overlay
 from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, Reinvoke, reject
 from apiserver.server.admission.matching import MatchConditionError, evaluate_with_budget, objects_in
@@ -116,6 +115,7 @@ def _denial(attributes: Attributes, errors: list[str]) -> StatusError:
 
 def patch(policy: AdmissionPolicy, mutation: Object, version: Resource, data: Object, budget: Any) -> Object:
     """Returns the object after one mutation of a policy. `data` has the CEL variables. Raises MutationError."""
+    from apiserver.objects.kinds.admissionregistration.mutating_admission_policy import PATCHES
     from apiserver.objects.meta.cel import CostError
 
     expression = mutation[PATCHES[mutation["patchType"]][0]]["expression"]

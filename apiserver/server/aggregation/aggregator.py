@@ -22,7 +22,8 @@ from urllib.parse import quote
 import orjson
 
 from apiserver.errors import StatusError, ignoring, no_such_resource
-from apiserver.objects.kinds import AGGREGATED_MEDIA_TYPE, OpenApiDocument
+from apiserver.objects import kinds  # loads the modules for OpenAPI on first use
+from apiserver.objects.kinds import AGGREGATED_MEDIA_TYPE
 from apiserver.objects.meta import Object, encode, find_condition, format_time, set_condition
 from apiserver.server.aggregation.availability import Availability, check_availability, read_json
 from apiserver.server.aggregation.documents import (
@@ -105,7 +106,7 @@ class ApiAggregator:
         self._certificate = certificate
         self._remotes: dict[str, _Remote] = {}
         self._priorities: dict[str, int] = {}
-        self._merged: OpenApiDocument | None = None
+        self._merged: kinds.OpenApiDocument | None = None
         self._merged_sources: list[object] = []
 
     async def stop(self) -> None:
@@ -230,7 +231,7 @@ class ApiAggregator:
     async def _list_groups(self, own: Serve, extensions: list[Extension]) -> Object:
         return add_groups(await _read(own, "/apis"), extensions, self._priorities)
 
-    async def _merge_openapi(self, own: Serve, extensions: list[Extension]) -> OpenApiDocument:
+    async def _merge_openapi(self, own: Serve, extensions: list[Extension]) -> kinds.OpenApiDocument:
         """Merges the OpenAPI v2 documents of all servers. The result is large, so it is cached until a document
         changes.
         """
@@ -238,7 +239,7 @@ class ApiAggregator:
         sources: list[object] = [local, *(extension.openapi for extension in extensions)]
         if len(sources) != len(self._merged_sources) or any(map(operator.is_not, sources, self._merged_sources)):
             body = encode(add_openapi(orjson.loads(local), extensions))
-            self._merged = OpenApiDocument(body, sha512(body).hexdigest().upper(), [])
+            self._merged = kinds.OpenApiDocument(body, sha512(body).hexdigest().upper(), [])
             self._merged_sources = sources
         assert self._merged is not None
         return self._merged

@@ -23,18 +23,15 @@ import orjson
 
 from apiserver.errors import not_acceptable
 from apiserver.features import FeatureSet, current_features
+from apiserver.objects import kinds  # loads the modules for OpenAPI on first use
 from apiserver.objects.kinds import (
     AGGREGATED_MEDIA_TYPE,
     Catalog,
-    OpenApiDocument,
     aggregated_discovery,
     api_group_list,
     api_versions,
     find_api_group,
     find_api_resource_list,
-    openapi_document,
-    openapi_index,
-    openapi_v2_document,
 )
 from apiserver.objects.meta import Object, encode
 from apiserver.objects.protobuf import V2_MEDIA_TYPE, V3_MEDIA_TYPE, encode_openapi_v2, encode_openapi_v3
@@ -160,9 +157,9 @@ def find_openapi_document(request: Request, catalog: Catalog, now_s: Callable[[]
     """
     path = request.path.rstrip("/")
     if path == "/openapi/v2":
-        return openapi_v2_response(request, openapi_v2_document(catalog))
+        return openapi_v2_response(request, kinds.openapi_v2_document(catalog))
     if path == "/openapi/v3":
-        body, etag = _cached(catalog, "openapi/v3", JSON, lambda: openapi_index(catalog))
+        body, etag = _cached(catalog, "openapi/v3", JSON, lambda: kinds.openapi_index(catalog))
         return _not_modified(request, etag) or Response(
             200, {"Content-Type": "text/plain; charset=utf-8", "ETag": etag}, body
         )
@@ -174,13 +171,13 @@ def find_openapi_document(request: Request, catalog: Catalog, now_s: Callable[[]
         case _:
             return None
     try:
-        document = openapi_document(catalog, group, version)
+        document = kinds.openapi_document(catalog, group, version)
     except KeyError:
         return None
     return _openapi_v3(request, document, now_s)
 
 
-def openapi_v2_response(request: Request, document: OpenApiDocument) -> Response:
+def openapi_v2_response(request: Request, document: kinds.OpenApiDocument) -> Response:
     """Responds with the OpenAPI v2 document, in JSON or protobuf. Raises NotAcceptable."""
     media = _openapi_media(request.headers.get("accept", ""), V2_MEDIA_TYPE)
     body = document.body if media == JSON else _encode_openapi(document, encode_openapi_v2)
@@ -188,7 +185,7 @@ def openapi_v2_response(request: Request, document: OpenApiDocument) -> Response
     return _not_modified(request, etag) or Response(200, {"Content-Type": media, "ETag": etag, "Vary": "Accept"}, body)
 
 
-def _openapi_v3(request: Request, document: OpenApiDocument, now_s: Callable[[], float]) -> Response:
+def _openapi_v3(request: Request, document: kinds.OpenApiDocument, now_s: Callable[[], float]) -> Response:
     media = _openapi_media(request.headers.get("accept", ""), V3_MEDIA_TYPE)
     digest = request.query.get("hash", "")
     if digest and digest != document.digest:
@@ -203,7 +200,7 @@ def _openapi_v3(request: Request, document: OpenApiDocument, now_s: Callable[[],
     return _not_modified(request, etag) or Response(200, headers, body)
 
 
-def _encode_openapi(document: OpenApiDocument, build: Callable[[Object], bytes]) -> bytes:
+def _encode_openapi(document: kinds.OpenApiDocument, build: Callable[[Object], bytes]) -> bytes:
     if not document.protobuf:
         document.protobuf.append(build(orjson.loads(document.body)))
     return document.protobuf[0]

@@ -285,7 +285,6 @@ _declared = declare(
         ),
         CREATED_AT,
     ),
-    storage_name="apiextensions.k8s.io/customresourcedefinitions",
     own_type=_crd_type,
     tracks_generation=True,
     shares_fields=True,  # `_default` and `_canonicalize` change nothing in fields that have been stored

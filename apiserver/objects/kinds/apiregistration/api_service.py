@@ -107,7 +107,6 @@ def _availability(api_service: Object) -> str:
 
 RESOURCE = declare(
     "apiregistration.k8s.io/v1 apiservices",
-    storage_name="apiregistration.k8s.io/apiservices",
     table=table_of(
         NAME,
         column(

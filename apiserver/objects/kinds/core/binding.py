@@ -7,4 +7,4 @@ from __future__ import annotations
 
 from apiserver.objects.kinds.declare import declare
 
-RESOURCE = declare("v1 bindings", is_virtual=True)
+RESOURCE = declare("v1 bindings")

@@ -37,6 +37,5 @@ RESOURCE = declare(
         column("Message", _condition_field("message"), description="Message of the component conditions"),
         column("Error", _condition_field("error"), description="Error of the component conditions"),
     ),
-    is_virtual=True,
     deprecation="v1 ComponentStatus is deprecated in v1.19+",
 )

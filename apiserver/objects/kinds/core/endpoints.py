@@ -8,6 +8,7 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.discovery.endpoint_slice import is_api_server_endpoints
+from apiserver.objects.kinds.enums import PROTOCOLS
 from apiserver.objects.kinds.fields import (
     choice,
     dns_label,
@@ -18,7 +19,6 @@ from apiserver.objects.kinds.fields import (
     port_number,
     warnings_for_ip,
 )
-from apiserver.objects.kinds.pod_template.containers import PROTOCOLS
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of, truncated_list
 from apiserver.objects.meta import INVALID_IP, Object, check_dns1123_label, invalid, missing
@@ -87,7 +87,6 @@ def _addresses(endpoints: Object) -> str:
 
 RESOURCE = declare(
     "v1 endpoints",
-    storage_name="services/endpoints",
     table=table_of(NAME, column("Endpoints", _addresses), AGE),
     deprecation="v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice",
     create_on_update=True,

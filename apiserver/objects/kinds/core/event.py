@@ -115,7 +115,6 @@ RESOURCE = declare(
     table=Table(_COLUMNS, _row),
     create_on_update=True,
     is_garbage_collected=False,
-    lifetime_s=3600,
     check_name=check_path_segment,
     any_finalizer=True,
     field_labels={

@@ -152,7 +152,6 @@ def _or_unknown(value: str) -> str:
 
 RESOURCE = declare(
     "v1 nodes",
-    storage_name="minions",
     table=table_of(
         NAME,
         column("Status", node_status, description="The status of the node"),

@@ -48,7 +48,6 @@ def _validate(controller: Object) -> list[Cause]:
 
 RESOURCE = declare(
     "v1 replicationcontrollers",
-    storage_name="controllers",
     table=table_of(*replica_set.COLUMNS, *container_columns(), wide("Selector", "spec.selector", show=format_labels)),
     tracks_generation=True,
     scale=ScalePaths(selector="spec.selector"),

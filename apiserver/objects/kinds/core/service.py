@@ -20,7 +20,7 @@ from apiserver.objects.kinds.core.service_update import (
     validate_update,
 )
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.enums import enum
+from apiserver.objects.kinds.enums import PROTOCOLS, enum
 from apiserver.objects.kinds.fields import (
     check_service_name,
     choice,
@@ -42,7 +42,6 @@ from apiserver.objects.kinds.load_balancers import (
     warnings_for_load_balancer,
 )
 from apiserver.objects.kinds.metadata import validate_labels
-from apiserver.objects.kinds.pod_template.containers import PROTOCOLS
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import replace_status_with, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, format_labels, nested, table_of, wide
@@ -312,7 +311,6 @@ def _external_address(service: Object) -> str:
 
 RESOURCE = declare(
     "v1 services",
-    storage_name="services/specs",
     table=table_of(
         NAME,
         column("Type", "spec.type"),

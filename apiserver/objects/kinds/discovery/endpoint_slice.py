@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.enums import enum
+from apiserver.objects.kinds.enums import PROTOCOLS, enum
 from apiserver.objects.kinds.fields import (
     choice,
     dns_label,
@@ -22,7 +22,6 @@ from apiserver.objects.kinds.fields import (
     unique,
     warnings_for_ip,
 )
-from apiserver.objects.kinds.pod_template.containers import PROTOCOLS
 from apiserver.objects.kinds.strategy import spec_changed
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, table_of, truncated_list
 from apiserver.objects.meta import Object, check_dns1123_label, invalid, missing, parse_legacy_ip

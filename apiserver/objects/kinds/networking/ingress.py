@@ -156,7 +156,6 @@ def _format_hosts(rules: list[Object]) -> str:
 
 RESOURCE = declare(
     "networking.k8s.io/v1 ingresses",
-    storage_name="ingress",
     table=table_of(
         NAME,
         column(

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
-from apiserver.objects.kinds.enums import enum
+from apiserver.objects.kinds.enums import PROTOCOLS, enum
 from apiserver.objects.kinds.fields import (
     PORT_RANGE,
     choice,
@@ -53,7 +53,6 @@ from apiserver.objects.meta import (
 )
 
 CONTAINER_LISTS = ("initContainers", "containers", "ephemeralContainers")
-PROTOCOLS = enum("v1.Protocol")
 
 _PULL_POLICIES = enum("v1.PullPolicy")
 _RESTART_POLICIES = enum("v1.RestartPolicy")

@@ -14,6 +14,7 @@ from apiserver.objects.kinds import (
     api_group_list,
     api_versions,
     catalog,
+    catalog_of,
     find_api_group,
     find_api_resource_list,
     find_type,
@@ -27,6 +28,14 @@ def test_resources_are_found_by_plural_and_by_kind():
     assert catalog.find("apps", "v1", "pods") is None
     assert catalog.find_kind("", "v2", "Pod") is None
     assert (pods.api_version, pods.list_kind) == ("v1", "PodList")
+
+
+def test_a_view_is_stored_by_its_hub_in_the_same_catalog():
+    older = catalog_of("1.34")
+    view, hub = (older.builtin("autoscaling", version, "horizontalpodautoscalers") for version in ("v1", "v2"))
+    assert view.stored is hub  # known without the module of the kind
+    assert view.hub is not None  # from the module
+    assert (view.hub.resource, view.stored, view.kubernetes_version) == (hub, hub, "1.34")
 
 
 def test_groups_are_sorted_as_in_kubernetes():

@@ -1,4 +1,4 @@
-"""A pytest plugin with the fixtures `kube` and `etcd`: a fake Kubernetes cluster and an etcd, reset for each test.
+"""A pytest plugin with the fixtures `kube` and `etcd`: a fake Kubernetes cluster and an etcd, new for each test.
 
     def test_site(kube):
         kube.apply("site.yaml")
@@ -7,8 +7,7 @@
     @pytest.mark.kube(nodes=3, time="manual")        # arguments of LocalCluster; pytestmark sets them for a module
     def test_eviction(kube): ...
 
-Tests with equal arguments share a cluster, which is reset between them within milliseconds. It is replaced if a file
-that the arguments name has changed. With pytest-xdist, each worker has its own clusters.
+Tests share no cluster, unless they depend on `kube_session`. That one is restored after each of them.
 
 `pytest --kvcluster-version=1.34` selects the version of the fake cluster. `--kvcluster-kubeconfig=FILE` or
 `--kvcluster-context=NAME` runs the tests on a real cluster instead, each in a namespace of its own
@@ -19,7 +18,7 @@ objects that the test names) and the last requests. It hides this project's stac
 --full-trace.
 
 pytest loads this module in every run of every project. It is therefore not in `apiserver`, a name that a project may
-use for its own package. It only declares options, markers and fixtures; their logic is in `kvcluster.testing` and
+use for its own package. It only declares options, markers, hooks and fixtures; their logic is in `kvcluster.testing` and
 `apiserver.testing`, which are imported when a test needs them. It has no assertions: PYTEST_DONT_REWRITE.
 """
 
@@ -28,7 +27,7 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from importlib import import_module
 from itertools import pairwise
 from types import ModuleType
@@ -48,6 +47,7 @@ __all__ = [
 if TYPE_CHECKING:
     from apiserver import LocalCluster
     from apiserver.testing.real import RealSession
+    from apiserver.testing.session import SessionScopes
     from kvcluster import Cluster
     from kvcluster.kubeconfig import ContextDocument
     from kvcluster.testing.cache import ClusterCache
@@ -56,6 +56,10 @@ KUBECONFIG, CONTEXT, VERSION = OPTIONS = "--kvcluster-kubeconfig", "--kvcluster-
 """The options have our name, because pytest fails if a project defines one of them too, as many do with --kubeconfig."""
 REAL_KUBECONFIG: pytest.StashKey[ContextDocument] = pytest.StashKey()
 """The stash key for the kubeconfig of the real cluster. It is read once, so `kubectl config use-context` affects no run."""
+SESSION_SCOPES: pytest.StashKey[SessionScopes | None] = pytest.StashKey()
+"""The stash key for the object that restores the cluster of `kube_session`, while there is one."""
+RUNNING_TEST: pytest.StashKey[pytest.Item | None] = pytest.StashKey()
+"""The stash key for the current test, from its first function fixture until its teardown."""
 
 
 # -- options and markers ------------------------------------------------------------------------------------------------
@@ -138,6 +142,43 @@ def _import_apiserver(module: str) -> ModuleType:
     return import_module(f"apiserver.{module}")
 
 
+# -- the scopes of `kube_session` ---------------------------------------------------------------------------------------
+# These hooks run before that fixture exists, because `getfixturevalue` can start it in the middle of a test.
+
+
+@pytest.hookimpl(hookwrapper=True)  # unlike `wrapper`, it adds no frame to the errors of other projects' fixtures
+def pytest_fixture_setup(request: pytest.FixtureRequest) -> Iterator[None]:
+    stash = request.config.stash
+    if request.scope == "function":
+        _begin_test(request.node, request)
+        yield
+        return
+    scopes = stash.get(SESSION_SCOPES, None)
+    with nullcontext() if scopes is None else scopes.keeping_changes():
+        yield
+    test, started = stash.get(RUNNING_TEST, None), stash.get(SESSION_SCOPES, None)
+    if test is not None and scopes is None and started is not None:
+        started.begin_test(test, request)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_call(item: pytest.Item) -> None:
+    _begin_test(item, getattr(item, "funcargs", {}).get("request"))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_teardown(item: pytest.Item) -> None:
+    item.config.stash[RUNNING_TEST] = None
+
+
+def _begin_test(test: pytest.Item, request: pytest.FixtureRequest | None) -> None:
+    stash = test.config.stash
+    if stash.get(RUNNING_TEST, None) is not test:
+        stash[RUNNING_TEST] = test
+        if (scopes := stash.get(SESSION_SCOPES, None)) is not None:
+            scopes.begin_test(test, request)
+
+
 # -- fixtures -----------------------------------------------------------------------------------------------------------
 
 
@@ -187,29 +228,30 @@ def _real_session(pytestconfig: pytest.Config) -> Iterator[RealSession | None]:
 
 def _build_kube_fixtures(request: pytest.FixtureRequest, arguments: dict[str, Any]) -> Any:
     """Not a session fixture, because a module or a directory may override `kube_arguments` with a narrower scope."""
-    clusters, real = request.getfixturevalue("_clusters"), request.getfixturevalue("_real_session")
-    return _import_apiserver("testing.fixture").KubeFixtures(
-        arguments, request.config.getoption(VERSION), clusters, real
-    )
+    real = request.getfixturevalue("_real_session")
+    return _import_apiserver("testing.fixture").KubeFixtures(arguments, request.config.getoption(VERSION), real)
 
 
 @pytest.fixture(scope="session")
 def kube_session(request: pytest.FixtureRequest, kube_arguments: dict[str, Any]) -> Iterator[LocalCluster]:
     """The cluster for fixtures with a wider scope than one test, such as one that starts your operator.
 
-    In a test that depends on it, `kube` is the same cluster, unless a marker changes its arguments. The test's changes are
-    rolled back afterwards; those of wider-scoped fixtures persist. On a real cluster, it has its own namespace.
+    In a test that depends on it, `kube` is the same cluster, unless a marker changes its arguments. What the test and its
+    function fixtures do is undone afterwards. The address, the credentials and what wider fixtures have set up stay. On
+    a real cluster, it has its own namespace.
 
     Yields:
         A running `LocalCluster`.
     """
-    with _build_kube_fixtures(request, kube_arguments).open_session() as cluster:
+    with _build_kube_fixtures(request, kube_arguments).open_session() as (cluster, scopes):
+        request.config.stash[SESSION_SCOPES] = scopes
         yield cluster
+        request.config.stash[SESSION_SCOPES] = None
 
 
 @pytest.fixture
 def kube(request: pytest.FixtureRequest, kube_arguments: dict[str, Any]) -> Iterator[LocalCluster]:
-    """An empty fake Kubernetes cluster with one node, reset for each test.
+    """A new fake Kubernetes cluster with one node, for each test.
 
     The marker `@pytest.mark.kube(nodes=3)` passes other arguments to `apiserver.LocalCluster`.
     `apiserver.pytest_plugin.mark_kube` is the same marker with type hints.

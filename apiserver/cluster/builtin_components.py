@@ -51,10 +51,10 @@ class BuiltinComponents:
     supervisor: Components
     server: ApiServer
     clock: TimerClock
+    kubelet_socket: KubeletSocket
     fault_injector: ApiFaultInjector | None = field(default=None, init=False)
     fleet: Fleet | None = field(default=None, init=False)
     real_nodes: RealNodes | None = field(default=None, init=False)
-    kubelet_socket: KubeletSocket = field(default_factory=KubeletSocket, init=False)
     _manager: ControllerManager | None = field(default=None, init=False)
 
     def start(self, node_specs: Sequence[NodeSpec] | None = None) -> None:

@@ -71,19 +71,15 @@ class Components:
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self.running: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
         """An event for each component, set while it is not paused. The component's client transport waits for it."""
-        self.are_uninterrupted = False
-        """Whether no component has been stopped or paused, or has failed, since `start`."""
 
     def start(self, builders: Mapping[str, Callable[[], Component]]) -> None:
         """Builds and runs the components, by name. All are built first, so that an invalid setting starts none."""
         self._builders = builders
-        self.are_uninterrupted = True
         for name, component in {name: build() for name, build in builders.items()}.items():
             self._run(name, component)
 
     async def stop(self) -> None:
         """Stops all components."""
-        self.are_uninterrupted = False
         tasks, self._tasks = self._tasks, {}
         await cancel_tasks(tasks.values())
 
@@ -91,14 +87,12 @@ class Components:
         """Stops "scheduler" or "controllers" until `start_one`. Raises ValueError if it is not running."""
         if name not in self._tasks or name == "nodes":
             raise ValueError(f"{name} is not running")
-        self.are_uninterrupted = False
         self._tasks.pop(name).cancel()
 
     def pause_one(self, name: str) -> None:
         """Suspends the events and requests of "scheduler" or "controllers" until `start_one`. Raises ValueError."""
         if name not in self._tasks or name == "nodes":
             raise ValueError(f"{name} is not running")
-        self.are_uninterrupted = False
         self.running[name].clear()
 
     def start_one(self, name: str) -> None:
@@ -119,11 +113,7 @@ class Components:
         prebuilt = [first]
 
         async def run() -> None:
-            try:
-                await (prebuilt.pop() if prebuilt else self._builders[name]()).run()
-            except Exception:
-                self.are_uninterrupted = False
-                raise
+            await (prebuilt.pop() if prebuilt else self._builders[name]()).run()
 
         try:
             await keep_running(name, run, self._clock)

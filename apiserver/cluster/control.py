@@ -138,10 +138,6 @@ class Control(ABC):
         if verb != "start":
             self._stopped[name] = verb
 
-    def forget_stopped(self) -> None:
-        """Records that all components run again, as after a restore."""
-        self._stopped.clear()
-
     @abstractmethod
     async def change(self, name: str, verb: str) -> None:
         """Kills, pauses or starts a component. Raises LookupError, ValueError, RuntimeError or KvClusterError."""

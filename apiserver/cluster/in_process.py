@@ -3,6 +3,9 @@
 Users create it as `AsyncLocalCluster` or `LocalCluster` (apiserver/testing/). The store has no TCP port by default
 (store_access.py); with `store_port=0`, any etcd client can connect to `cluster.store_url`.
 
+This class holds only the front: settings, addresses and credentials. A restore replaces everything behind it, which is
+the members of the store and the ControlPlane (control_plane.py).
+
 The components call the API server in process; its port is for external clients. A scheduler, controller manager or set
 of nodes that fails is restarted (components.py). After repeated failures the component stays down: `failed` receives
 its error, and the other components keep running until `stop`.
@@ -18,18 +21,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from apiserver.client import Client, LoopClock, TimerClock
-from apiserver.cluster.builtin_components import BuiltinComponents, ComponentSettings
+from apiserver.cluster.builtin_components import ComponentSettings
 from apiserver.cluster.components import Components
+from apiserver.cluster.control_plane import ControlPlane, Front
 from apiserver.cluster.kubeconfig import build_kubeconfig
 from apiserver.cluster.readiness import wait_nodes
-from apiserver.cluster.records import Records
-from apiserver.cluster.snapshots import ClusterSnapshot, ClusterSnapshots
+from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.cluster.store_access import StoreAccess
-from apiserver.config import (
-    ApiServerConfig,
-)
-from apiserver.nodes.simulated import Fleet, dry_run_devices
-from apiserver.server import Credentials
+from apiserver.config import ApiServerConfig
+from apiserver.nodes.simulated import Fleet
+from apiserver.protocols.kubelet_socket import KubeletSocket
+from apiserver.server import SHUTDOWN_S, Credentials, InProcessTransport, Listener
 from apiserver.server.auth import LOOPBACK_USER, User
 from apiserver.server.fault_injection import ApiFaultInjector
 from kvcluster.client import Client as KvClient
@@ -72,16 +74,14 @@ class InProcessCluster:
         self._settings = components
         self._store_access: StoreAccess | None = None
         self._store: AsyncCluster | None = None
-        self._kv: KvClient | None = None
-        self._server: ApiServer | None = None
         self._virtual_clock = find_clock(time)
         self._clock: TimerClock = self._virtual_clock or LoopClock()
-        self.components = Components(self._clock, self._component_failed)
-        self._builtin: BuiltinComponents | None = None
-        self._control: LocalControl | None = None
+        self._front: Front | None = None
+        self._plane: ControlPlane | None = None
         self._dashboard: DashboardServer | None = None
-        self._snapshots: ClusterSnapshots | None = None
-        self._records: Records | None = None
+        self.baseline: ClusterSnapshot | None = None
+        """The state that `reset` restores."""
+        self._restoring = asyncio.Lock()
         self.failed: asyncio.Future[None] | None = None
         """A future, created by `start`, that receives the error of a component that has failed permanently."""
         self.store_urls: list[str] = []
@@ -94,24 +94,23 @@ class InProcessCluster:
         await self.stop()
 
     @property
+    def _started_plane(self) -> ControlPlane:
+        assert self._plane is not None, "the cluster is not started"
+        return self._plane
+
+    @property
     def _api_server(self) -> ApiServer:
-        assert self._server is not None, "the cluster is not started"
-        return self._server
+        return self._started_plane.server
 
     @property
-    def _started_builtin(self) -> BuiltinComponents:
-        assert self._builtin is not None, "the cluster is not started"
-        return self._builtin
-
-    @property
-    def _started_snapshots(self) -> ClusterSnapshots:
-        assert self._snapshots is not None, "the cluster is not started, or it uses an external store"
-        return self._snapshots
+    def _listener(self) -> Listener:
+        assert self._front is not None, "the cluster is not started"
+        return self._front.listener
 
     @property
     def url(self) -> str:
         """The URL of the API server."""
-        return self._api_server.url
+        return self._listener.url
 
     @property
     def store_url(self) -> str:
@@ -132,8 +131,7 @@ class InProcessCluster:
     @property
     def store(self) -> AsyncCluster:
         """The embedded store, for example for fault injection. Not available with `etcd_servers`."""
-        self._started_snapshots.stop_tracking()
-        assert self._store is not None
+        assert self._store is not None, "the cluster is not started, or it uses an external store"
         return self._store
 
     def issue_kubeconfig(self, user: str, groups: Sequence[str], key: PrivateKey | None = None) -> dict[str, Any]:
@@ -144,7 +142,7 @@ class InProcessCluster:
             return document
         from kvcluster.security.pki import KeyPair, issue_client, make_kubeconfig_key
 
-        authority = KeyPair(*self._api_server.signing_key_pair())
+        authority = KeyPair(*self._listener.signing_key_pair)
         issued = issue_client(authority, user, groups, key=key or make_kubeconfig_key())
         return build_kubeconfig(
             self.url, self.credentials._replace(token="", certificate=issued.certificate, key=issued.key)
@@ -153,7 +151,7 @@ class InProcessCluster:
     @property
     def credentials(self) -> Credentials:
         """An administrator's credentials for the API server."""
-        return self._api_server.credentials
+        return self._listener.credentials
 
     def client(self, user: User = LOOPBACK_USER, *, user_agent: str = "") -> Client:
         """Creates a client that calls the API server in process, without sockets.
@@ -163,9 +161,10 @@ class InProcessCluster:
             user_agent: The client's User-Agent, which becomes its field manager in managedFields.
 
         Returns:
-            A client for the cluster's event loop.
+            A client for the cluster's event loop. It keeps working after a restore.
         """
-        return Client(self._api_server.in_process_transport(user), clock=self._clock, user_agent=user_agent)
+        transport = InProcessTransport(self._listener.switch, self._loop, user)
+        return Client(transport, clock=self._clock, user_agent=user_agent)
 
     async def start(self) -> None:
         """Starts all components, beginning with the store. If one fails to start, the others are stopped.
@@ -179,25 +178,22 @@ class InProcessCluster:
         """
         if self.failed is not None:
             raise RuntimeError("the cluster can be started only once; create another one")
-        from apiserver.server import ApiServer
-
-        self.failed = asyncio.get_running_loop().create_future()
+        self._loop = asyncio.get_running_loop()
+        self.failed = self._loop.create_future()
         try:
-            self._kv = await self._open_store()
             config = self._server_config._replace(seed=self._settings.seed, has_own_nodes=self._has_own_nodes())
-            self._server = ApiServer(config, self._kv, self._clock)
-            self._records = Records(self._server.registry, self._kv, self.client)
-            self._server.control = self._records.with_fallback(lambda request, _: self.control.handle(request))
-            self._builtin = BuiltinComponents(self._settings, self.components, self._server, self._clock)
-            if self._store is not None:
-                self._snapshots = ClusterSnapshots(self._store, self._builtin, self._records, self._virtual_clock)
-                if self.store_urls:
-                    self._snapshots.stop_tracking()
-            await self._server.start()
-            await dry_run_devices(self.client(), self._settings.devices.for_node("node-0", 0))
-            if self._virtual_clock is not None:
-                self._builtin.intercept_requests()  # starts the request log now, for tests
-            self._builtin.start()
+            listener, kv = Listener(config), await self._open_store()
+            self._front = Front(
+                config, self._settings, self._clock, listener, KubeletSocket(), self._store, self.members,
+                self._component_failed,
+            )  # fmt: skip
+            try:
+                self._plane = ControlPlane(self._front, kv)
+            except BaseException:
+                await kv.close()
+                raise
+            listener.bind()
+            await self._plane.start(logs_requests=self._virtual_clock is not None)
             await self._set_up()
         except BaseException:
             await self.stop()
@@ -214,13 +210,12 @@ class InProcessCluster:
     @property
     def control(self) -> LocalControl:
         """The handler of the control API (control.py)."""
-        from apiserver.cluster.control import LocalControl
+        return self._started_plane.control
 
-        if self._control is None:
-            self._control = LocalControl(
-                self.members, self._store, self._virtual_clock, self.components, lambda: self.nodes
-            )
-        return self._control
+    @property
+    def components(self) -> Components:
+        """The supervisor of the scheduler, the controllers and the nodes. A restore replaces it."""
+        return self._started_plane.supervisor
 
     async def dashboard(self) -> str:
         """Starts the dashboard, unless it is running. It runs until the cluster stops.
@@ -282,15 +277,13 @@ class InProcessCluster:
         """Stops the components, then the API server, then the store. Idempotent."""
         if self._dashboard is not None:
             await self._dashboard.stop()
-        await self.components.stop()
-        if self._builtin is not None:
-            await self._builtin.kubelet_socket.close()
-            if self._builtin.fault_injector is not None:
-                self._builtin.fault_injector.faults.reset()
-        if self._server is not None:
-            await self._server.stop()
-        if self._kv is not None:
-            await self._kv.close()
+        if self._front is not None:
+            self._front.listener.stop_accepting()
+            async with self._restoring:
+                if self._plane is not None:
+                    await self._plane.stop()
+            await self._front.kubelet_socket.close()
+            await self._front.listener.close(SHUTDOWN_S)
         if self._store is not None:
             await self._store.stop()
         if self._store_access is not None:
@@ -306,7 +299,7 @@ class InProcessCluster:
 
         With a virtual clock, logging begins at startup; otherwise it begins when this property is first read.
         """
-        return self._started_builtin.intercept_requests()
+        return self._started_plane.builtin.intercept_requests()
 
     @property
     def fleet(self) -> Fleet:
@@ -341,9 +334,7 @@ class InProcessCluster:
     @property
     def nodes(self) -> Fleet | RealNodes | None:
         """The simulated or the real nodes; None without nodes."""
-        if self._snapshots is not None:
-            self._snapshots.mark_changed()  # the caller can change the nodes without a request
-        return None if self._builtin is None else self._builtin.fleet or self._builtin.real_nodes
+        return None if self._plane is None else self._plane.nodes
 
     async def members(self) -> Sequence[MemberStatus]:
         """Queries the status of the store's members. This also works with `etcd_servers`.
@@ -351,7 +342,7 @@ class InProcessCluster:
         Returns:
             One status for each member.
         """
-        assert self._kv is not None, "the cluster is not started"
+        assert self._plane is not None, "the cluster is not started"
         if self._store is not None:
             return await self._store.status()
         from kvcluster.cluster import endpoint_status
@@ -369,11 +360,6 @@ class InProcessCluster:
             raise RuntimeError("the clock cannot be advanced; use LocalCluster, or time=VirtualClock(…)")
         return self._virtual_clock
 
-    @property
-    def _started_records(self) -> Records:
-        assert self._records is not None, "the cluster is not started"
-        return self._records
-
     async def wait_ready(self, timeout_s: float = READY_S) -> None:
         """Waits until every simulated node is Ready, accepts pods, and has published its devices.
 
@@ -386,59 +372,85 @@ class InProcessCluster:
         client = self.client(user_agent="test/kvcluster")
         await wait_nodes(client, self._settings.nodes, self._settings.controllers or (), stall_s=timeout_s)
         async with asyncio.timeout(timeout_s):
-            if (fleet := self._started_builtin.fleet) is not None:
+            if (fleet := self._started_plane.builtin.fleet) is not None:
                 await fleet.registered.wait()
 
     async def snapshot(self) -> ClusterSnapshot:
-        """Captures the whole state of the cluster. Use it to share an expensive setup between tests.
+        """Captures the objects, the clock, the simulated nodes and the routes of `service`, but no faults or pod rules.
+
+        Use it to share an expensive setup between tests.
 
         Returns:
             A snapshot for `restore`.
+
+        Raises:
+            RuntimeError: The cluster uses `etcd_servers`.
         """
-        return await self._started_snapshots.create()
+        return (await self.save())._replace(pod_rules=(), kubeconfig=None)
+
+    async def save(self) -> ClusterSnapshot:
+        """Returns the current state as a baseline has it."""
+        if self._store is None:
+            raise RuntimeError("a cluster with an external store has no snapshots")
+        async with self._restoring:
+            return await self._started_plane.save()
 
     async def restore(self, snapshot: ClusterSnapshot) -> None:
-        """Restores a snapshot, cancels all faults, and clears the request log.
+        """Replaces the cluster by a new one with the state of a snapshot. Its address and its credentials stay.
 
-        This restores objects, resource versions, leases, addresses, and the devices of simulated nodes. The scheduler,
-        controllers and nodes are restarted. Watches fail with 410 Expired, as after an etcd restore in a real cluster,
-        and clients relist. An `advance` in progress is aborted.
+        The store's members, the API server, the scheduler, the controllers and the nodes are new, so faults, pod rules
+        and the request log end. Watches fail with 410 Expired, and clients relist. No resourceVersion goes back: an
+        object that is changed back gets a new one. Writes in flight fail with 503, and an `advance` is aborted.
 
         Args:
             snapshot: A result of `snapshot`.
 
         Raises:
-            RuntimeError: The simulated nodes cannot register, for example because an admission policy in the snapshot
-                denies it.
+            RuntimeError: The cluster has stopped or uses `etcd_servers`, or the simulated nodes cannot register, for
+                example because an admission policy in the snapshot denies it.
         """
-        await self._started_snapshots.restore(snapshot)
-        self._forget_stopped()
+        front, store, clock = self._front, self._store, self._virtual_clock
+        if front is None or store is None or (self.failed is not None and self.failed.cancelled()):
+            raise RuntimeError("the cluster is not running, or it uses an external store")
+        if clock is not None:
+            clock.stop_advancing("the cluster was restored while the clock was being advanced")
+        async with self._restoring:
+            old, switch = self._started_plane, front.listener.switch
+            switch.suspend()
+            try:
+                await old.stop(is_replaced=True)
+                if clock is not None and snapshot.clock is not None:
+                    clock.rewind(snapshot.clock)
+                await store.snapshots.restore_keyspace(snapshot.store)
+                self._restore_files(snapshot)
+                self._plane = ControlPlane(front, store.client())
+                await self._plane.start(snapshot, logs_requests=old.builtin.fault_injector is not None)
+            finally:
+                switch.resume(switch.pipeline)  # after a failure, the waiting requests get the old server's errors
+
+    def _restore_files(self, snapshot: ClusterSnapshot) -> None:
+        """A step of `restore`, for subclasses that give files to clients."""
 
     async def set_baseline(self) -> None:
-        """Makes the current state the baseline that `reset` restores. Does nothing with `etcd_servers`."""
-        if self._snapshots is not None:
-            await self._snapshots.set_baseline()
-        self._api_server.service_addresses.set_baseline()
-        await self._started_records.begin()
+        """Makes the current state, with its pod rules, the baseline that `reset` restores.
+
+        With `etcd_servers`, it only starts the history anew.
+        """
+        if self._store is not None:
+            self.baseline = await self.save()
+        await self._started_plane.records.begin()
 
     async def reset(self) -> None:
-        """Restores the baseline, as `restore` does, and removes newer routes of `service`.
+        """Restores the baseline, as `restore` does.
 
-        Use it between tests instead of starting a new cluster. `LocalCluster` sets the baseline at startup; with
-        `AsyncLocalCluster`, call `set_baseline` first, or pass `apply`. It takes no time if the cluster was not used
-        since the previous reset.
+        Use it between tests that need the same address. `LocalCluster` sets the baseline at startup; with
+        `AsyncLocalCluster`, call `set_baseline` first, or pass `apply`.
 
         Raises:
             RuntimeError: There is no baseline, or the cluster uses `etcd_servers`.
         """
-        if self._snapshots is None or self._snapshots.baseline is None:
+        if self.baseline is None:
             raise RuntimeError(
                 "the cluster has no baseline to restore: it uses an external store, or `set_baseline` was not called"
             )
-        self._api_server.service_addresses.reset()
-        await self._snapshots.reset()
-        self._forget_stopped()
-
-    def _forget_stopped(self) -> None:
-        if self._control is not None:
-            self._control.forget_stopped()
+        await self.restore(self.baseline)

@@ -4,6 +4,8 @@ kube              KubeCluster: what a test can do with any cluster
 sync              LocalCluster: the fake cluster, which adds fault injection, virtual time and simulated nodes
 aio               AsyncLocalCluster: the fake cluster in the caller's event loop
 real/             a namespace of a real cluster, as a KubeCluster
+client_files      the kubeconfig and kubectl's cache of a fake cluster
+session           restores the cluster of `kube_session` after each test
 fixture           the logic of the pytest fixtures `kube` and `kube_session`
 test_api          the methods of LocalCluster over HTTP, for tests in other languages
 objects           the kubectl-like commands, such as apply, patch and wait

@@ -11,11 +11,13 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal, cast
+from weakref import WeakKeyDictionary
 
 from apiserver.client import Manifests, load_manifests
 from apiserver.cluster.builtin_components import ComponentSettings
+from apiserver.cluster.control_plane import ControlPlane
 from apiserver.cluster.in_process import InProcessCluster, StoreSettings
-from apiserver.cluster.kubeconfig import build_kubeconfig, write_kubeconfig
+from apiserver.cluster.kubeconfig import build_kubeconfig
 from apiserver.cluster.runtimes import (
     access_control_for,
     add_implied_controllers,
@@ -23,6 +25,7 @@ from apiserver.cluster.runtimes import (
     check_runtime,
     runtime_name,
 )
+from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.config import (
     AccessConfig,
     ApiServerConfig,
@@ -38,10 +41,10 @@ from apiserver.diagnosis.history import History
 from apiserver.features import KubernetesVersion
 from apiserver.nodes.simulated import Devices, DeviceSource
 from apiserver.scheduler import SchedulerConfig, check_config
+from apiserver.testing.client_files import ClientFiles
 from apiserver.testing.kube import Backend
 from apiserver.testing.objects import ObjectCommands
 from kvcluster.configuration.settings import split_list
-from kvcluster.process.private_dir import PrivateDir
 from kvcluster.timing.virtual_clock import Time
 
 SETTLE_S = 2.0
@@ -180,26 +183,37 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         sockets = None if socket_dir is None else Path(socket_dir)
         store = StoreSettings(members, store_port, sockets, snapshot, list(etcd_servers), tune_gc)
         super().__init__(store, server._replace(host=host, port=port, access=access), components, time)
-        self._commands: ObjectCommands | None = None
-        self._directory: PrivateDir | None = None
+        self._commands: WeakKeyDictionary[ControlPlane, ObjectCommands] = WeakKeyDictionary()
+        self._files: ClientFiles | None = None
 
     async def _set_up(self) -> None:
         if not self._initial_objects:
             return
         await self.wait_ready()
         await self.objects.apply(self._initial_objects)
+        await self.settle_briefly()
+        await self.set_baseline()
+
+    async def settle_briefly(self) -> None:
+        """Lets the components process the objects, for at most SETTLE_S."""
         if self._virtual_clock is not None:
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._virtual_clock.settle(), SETTLE_S)
-        await self.set_baseline()
+
+    async def save(self) -> ClusterSnapshot:
+        return (await super().save())._replace(kubeconfig=b"" if self._files is None else self._files.read())
+
+    def _restore_files(self, snapshot: ClusterSnapshot) -> None:
+        if self._files is not None:
+            self._files.restore(snapshot.kubeconfig)
 
     async def stop(self) -> None:
         """Stops the components, then the API server, then the store, and removes the kubeconfig file. Idempotent."""
         try:
             await super().stop()
         finally:
-            if self._directory is not None:
-                self._directory.cleanup()
+            if self._files is not None:
+                self._files.close()
 
     @property
     def namespace(self) -> str:
@@ -209,11 +223,9 @@ class AsyncLocalCluster(InProcessCluster, Backend):
     @property
     def kubeconfig_path(self) -> Path:
         """The path of an administrator's kubeconfig, for kubectl and client libraries. It exists until `stop`."""
-        if self._directory is None:
-            directory = PrivateDir()
-            write_kubeconfig(Path(directory.name) / "kubeconfig", self.url, self.credentials)
-            self._directory = directory
-        return Path(self._directory.name) / "kubeconfig"
+        if self._files is None:
+            self._files = ClientFiles(self.url, self.credentials)
+        return self._files.kubeconfig
 
     def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
         return self.issue_kubeconfig(user, groups) if user else build_kubeconfig(self.url, self.credentials)
@@ -224,9 +236,10 @@ class AsyncLocalCluster(InProcessCluster, Backend):
     @property
     def objects(self) -> ObjectCommands:
         """The kubectl-like commands for test setup and assertions, such as apply, patch, wait, logs and why."""
-        if self._commands is None:
-            self._commands = ObjectCommands(self.client(user_agent="test/kvcluster"), manager="test")
-        return self._commands
+        plane = self._started_plane  # the commands cache the discovery documents of its server
+        if plane not in self._commands:
+            self._commands[plane] = ObjectCommands(self.client(user_agent="test/kvcluster"), manager="test")
+        return self._commands[plane]
 
     def commands_as(self, manager: str, on_warning: Callable[[str], None]) -> ObjectCommands:
         """Creates commands like `objects`, with another field manager. `on_warning` receives the server's warnings."""
@@ -235,7 +248,7 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         return ObjectCommands(client, manager)
 
     def service(self, name: str, url: str) -> None:
-        """Routes a Service to a URL, until `reset`.
+        """Routes a Service to a URL, until a `reset` to a baseline without it.
 
         Use it when an APIService refers to a Service, but the server runs in your test. Webhooks have `install_webhooks`.
 
@@ -263,4 +276,4 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         Raises:
             ValueError: The resource is unknown.
         """
-        return await self._started_records.history(reference, namespace)
+        return await self._started_plane.records.history(reference, namespace)

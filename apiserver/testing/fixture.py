@@ -1,8 +1,8 @@
 """The logic of the pytest fixtures `kube` and `kube_session`. kvcluster/pytest_plugin.py is the entry point.
 
 --kvcluster-kubeconfig or -context            a new namespace of the real cluster (real/)
-the test depends on `kube_session`            the session's cluster, rolled back after the test
-otherwise                                     a cached cluster with equal arguments, reset before the test
+the test depends on `kube_session`            the session's cluster, restored after the test (session.py)
+otherwise                                     a new cluster
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from apiserver.testing.kube import KubeCluster
+from apiserver.testing.session import SessionScopes
 from apiserver.testing.sync import LocalCluster
-from kvcluster.testing.cache import ClusterCache
 from kvcluster.testing.fixture import SEED, read_markers
 from kvcluster.testing.reports import add_section
 
@@ -34,26 +34,22 @@ class KubeFixtures:
     Args:
         arguments: The result of the fixture `kube_arguments`.
         version: The value of --kvcluster-version, which wins over `arguments`.
-        clusters: The fake clusters that keep running between tests.
         real: The session on a real cluster, if an option selects one.
     """
 
-    def __init__(
-        self, arguments: dict[str, Any], version: str | None, clusters: ClusterCache, real: RealSession | None
-    ) -> None:
+    def __init__(self, arguments: dict[str, Any], version: str | None, real: RealSession | None) -> None:
         self._defaults = {"seed": SEED, **arguments, **({"version": version} if version else {})}
-        self._clusters = clusters
         self._real = real
 
     @contextmanager
-    def open_session(self) -> Iterator[KubeCluster]:
-        """Yields the cluster of `kube_session`."""
+    def open_session(self) -> Iterator[tuple[KubeCluster, SessionScopes | None]]:
+        """Yields the cluster of `kube_session`, and for a fake one the object that restores it after each test."""
         if self._real:
             self._real.apply(self._real.cluster, self._defaults)
-            yield self._real.cluster
+            yield self._real.cluster, None
         else:
             with LocalCluster(**self._defaults) as cluster:
-                yield cluster
+                yield cluster, SessionScopes(cluster)
 
     @contextmanager
     def open_test(self, request: pytest.FixtureRequest) -> Iterator[KubeCluster]:
@@ -67,14 +63,12 @@ class KubeFixtures:
                 yield namespace
         elif "kube_session" in request.fixturenames and arguments == self._defaults:
             cluster: LocalCluster = request.getfixturevalue("kube_session")
-            cluster.set_baseline()
             add_section(request, arguments, partial(_describe, cluster))
             yield cluster
-            cluster.reset()
         else:
-            cluster = self._clusters.get(LocalCluster, arguments)
-            add_section(request, arguments, partial(_describe, cluster))
-            yield cluster
+            with LocalCluster(**arguments) as cluster:
+                add_section(request, arguments, partial(_describe, cluster))
+                yield cluster
 
 
 @contextmanager

@@ -194,6 +194,9 @@ class KubeCluster(SyncFacade[Backend], ABC):
             for name in IN_CLUSTER_VARIABLES:
                 changes.enter_context(_override(os.environ, name, None))
             changes.enter_context(_override(os.environ, "KUBECONFIG", path))
+            # kubectl would keep the discovery documents in the home directory, where they outlive the cluster.
+            cache = self._inner.kubeconfig_path.with_name("kubectl-cache")
+            changes.enter_context(_override(os.environ, "KUBECACHEDIR", str(cache)))
             for module in filter(None, map(sys.modules.get, READ_AT_IMPORT)):
                 changes.enter_context(_override(vars(module), "KUBE_CONFIG_DEFAULT_LOCATION", path))
             yield file

@@ -13,7 +13,7 @@ import os
 import threading
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
@@ -23,7 +23,7 @@ from apiserver.config import PATIENCE_S
 from apiserver.explore.cluster_copy import Call, Intercept, Result
 from apiserver.nodes.simulated import Fleet
 from apiserver.server.fault_injection import ApiFaults
-from apiserver.testing.aio import SETTLE_S, AsyncLocalCluster
+from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.handles import Fault, Node, Pods, Requests
 from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
 from kvcluster.configuration.arguments import with_arguments_of
@@ -123,8 +123,8 @@ class LocalCluster(FakeCluster):
     """A fake Kubernetes cluster for tests and scripts: a store, API server, scheduler, controllers and nodes.
 
     Use it to test operators, controllers and manifests against the Kubernetes API, with fault injection and a virtual
-    clock. Any client can connect through `url` or `kubeconfig_path`. In pytest, the `kube` fixture provides a cluster
-    and resets it between tests.
+    clock. Any client can connect through `url` or `kubeconfig_path`. In pytest, the `kube` fixture provides a new
+    cluster for each test.
 
     `with` or `async with` starts the cluster, waits until its nodes are Ready, and stops it on exit. An instance can be
     started only once. The cluster runs in a background thread and keeps its data in memory. Its methods block until
@@ -214,14 +214,13 @@ class LocalCluster(FakeCluster):
 
 
 class _ClusterCopy(LocalCluster):
-    """The `ClusterCopy` for `explore`: it has the arguments and the time of another cluster, and a snapshot's objects."""
+    """The `ClusterCopy` for `explore`: it has the arguments of another cluster, and a snapshot's objects and time."""
 
     def __init__(
         self, original: LocalCluster, snapshot: ClusterSnapshot, scenario: Callable[[LocalCluster], object]
     ) -> None:
         arguments = original._arguments
         changes: dict[str, Any] = {
-            "time": VirtualClock(arguments["time"], original.now_s()),
             "seed": arguments.get("seed") or 0,
             "tls": True,  # clients send no credentials otherwise
             # The original holds its ports and sockets, and the snapshot has the objects of `apply`.
@@ -231,15 +230,14 @@ class _ClusterCopy(LocalCluster):
             "apply": (),
         }
         super().__init__(**{**arguments, **changes})
-        self._snapshot = snapshot
+        self._snapshot = snapshot._replace(server=snapshot.server._replace(routes={}))
         self._scenario = scenario
 
     async def _start(self) -> None:
         """Makes the snapshot the baseline, once the controllers have adapted it, for example to this cluster's CA."""
         await super()._start()
         await self._inner.restore(self._snapshot)
-        with suppress(TimeoutError):
-            await asyncio.wait_for(self._inner.clock.settle(), SETTLE_S)
+        await self._inner.settle_briefly()
         await self._inner.set_baseline()
 
     @property

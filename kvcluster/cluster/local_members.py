@@ -126,6 +126,8 @@ class LocalMember:
         self.ports = ClientPorts()
         self.is_removed = False
         self.driver: Driver | None = None
+        self.newest: Member | None = None
+        """The Member of the last start, even if it has stopped since."""
         self.services: RpcServices | None = None
         self.lease_ticker: LeaseTicker | None = None
         self.starts = 0
@@ -231,7 +233,7 @@ class LocalMembers:
         if self._clock is not None:
             member.lease_ticker = LeaseTicker(self._clock, driver)
             self._clock.add_follower(member.lease_ticker)
-        member.driver = driver
+        member.driver, member.newest = driver, driver.member
         member.leaderless_ticks = 0
         self._loop = driver.loop
         driver.start()

@@ -8,7 +8,7 @@ from kvcluster.cluster.faults import HasLeader
 from kvcluster.cluster.local_members import LocalMembers
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import CompactedError
-from kvcluster.member import convert_backup
+from kvcluster.member import Keyspace, convert_backup, read_keyspace, replace_keyspace
 from kvcluster.process.gc_tuning import GcTuner
 from kvcluster.raft import MemoryStorage, Snapshot, chunks_of
 
@@ -93,6 +93,17 @@ class Snapshots:
         leader = self._members[await self._cluster.wait_leader()].running.member
         data = convert_backup(backup, tuple(leader.members()))
         await self.restore((await self.create())._replace(data=data))
+
+    async def read_keyspace(self) -> Keyspace:
+        """Returns the live keys and the leases for `restore_keyspace`. It copies no value, and needs no quorum."""
+        members = [member.newest for member in self._members.all if member.newest is not None]
+        return read_keyspace(max(members, key=lambda member: member.store.revision))
+
+    async def restore_keyspace(self, keyspace: Keyspace) -> None:
+        """Restores the baseline with these keys, as `restore` does, but so that no revision goes back."""
+        assert self._baseline is not None, "the cluster is not started"
+        data = replace_keyspace(chunks_of(self._baseline.data), keyspace, await self.read_keyspace())
+        await self.restore(self._baseline._replace(data=data))
 
     async def reset(self) -> None:
         """Restores the baseline: by default, the empty store after the start."""

@@ -37,6 +37,7 @@ from kvcluster.member import membership
 from kvcluster.member.backup import Backup
 from kvcluster.member.config import MemberConfig, MemberRecord, member_id
 from kvcluster.member.force_new_cluster import remove_other_members
+from kvcluster.member.keyspace import Keyspace, read_keyspace, replace_keyspace
 from kvcluster.member.member import Member
 from kvcluster.member.peer_messages import (
     LeaseRequest,

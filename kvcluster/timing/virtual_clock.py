@@ -29,7 +29,7 @@ import selectors
 import time
 from collections.abc import Callable
 from contextvars import copy_context
-from typing import Any, Literal, Protocol
+from typing import Any, Literal, NamedTuple, Protocol
 
 TimeMode = Literal["real", "manual", "auto"]
 TIME_MODES = ("real", "manual", "auto")
@@ -90,6 +90,13 @@ class ClockFollower(Protocol):
 
     def catch_up(self) -> None:
         """Processes the events that are due. The clock calls it after it has advanced."""
+
+
+class ClockReading(NamedTuple):
+    """The time of a VirtualClock, and the system time at that moment. Both are in seconds since the epoch."""
+
+    now_s: float
+    system_s: float
 
 
 class _Timer:
@@ -234,10 +241,14 @@ class VirtualClock(_Timers):
     def monotonic_s(self) -> float:
         return self._skipped_s + (self.loop.time() - self._began_s if self._follows_real_time else 0.0)
 
-    @property
-    def skipped_s(self) -> float:
-        """The total time by which the clock was advanced or has skipped ahead, in seconds."""
-        return self._skipped_s
+    def read(self) -> ClockReading:
+        """Returns the time, for `rewind`."""
+        return ClockReading(self.now_s(), time.time())
+
+    def rewind(self, reading: ClockReading) -> None:
+        """Undoes all advances and skips since a reading. Timers keep their delays, as when a system clock is set."""
+        passed_s = time.time() - reading.system_s if self._follows_real_time else 0.0
+        self._epoch_s = reading.now_s + passed_s - self.monotonic_s()
 
     def push(self, heap: _Heap, delay_s: float, timer: _Timer) -> None:
         """Adds a timer to a heap, for `call_later`."""

@@ -117,14 +117,14 @@ class Fleet:
             self._nodes.replace(node_specs)
         self.node_specs = self._nodes.node_specs
         self._recorder = EventRecorder(client, component="kubelet", clock=self._clock)
-        self._rules = PodRules(self._rule_changed, self._check_running)
+        self.rules = PodRules(self._rule_changed, self._check_running)
         self._sizes = PodSizes(self._pods_on, self._nodes.allocatable_of, self._resume_resize)
         self._sources = Sources(client, self._clock)
         context = RunContext(
             client, self._clock, self._recorder, PodReferenceChecker(client, self._sources), asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection,
         )  # fmt: skip
-        self._runs = PodRuns(context, Random(seed).random, self._rules.find_behaviors)
+        self._runs = PodRuns(context, Random(seed).random, self.rules.find_behaviors)
         self._pods.store.add_index(
             _NODE_INDEX, lambda pod: () if is_mirror(pod) else (pod["spec"].get("nodeName") or "",)
         )
@@ -139,7 +139,7 @@ class Fleet:
         from apiserver.nodes.simulated.pod_access import SimulatedPods  # noqa: PLC0415 - aiohttp is slow to load
         from apiserver.nodes.streaming import KubeletServer  # noqa: PLC0415 - aiohttp is slow to load
 
-        pods = SimulatedPods(self._pods.list, self._rules.find_callback, self._logs, self._clock.now_s)
+        pods = SimulatedPods(self._pods.list, self.rules.find_callback, self._logs, self._clock.now_s)
         return KubeletServer(pods, self._find_pod)
 
     async def run(self) -> None:
@@ -162,6 +162,7 @@ class Fleet:
         finally:
             self.is_over = True
             self.registered.set()
+            self.rules.close()
             self._nodes.close()
             await self._nodes.device_status.close()
             await self._runs.close()
@@ -198,7 +199,7 @@ class Fleet:
             ValueError: The selector is invalid.
         """
         with using_features(self._features):
-            return PodSelection(self._rules, selector, namespace=namespace, name=name, container=container)
+            return PodSelection(self.rules, selector, namespace=namespace, name=name, container=container)
 
     async def add_node(
         self, name: str, *, labels: Mapping[str, str] | None = None, capacity: Mapping[str, str] | None = None

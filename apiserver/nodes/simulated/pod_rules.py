@@ -56,6 +56,7 @@ class PodRule:
         method: The name of the method that added it.
         pods: The pods that it applies to.
         action: An Override, or a callback for requests.
+        remove: Removes it from its fleet.
     """
 
     def __init__(self, method: str, pods: PodSelection, action: Any, remove: Callable[[PodRule], None]) -> None:
@@ -63,13 +64,13 @@ class PodRule:
         self.method = method
         self.pods = pods
         self.action = action
-        self._remove = remove
+        self.remove = remove
 
     def end(self) -> None:
         """Ends the rule, so that the pods behave normally again. It is idempotent."""
         if not self.is_over:
             self.is_over = True
-            self._remove(self)
+            self.remove(self)
 
     def __enter__(self) -> Self:
         return self
@@ -330,6 +331,23 @@ class PodRules:
     def _remove(self, rule: PodRule) -> None:
         self._rules.remove(rule)
         self._on_change(rule)
+
+    @property
+    def active(self) -> tuple[PodRule, ...]:
+        """The rules that have not ended, for `adopt` in another fleet."""
+        return (*self._rules, *self._callbacks)
+
+    def adopt(self, rules: Iterable[PodRule]) -> None:
+        """Activates the rules of a stopped fleet, even those that have ended since. Their `end` then acts on this one."""
+        for rule in rules:
+            is_override = isinstance(rule.action, Override)
+            (self._rules if is_override else self._callbacks).append(rule)
+            rule.is_over, rule.remove = False, self._remove if is_override else self._callbacks.remove
+
+    def close(self) -> None:
+        """Ends all rules, because the fleet has stopped."""
+        for rule in self.active:
+            rule.is_over = True
 
     def add_callback(self, method: str, pods: PodSelection, function: Callable[..., Any]) -> PodRule:
         """Adds a rule with a callback. Raises TypeError if it is not callable.

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import logging
-import secrets
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -23,7 +22,6 @@ from apiserver.server.assembly.identity import (
     ADMIN_NAME,
     KUBELET_CLIENT_NAME,
     PROXY_NAME,
-    Credentials,
     ServerIdentity,
 )
 from apiserver.server.assembly.initial_objects import InitialObject, ServerNetwork, initial_roles
@@ -82,7 +80,7 @@ def check_access_config(config: AccessConfig, host: str) -> None:
 class AccessControl:
     """The authentication and authorization of one server. Call `start` first, which reads the stored roles."""
 
-    def __init__(self, config: AccessConfig, registry: Registry) -> None:
+    def __init__(self, config: AccessConfig, registry: Registry, admin_token: str) -> None:
         """Raises OSError or ValueError for files that cannot be used."""
         for path in (
             config.cert_dir,
@@ -98,10 +96,9 @@ class AccessControl:
         self.authorizer, self._indexes = build_authorizer(config.authorization_modes, registry)
         self._has_roles = "RBAC" in config.authorization_modes and self.authorizer is not ALWAYS_ALLOW
         self._allows_node_join = "Node" in config.authorization_modes
-        self.admin_token = "" if config.is_open else secrets.token_urlsafe(32)
         tokens = load_token_file(config.token_auth_file) if config.token_auth_file else {}
-        if self.admin_token:
-            tokens[self.admin_token] = User(ADMIN_NAME, "", ADMIN_GROUPS)
+        if admin_token:
+            tokens[admin_token] = User(ADMIN_NAME, "", ADMIN_GROUPS)
         audiences = config.api_audiences or config.service_account_issuers[:1]
         accounts = ServiceAccountTokens(
             SigningKeys(*self._key_files()),
@@ -236,16 +233,6 @@ class AccessControl:
     async def stop(self) -> None:
         for index in self._indexes:
             await index.stop()
-
-    def credentials(self, identity: ServerIdentity) -> Credentials:
-        """Returns the administrator's credentials: a client certificate if the server can issue one, otherwise a token."""
-        if not identity.authority or self._config.client_ca_file:
-            return Credentials(identity.ca, self.admin_token)
-        from kvcluster.security.pki import KeyPair, issue_client, make_kubeconfig_key
-
-        authority = KeyPair(identity.authority, identity.authority_key)
-        admin = issue_client(authority, ADMIN_NAME, ADMIN_GROUPS, key=make_kubeconfig_key())
-        return Credentials(identity.ca, "", admin.certificate, admin.key)
 
     def proxy_certificate(self, identity: ServerIdentity) -> bytes:
         """Returns the API server's client certificate and key for aggregated API servers, in PEM. Raises OSError."""

@@ -21,6 +21,7 @@ from apiserver.server.http import (
     SWEEP_S,
     BodyStream,
     Pipeline,
+    PipelineSwitch,
     Request,
     RequestTimeout,
     Response,
@@ -113,7 +114,7 @@ class InProcessTransport:
     """Passes a client's requests to the pipeline.
 
     Attributes:
-        pipeline: The server's request pipeline.
+        pipeline: The server's request pipeline, or the switch of its listener for a client that outlives the server.
         loop: The server's event loop. Requests from another loop raise WrongLoopError.
         user: The user of all requests.
         shares_objects: Whether watches yield the server's own objects, without managedFields. The client must not
@@ -122,7 +123,7 @@ class InProcessTransport:
             Only the cluster's own components have one.
     """
 
-    pipeline: Pipeline
+    pipeline: Pipeline | PipelineSwitch
     loop: asyncio.AbstractEventLoop
     user: User = LOOPBACK_USER
     _: KW_ONLY

@@ -42,7 +42,7 @@ from apiserver.server.auth.service_account_tokens import (
     ServiceAccountTokens,
     issue_for_secret,
 )
-from apiserver.server.auth.signing_keys import KeyFileError, SigningKeys
+from apiserver.server.auth.signing_keys import KeyFileError, PublicKey, SigningKeys
 from apiserver.server.auth.user import (
     ADMIN_USER,
     ANONYMOUS_USER,

@@ -1,7 +1,8 @@
 """The keys that sign and verify service account tokens.
 
 One private key signs, and every public key verifies. Without key files, a key is generated for the first token and kept in
-memory. `cryptography` is imported only when a key is needed. Source of the formats: RFC 7517 (JWK), OpenID Connect Discovery,
+memory; a snapshot rotates it, so that a restore can tell the earlier tokens from the later ones.
+`cryptography` is imported only when a key is needed. Source of the formats: RFC 7517 (JWK), OpenID Connect Discovery,
 Kubernetes' service account issuer discovery.
 
 Upstream: pkg/serviceaccount.
@@ -65,34 +66,46 @@ class SigningKeys:
     def __init__(self, signing_file: str = "", key_files: Sequence[str] = ()) -> None:
         """Loads the key files. Raises KeyFileError."""
         self._private: Any = None
-        self._public: list[PublicKey] | None = None
-        if signing_file or key_files:
+        self._verifying: list[PublicKey] = []
+        self._is_generated = not signing_file and not key_files
+        if not self._is_generated:
             self._private = _load_private(signing_file) if signing_file else None
             loaded = [key for file in key_files for key in _load_public(file)]
             own = [] if self._private is None else [PublicKey(self._private.public_key())]
-            self._public = list({key.id: key for key in (*own, *loaded)}.values())
+            self._verifying = list({key.id: key for key in (*own, *loaded)}.values())
 
     def __repr__(self) -> str:
         return "SigningKeys(…)"
 
     @property
     def can_sign(self) -> bool:
-        return self._public is None or self._private is not None
+        return self._is_generated or self._private is not None
 
     @property
     def public(self) -> list[PublicKey]:
-        """The keys that verify tokens; the first one belongs to the private key. Generates a key if there is none."""
-        if self._public is None:
+        """The keys that verify tokens; the first one belongs to the private key. Generates that key if necessary."""
+        if self._is_generated and self._private is None:
             from cryptography.hazmat.primitives.asymmetric import ec
 
             self._private = ec.generate_private_key(ec.SECP256R1())
-            self._public = [PublicKey(self._private.public_key())]
-        return self._public
+            self._verifying.insert(0, PublicKey(self._private.public_key()))
+        return self._verifying
 
     @property
     def is_empty(self) -> bool:
         """Whether there is no key yet, so that no token can be valid."""
-        return self._public is None
+        return not self._verifying
+
+    def rotate(self) -> tuple[PublicKey, ...]:
+        """Returns the keys that were generated so far. They still verify, but a new one signs. Keys from files stay."""
+        if not self._is_generated:
+            return ()
+        self._private = None
+        return tuple(self._verifying)
+
+    def trust(self, keys: Sequence[PublicKey]) -> None:
+        """Accepts the tokens of these keys too."""
+        self._verifying += keys
 
     def sign(self, claims: dict[str, Any]) -> str:
         import jwt

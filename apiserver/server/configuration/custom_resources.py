@@ -15,8 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from apiserver.errors import StatusError, ignoring
@@ -105,26 +104,6 @@ class CrdController:
     async def stop(self) -> None:
         await self._watch.stop()
         await self._stop_tasks()
-
-    @asynccontextmanager
-    async def suspended(self) -> AsyncIterator[None]:
-        """Stops all work while the store is restored, and then serves the restored CRDs.
-
-        Otherwise, the deletion of a CRD would continue, and delete restored objects. Unchanged CRDs stay compiled.
-        """
-        await self._stop_tasks()
-        try:
-            yield
-            # With a seed, different CRDs in two snapshots can have the same UID and resourceVersion.
-            self._published.clear()
-            self._settled.clear()
-            with using_features(self._registry.features):
-                await self._watch.refresh()
-                if await self._publish(self._crds):
-                    await sync_api_services(self._registry, self._registry.catalog)
-        finally:
-            self._changed.set()
-            self._start_tasks()
 
     def _start_tasks(self) -> None:
         with using_features(self._registry.features):

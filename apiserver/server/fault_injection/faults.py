@@ -39,9 +39,7 @@ class ApiFaults:
     def __init__(self, registry: Registry, clock: TimerClock, seed: int = 0) -> None:
         self._registry = registry
         self._clock = clock
-        self._seed = seed
         self._random = Random(seed)
-        self._were_used = False
         self._rules: tuple[RequestRule, ...] = ()
         self._fences: dict[FaultRule, asyncio.Event] = {}  # with an event that is set when the rule ends
         self._fenced: dict[str, FaultRule] = {}  # by user
@@ -51,11 +49,6 @@ class ApiFaults:
     def are_active(self) -> bool:
         """Whether any fault rule for requests is active. Watch faults do not count."""
         return bool(self._rules)
-
-    @property
-    def were_used(self) -> bool:
-        """Whether any rule was added since the last `reset`, even one that has ended."""
-        return self._were_used or self.watches.were_used
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
         if self._fenced and (fence := self._fenced.get(request.user.name)) is not None:
@@ -80,7 +73,6 @@ class ApiFaults:
     def _add(self, title: str, action: FaultAction, requests: FaultMatch) -> FaultRule:
         rule = RequestRule(title, action, self._remove_rule, self._random, self._registry.catalog, **requests)
         self._rules = (*self._rules, rule)
-        self._were_used = True
         return rule
 
     def _remove_rule(self, rule: FaultRule) -> None:
@@ -362,16 +354,11 @@ class ApiFaults:
             rule.end()
         self.watches.clear()
 
-    def reset(self) -> None:
-        """Ends all rules and fails the waiting requests, which could otherwise change the state of the next test.
-
-        The random sequence of faults with a `probability` starts again.
-        """
+    def close(self) -> None:
+        """Ends all rules and fails the waiting requests, because the server stops."""
         for rule in self._rules:
             rule.reject()
         self.clear()
-        self._random.seed(self._seed)
-        self._were_used = self.watches.were_used = False
 
 
 def _check_delay(seconds: float) -> None:

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from http import HTTPStatus
 from typing import Protocol
 
-from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES, ClientActivity
+from apiserver.server.fault_injection.activity import ClientActivity
 from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.request_log import RequestLog
 from apiserver.server.http import Interceptor, Request, Response, Serve, authenticate_early
@@ -51,8 +50,6 @@ class ApiFaultInjector:
         self.faults = ApiFaults(server.registry, clock, seed)
         self._server = server
         self._on_delete = on_delete
-        self._has_activity = False
-        self._clients_in_flight = 0
         self._tracked: dict[str, ClientActivity] = {}  # by user
         server.interceptor = self
 
@@ -61,45 +58,17 @@ class ApiFaultInjector:
             self._on_delete()
         serve = partial(self.faults, serve=serve)
         if request.is_from_component:
-            response = await self.requests(request, serve)
-            self._has_activity = self._has_activity or not _is_routine(request, response)
-            return response
-        self._clients_in_flight += 1
-        try:
-            activity = self._tracked.get((await authenticate_early(request)).name)
-            return await self.requests(request, serve if activity is None else partial(activity, serve=serve))
-        finally:
-            self._clients_in_flight -= 1
-            self._has_activity = True
+            return await self.requests(request, serve)
+        activity = self._tracked.get((await authenticate_early(request)).name)
+        return await self.requests(request, serve if activity is None else partial(activity, serve=serve))
 
     def track(self, user: str) -> ClientActivity:
-        """Tracks the requests and watches that a user starts from now on, until `restart`."""
-        self._has_activity = True
+        """Tracks the requests and watches that a user starts from now on."""
         if user not in self._tracked:
             self._tracked[user] = ClientActivity(user, self._server.registry, self.faults.watches)
         return self._tracked[user]
-
-    @property
-    def has_activity(self) -> bool:
-        """Whether a client has sent a request or was tracked, a fault was injected, or a component has done work.
-
-        `restart` clears it.
-        """
-        return self._has_activity or self._clients_in_flight > 0 or self.faults.were_used
-
-    def restart(self) -> None:
-        """Ends all faults as `ApiFaults.reset` does, stops tracking users, and clears `has_activity`."""
-        self.faults.reset()
-        self._tracked.clear()
-        self._has_activity = False
 
     def detach(self) -> None:
         """Ends all faults and stops intercepting requests. The request log can still be read."""
         self.faults.clear()
         self._server.interceptor = None
-
-
-def _is_routine(request: Request, response: Response) -> bool:
-    """Returns whether this is routine traffic of an idle component, such as a node creating an existing object."""
-    is_duplicate = request.info.verb == "create" and response.status == HTTPStatus.CONFLICT
-    return request.method == "GET" or request.info.resource in ROUTINE_RESOURCES or is_duplicate

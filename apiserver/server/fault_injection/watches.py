@@ -47,7 +47,6 @@ class WatchFaults:
         self._expired: dict[FaultRule, int] = {}  # with the oldest resourceVersion that is still valid
         self._lagging: dict[FaultRule, tuple[RequestMatcher, int]] = {}  # with its lists, and their resourceVersion
         self._rules: dict[FaultRule, None] = {}
-        self.were_used = False
 
     def __iter__(self) -> Iterator[WatchBody]:
         """Iterates over the open watches."""
@@ -76,7 +75,6 @@ class WatchFaults:
         """Returns a new rule, which has no effect yet."""
         rule = FaultRule(title, RequestMatcher(self._registry.catalog, verb="watch", **match), self._remove)
         self._rules[rule] = None
-        self.were_used = True
         return rule
 
     def _remove(self, rule: FaultRule) -> None:

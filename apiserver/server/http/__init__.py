@@ -5,6 +5,7 @@ exchanges                one request on a connection, and its response
 parsing                  parses requests, and reads their bodies
 timeouts                 request timeouts
 pipeline                 the handler chain that every request passes through
+switch                   passes requests to the current server, which a restore replaces
 routes                   finds the handler of a request
 requests, responses      Request and RequestInfo; responses with objects, lists and errors
 chunked_lists            streaming encoding of large lists
@@ -63,6 +64,7 @@ from apiserver.server.http.responses import (
     warning_values,
 )
 from apiserver.server.http.sandbox import backend_key, cors_headers, is_navigation, without_origin
+from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.timeouts import SWEEP_S, RequestTimeout
 from apiserver.server.http.watch_events import encode_error
 from apiserver.server.http.watching import read_stream

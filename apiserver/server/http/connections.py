@@ -27,8 +27,8 @@ from apiserver.protocols.forwarding import is_pod_address
 from apiserver.protocols.upgrading import upgrade_and_proxy
 from apiserver.server.auth import without_websocket_token
 from apiserver.server.http.exchanges import Exchange, RequestHead, ServerState
-from apiserver.server.http.pipeline import Pipeline
 from apiserver.server.http.responses import status_response
+from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.timeouts import SWEEP_S
 
 MAX_LINE_BYTES = 256 * 1024
@@ -231,8 +231,8 @@ class _SentResponse(web.StreamResponse):
 class HttpServer:
     """The protocol factory for `create_server`. It also closes connections that time out."""
 
-    def __init__(self, pipeline: Pipeline) -> None:
-        self._shared = ServerState(pipeline)
+    def __init__(self, switch: PipelineSwitch) -> None:
+        self._shared = ServerState(switch)
         self._web = web.Server(self._handle, handler_cancellation=True)
         self._connection_class = (
             ShortcutConnection if aiohttp.__version__.startswith(SHORTCUT_VERSIONS) else HttpConnection

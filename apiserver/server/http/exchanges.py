@@ -24,9 +24,9 @@ from multidict import CIMultiDict
 
 from apiserver.errors import StatusError, bad_request, timeout
 from apiserver.server.http.parsing import BodyReader, ParsedUrl, RequestConnection, read_headers, read_url
-from apiserver.server.http.pipeline import Pipeline
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request, request_timeout_s
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, BodyStream, Response, status_response, warning_values
+from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.timeouts import RequestTimeout
 from apiserver.server.storage import EncodedLines
 
@@ -80,14 +80,14 @@ class ServerState:
     """State shared by the exchanges of one server.
 
     Attributes:
-        pipeline: The request pipeline.
+        switch: Passes requests to the pipeline.
         uploads: The reader of request bodies.
         is_stopping: Whether connections close after the next response.
         date: The current value of the Date header.
     """
 
-    def __init__(self, pipeline: Pipeline) -> None:
-        self.pipeline = pipeline
+    def __init__(self, switch: PipelineSwitch) -> None:
+        self.switch = switch
         self.uploads = BodyReader()
         self.is_stopping = False
         self.date = ""
@@ -141,7 +141,7 @@ class Exchange:
             return False
         if transport is None or transport.get_write_buffer_size() or not self._content.is_eof():
             return False
-        response = self._shared.pipeline.try_serve_cached(self._read(read_url(message.path)), GZIP_BYTES)
+        response = self._shared.switch.try_serve_cached(self._read(read_url(message.path)), GZIP_BYTES)
         if response is None:
             return False
         transport.write(
@@ -161,7 +161,7 @@ class Exchange:
         self._connection.expires_s = limit.expires_s
         try:
             with limit:
-                response = await self._shared.pipeline.handle(self._read(url))
+                response = await self._shared.switch.handle(self._read(url))
                 if len(response.body) + len(response.rest) > GZIP_BYTES and self.headers.accepts_gzip:
                     response = await _compress(response)
                 return response
@@ -188,7 +188,7 @@ class Exchange:
         )
         request.is_from_pod = connection.is_from_pod
         self._is_long_running = request.info.is_long_running
-        if self._shared.pipeline.auditor is not None:
+        if self._shared.switch.pipeline.auditor is not None:
             request.address = connection.address
         return request
 
@@ -228,7 +228,7 @@ class Exchange:
         headers, shared = response.headers, self._shared
         if "Content-Type" not in headers and (response.body or response.stream is not None):
             headers["Content-Type"] = "application/octet-stream"
-        audit_id = headers.get("Audit-Id") if shared.pipeline.auditor is not None else None
+        audit_id = headers.get("Audit-Id") if shared.switch.pipeline.auditor is not None else None
         if not audit_id:
             client_id = self.headers.values.get("audit-id", "")
             audit_id = _sanitize(client_id) if 0 < len(client_id) <= MAX_AUDIT_ID else shared.next_audit_id()

@@ -106,6 +106,7 @@ class Pipeline:
         self._health = HealthChecks(check_store)
         # keyed by the future that the client awaits
         self._writes: dict[asyncio.Future[Response], asyncio.Task[None]] = {}
+        self._is_draining = False
         self._routed: Catalog | None = None  # the catalog that `_routes` is for
         self._routes: dict[tuple[str | bool, ...], tuple[Resource, Handler, dict[Variant, Series]]] = {}
 
@@ -169,6 +170,9 @@ class Pipeline:
         # A read can be cancelled at any point, so it needs no task of its own.
         if request.method in READ_ONLY_METHODS:
             return await self._dispatch(request, seat)
+        if self._is_draining:  # its body was late, or a fault has held it
+            self.in_flight.release(seat)
+            return _abort_write()
         return await self._await_write(request, seat)
 
     async def _await_write(self, request: Request, seat: Seat) -> Response:
@@ -200,10 +204,11 @@ class Pipeline:
         finally:
             del self._writes[result]
             if not result.done():
-                result.set_result(error_response(service_unavailable("the write was aborted")))
+                result.set_result(_abort_write())
 
     async def drain_writes(self, grace_s: float) -> None:
-        """Waits up to `grace_s` seconds for the writes in flight, then aborts them. Their clients get 503."""
+        """Waits up to `grace_s` seconds for the writes in flight, then aborts them and all later ones with 503."""
+        self._is_draining = True
         if self._writes:
             _, late = await asyncio.wait(self._writes.values(), timeout=grace_s)
             await cancel_tasks(late)
@@ -291,3 +296,7 @@ class Pipeline:
             counts = self._counts.find(Labels("GET", subresource=request.path))
             counts.record(response.status, perf_counter() - started_s)
         return response
+
+
+def _abort_write() -> Response:
+    return error_response(service_unavailable("the write was aborted"))

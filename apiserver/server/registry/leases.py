@@ -43,7 +43,3 @@ class Leases:
         """Returns the newest lease, 0 if there is none or it is too old."""
         id, granted_s = self._newest.get(lifetime_s, (0, 0.0))
         return id if self._clock.monotonic_s() - granted_s <= LEASE_REUSE_S else 0
-
-    def clear(self) -> None:
-        """Clears the cached leases after the store was restored to another state."""
-        self._newest.clear()

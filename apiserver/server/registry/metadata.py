@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
+from collections.abc import Mapping
 from random import Random
 from typing import Any
 
@@ -74,7 +75,7 @@ class IdentityGenerator:
         """Returns the position in the sequence of UIDs and names, for `restore`."""
         return dict(self._created)
 
-    def restore(self, position: dict[str, int]) -> None:
+    def restore(self, position: Mapping[str, int]) -> None:
         """Continues the sequence at a saved position, after the store was restored to its state at that time."""
         self._created = Counter(position)
 

@@ -35,7 +35,7 @@ from apiserver.errors import (
     not_found,
     too_large,
 )
-from apiserver.features import FeatureSet, using_features
+from apiserver.features import FeatureSet
 from apiserver.objects.kinds import Catalog, Resource, Validator
 from apiserver.objects.meta import (
     LARGE_BYTES,
@@ -169,11 +169,6 @@ class Registry(ServedResources):
     def serve(self, catalog: Catalog) -> list[WatchCache]:
         self.invalidate_admission_chain()
         return super().serve(catalog)
-
-    async def relist(self) -> None:
-        self._leases.clear()
-        with using_features(self.features):  # for the new task of the store watch, which encodes the events
-            await super().relist()
 
     # ---- create ----
 

@@ -8,7 +8,6 @@ Upstream: apiserver/pkg/registry/generic/registry/storage_factory.go.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
@@ -298,19 +297,10 @@ class ServedResources:
 
     # ---- store changes ----
 
-    async def relist(self) -> None:
-        """Clears all watch caches after the store was restored to another state. All watches terminate with 410.
-
-        Returns when the watched resources are relisted. The rest are listed on demand.
-        """
-        self.writers.clear()
-        clear_interned()
-        watched = {prefix: cache for prefix, cache in self._caches.items() if len(cache.watches)}
-        await self._store_watch.restart()
-        results = await asyncio.gather(*(cache.start() for cache in watched.values()), return_exceptions=True)
-        for prefix, result in zip(watched, results, strict=True):
-            if result is not None and prefix in self._caches:  # ignores custom resources that were removed meanwhile
-                raise result
+    def expire_watches(self) -> None:
+        """Terminates all watches with 410."""
+        for cache in self._caches.values():
+            cache.reset()
 
     async def catch_up(self) -> None:
         """Waits until the watch caches have received every change that the store has now."""

@@ -78,7 +78,3 @@ class Writers:
         return (
             write for generation in (self._older, self._newer) for write in generation.items() if write[0] > revision
         )
-
-    def clear(self) -> None:
-        """Clears all records, because the store may reuse their revisions."""
-        self._newer, self._older = {}, {}

@@ -50,8 +50,8 @@ class ServiceAddresses:
     def __init__(self, objects: ServiceLister, kubelet_socket_path: Callable[[Object], str]) -> None:
         self._objects = objects
         self._socket_of = kubelet_socket_path
-        self._named: dict[str, str] = {}
-        self._baseline: dict[str, str] = {}
+        self.overrides: dict[str, str] = {}
+        """The URLs of `set_override`, by "NAMESPACE/NAME"."""
 
     def set_override(self, service: str, url: str) -> None:
         """Overrides the address of the Service "NAMESPACE/NAME", which need not exist.
@@ -64,21 +64,13 @@ class ServiceAddresses:
         parsed = urlsplit(url)
         if url and (parsed.scheme not in ("http", "https") or not parsed.hostname or parsed.path.strip("/")):
             raise ValueError(f"url {url!r}: expected http://HOST:PORT or https://HOST:PORT")
-        self._named.pop(service, None)
+        self.overrides.pop(service, None)
         if url:
-            self._named[service] = url.rstrip("/")
-
-    def set_baseline(self) -> None:
-        """Saves the current overrides as the baseline that `reset` restores."""
-        self._baseline = dict(self._named)
-
-    def reset(self) -> None:
-        """Undoes the calls of `set_override` since `set_baseline`."""
-        self._named = dict(self._baseline)
+            self.overrides[service] = url.rstrip("/")
 
     def find_override(self, namespace: str, name: str) -> Upstream | None:
         """Returns the override that the `set_override` method has set for a Service, or None."""
-        url = self._named.get(f"{namespace}/{name}")
+        url = self.overrides.get(f"{namespace}/{name}")
         return None if url is None else Upstream(url, f"{name}.{namespace}.svc")
 
     async def resolve(

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
-from contextlib import suppress
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -41,28 +40,15 @@ def running() -> Iterator[LocalCluster]:
         yield cluster
 
 
-@pytest.fixture
-def started(kube: LocalCluster) -> LocalCluster:
-    """The cluster after a reset, when its components have started. The next reset has nothing to do."""
-    kube.settle()
-    return kube
-
-
-def count_restores(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch) -> list[None]:
-    """Returns a list that gets an item whenever the components are started."""
-    components, starts = kube._inner.components, []
-    start = components.start
-    monkeypatch.setattr(components, "start", lambda builders: starts.append(start(builders)))
-    return starts
-
-
 def test_applied_objects_are_part_of_the_baseline(kube: LocalCluster):
     site = kube.get("site/blog")
     assert kube.get("deployment/web")["status"]["availableReplicas"]
     assert not kube.history("site/blog")
     kube.delete("crd/sites.example.com")
     kube.reset()
-    assert kube.get("site/blog") == site
+    restored = kube.get("site/blog")
+    assert int(restored["metadata"].pop("resourceVersion")) > int(site["metadata"].pop("resourceVersion"))
+    assert restored == site
 
 
 def test_an_applied_object_gets_a_new_uid_when_it_is_created_again(kube: LocalCluster):
@@ -94,39 +80,6 @@ def test_bad_manifests_fail_the_start():
         LocalCluster(apply=["missing.yaml"])
     with pytest.raises(ManifestError, match='no matches for kind "Site"'):
         LocalCluster(apply=SITE, nodes=0).start()
-
-
-def test_a_reset_of_an_unused_cluster_does_nothing(started: LocalCluster, monkeypatch: pytest.MonkeyPatch):
-    restores = count_restores(started, monkeypatch)
-    started.reset()
-    started.reset()
-    assert not restores
-
-
-def send_invalid_object(kube: LocalCluster) -> None:
-    with suppress(StatusError):
-        kube.apply(config_map("Not Valid"))
-
-
-USES: dict[str, Callable[[LocalCluster], Any]] = {
-    "read": lambda kube: kube.list("pods"),
-    "rejected write": send_invalid_object,
-    "request fault": lambda kube: kube.fail(resource="pods").end(),
-    "watch fault": lambda kube: kube.drop_watches(user_agent="kube-scheduler"),
-    "pod rule": lambda kube: kube.pods("app=other").crash_loop(),
-    "time": lambda kube: kube.advance(0.001),
-    "paused component": lambda kube: kube._inner.components.pause_one("scheduler"),
-    "tracked user": lambda kube: kube._inner.fault_injector.track("operator"),
-    "new baseline": lambda kube: kube.set_baseline(),
-}
-
-
-@pytest.mark.parametrize("use", USES)
-def test_a_reset_restores_after_any_use(started: LocalCluster, monkeypatch: pytest.MonkeyPatch, use: str):
-    restores = count_restores(started, monkeypatch)
-    USES[use](started)
-    started.reset()
-    assert restores
 
 
 def test_a_reset_undoes_direct_changes_of_the_store():

@@ -1,0 +1,132 @@
+"""ControlPlane: an API server with its components, which together hold all state of a cluster that is not in the store.
+
+An instance is started once, on a new store or from a snapshot, and is then thrown away. Nothing is ever reset, so new
+state needs no code that cleans it up (docs/decisions/0023-a-new-cluster-for-each-test.md).
+"""
+
+# ruff: noqa: PLC0415 - a cluster loads only the components that it uses
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING, NamedTuple
+
+from apiserver.client import Client, TimerClock
+from apiserver.cluster.builtin_components import BuiltinComponents, ComponentSettings
+from apiserver.cluster.components import Components
+from apiserver.cluster.records import Records
+from apiserver.cluster.snapshots import ClusterSnapshot
+from apiserver.config import ApiServerConfig
+from apiserver.nodes.simulated import dry_run_devices
+from apiserver.protocols.kubelet_socket import KubeletSocket
+from apiserver.server import ApiServer, Listener
+from kvcluster.client import Client as KvClient
+from kvcluster.timing.virtual_clock import VirtualClock
+
+if TYPE_CHECKING:
+    from apiserver.cluster.control import LocalControl
+    from apiserver.cluster.real_nodes import RealNodes
+    from apiserver.nodes.simulated import Fleet
+    from kvcluster import AsyncCluster
+    from kvcluster.cluster import MemberStatus
+
+
+class Front(NamedTuple):
+    """What the successive control planes of a cluster have in common: its settings and its addresses.
+
+    Attributes:
+        store: The embedded store, whose members a restore replaces; None if the store is external.
+        members: Queries the store's members.
+        on_fail: Called with the error of a component that has failed permanently.
+    """
+
+    server: ApiServerConfig
+    components: ComponentSettings
+    clock: TimerClock
+    listener: Listener
+    kubelet_socket: KubeletSocket
+    store: AsyncCluster | None
+    members: Callable[[], Awaitable[Sequence[MemberStatus]]]
+    on_fail: Callable[[Exception], None]
+
+
+class ControlPlane:
+    """An API server behind the front's listener, and its components. `stop` closes `kv`, the client of the store."""
+
+    def __init__(self, front: Front, kv: KvClient) -> None:
+        self._front = front
+        self._virtual_clock = front.clock if isinstance(front.clock, VirtualClock) else None
+        self.kv = kv
+        self.server = ApiServer(front.server, kv, front.clock, listener=front.listener)
+        self.records = Records(self.server.registry, kv, self._connect)
+        self.server.control = self.records.with_fallback(lambda request, _: self.control.handle(request))
+        self.supervisor = Components(front.clock, front.on_fail)
+        self.builtin = BuiltinComponents(
+            front.components, self.supervisor, self.server, front.clock, front.kubelet_socket
+        )
+
+    def _connect(self) -> Client:
+        return Client(self.server.in_process_transport(), clock=self._front.clock)
+
+    async def start(self, snapshot: ClusterSnapshot | None = None, *, logs_requests: bool) -> None:
+        """Starts the server and the components, and takes the listener over. The store has the snapshot's keys.
+
+        Call `stop` if it fails. Raises RuntimeError if the nodes of the snapshot cannot register.
+        """
+        builtin = self.builtin
+        if snapshot is not None:
+            self.server.load(snapshot.server)
+        await self.server.start()
+        if snapshot is None:
+            await dry_run_devices(self._connect(), builtin.settings.devices.for_node("node-0", 0))
+        else:
+            await self.records.begin()
+        if logs_requests:
+            builtin.intercept_requests()
+        builtin.start(None if snapshot is None else snapshot.node_specs)
+        if snapshot is not None and snapshot.pod_rules and builtin.fleet is not None:
+            builtin.fleet.rules.adopt(snapshot.pod_rules)
+        await self._front.listener.serve(self.server.pipeline)
+        if snapshot is not None and (fleet := builtin.fleet) is not None:
+            await fleet.registered.wait()  # `fleet.node` finds only registered nodes
+            if fleet.is_over:
+                raise RuntimeError("the nodes cannot be registered in the restored cluster; the log says why")
+
+    async def save(self) -> ClusterSnapshot:
+        """Returns the state from which another instance can start. The store must be embedded."""
+        assert self._front.store is not None
+        keyspace = await self._front.store.snapshots.read_keyspace()
+        fleet, clock = self.builtin.fleet, self._virtual_clock
+        return ClusterSnapshot(
+            keyspace,
+            self.server.save(),
+            None if fleet is None else fleet.node_specs(),
+            None if clock is None else clock.read(),
+            () if fleet is None else fleet.rules.active,
+        )
+
+    async def stop(self, *, is_replaced: bool = False) -> None:
+        """Stops the components, then the server. Idempotent.
+
+        If `is_replaced`, writes in flight are aborted at once and watches end with 410, so that clients relist.
+        """
+        await self.supervisor.stop()
+        if self.builtin.fault_injector is not None:
+            self.builtin.fault_injector.faults.close()
+        if is_replaced:
+            await self.server.expire()
+        await self.server.stop()
+        await self.kv.close()
+
+    @property
+    def nodes(self) -> Fleet | RealNodes | None:
+        return self.builtin.fleet or self.builtin.real_nodes
+
+    @cached_property
+    def control(self) -> LocalControl:
+        """The handler of the control API (control.py)."""
+        from apiserver.cluster.control import LocalControl
+
+        front = self._front
+        return LocalControl(front.members, front.store, self._virtual_clock, self.supervisor, lambda: self.nodes)

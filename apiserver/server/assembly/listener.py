@@ -1,0 +1,184 @@
+"""Listener: the address of an API server, with its certificates, the administrator's credentials and the connections.
+
+It holds no object and no cache, so one server can replace another behind it without a client having to reconnect.
+
+Upstream: SecureServingInfo in apiserver/pkg/server.
+"""
+
+# ruff: noqa: PLC0415 - aiohttp and cryptography are slow to load, and optional at run time
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import socket
+from functools import cached_property
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from apiserver.config import ApiServerConfig
+from apiserver.server.assembly.access_control import check_access_config
+from apiserver.server.assembly.identity import ADMIN_GROUPS, ADMIN_NAME, Credentials, ServerIdentity
+from apiserver.server.assembly.initial_objects import ServerNetwork
+from apiserver.server.http import Pipeline, PipelineSwitch
+from kvcluster.process.listening import listen_tcp, serve_tcp
+from kvcluster.process.tasks import cancel_tasks
+
+if TYPE_CHECKING:
+    from apiserver.server.assembly.tls import ApiServerTls
+    from apiserver.server.http import HttpServer
+
+log = logging.getLogger(__name__)
+
+WILDCARDS = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+"""The address by which local clients reach a server that listens on all interfaces."""
+HANDSHAKE_S = 10.0
+"""The TLS handshake timeout of Go's default client, after which nobody waits. Then the connection is closed."""
+CERTIFICATE_CHECK_S = 10.0
+"""The interval between checks for a rotated serving certificate.
+
+The old one is served for up to this long. Upstream polls every minute, but also watches the files.
+"""
+
+
+class Listener:
+    """Accepts the connections of one API server at a time: `bind`, then `serve` for each server, then `close`.
+
+    Raises ValueError for invalid settings.
+
+    Attributes:
+        admin_token: The administrator's bearer token; "" if the server authenticates nobody.
+        identity: The certificates and keys. They are empty before `bind`.
+        address: HOST:PORT, as shown in discovery; "" before `bind`.
+        web: The HTTP server; None before the first connection.
+    """
+
+    network: ServerNetwork
+    """The address in the initial objects. It exists after `bind`."""
+    switch: PipelineSwitch
+    """Passes requests to the current server. It exists after `serve`."""
+
+    def __init__(self, config: ApiServerConfig) -> None:
+        check_access_config(config.access, config.host)
+        self._config = config
+        self.admin_token = "" if config.access.is_open else secrets.token_urlsafe(32)
+        self.identity = ServerIdentity()
+        self.address = ""
+        self.web: HttpServer | None = None
+        self._url = ""
+        self._socket: socket.socket | None = None
+        self._tls: ApiServerTls | None = None
+        self._server: asyncio.Server | None = None
+        self._reloading: list[asyncio.Task[None]] = []
+
+    @property
+    def url(self) -> str:
+        """The URL for local clients. It is empty before `bind`."""
+        if self._url:
+            # The caller is about to connect. Loading aiohttp takes 0.2 s, which may be longer than a client waits.
+            from apiserver.server.http import HttpServer  # noqa: F401 - loaded early
+        return self._url
+
+    def bind(self) -> None:
+        """Binds the port, and loads or generates the certificates. Raises OSError or PkiError; call `close` then."""
+        config = self._config
+        try:
+            self._socket = listen_tcp(config.host, config.port)
+        except OSError as error:
+            raise OSError(error.errno, f"cannot listen on {config.host}:{config.port}: {error.strerror}") from error
+        host, port = self._socket.getsockname()[:2]
+        local = WILDCARDS.get(host, host)
+        advertised = local if config.advertise_address in ("", *WILDCARDS) else config.advertise_address
+        self.network = ServerNetwork(advertised, port, config.access.serves_tls, config.service_networks)
+        if config.access.serves_tls:
+            from apiserver.server.assembly.tls import ApiServerTls
+
+            self._tls = ApiServerTls(config.access, config.host, (self.network.service_address, advertised))
+            self.identity = self._tls.identity
+        self.address = f"{config.advertise_address or host}:{port}"
+        self._url = f"{self.scheme}://[{local}]:{port}" if ":" in local else f"{self.scheme}://{local}:{port}"
+
+    @property
+    def scheme(self) -> str:
+        return "https" if self._config.access.serves_tls else "http"
+
+    async def serve(self, pipeline: Pipeline) -> None:
+        """Passes all further requests to this pipeline. The first call starts to accept connections."""
+        if self._server is not None:
+            self.switch.resume(pipeline)
+            return
+        assert self._socket is not None, "the port is not bound"
+        self.switch = PipelineSwitch(pipeline)
+        context = None if self._tls is None else self._tls.context
+        self._server = await serve_tcp(self._connect, self._socket, context, handshake_s=HANDSHAKE_S)
+        if self._tls is not None:
+            self._reloading.append(asyncio.create_task(_reload_certificates(self._tls), name="certificates"))
+
+    def _connect(self) -> asyncio.BaseProtocol:
+        """Returns the protocol for a new connection.
+
+        The first call creates the HTTP server, which many clusters never need.
+        """
+        if self.web is None:
+            from apiserver.server.http import HttpServer
+
+            self.web = HttpServer(self.switch)
+        return self.web()
+
+    @cached_property
+    def signing_key_pair(self) -> tuple[bytes, bytes]:
+        """The (certificate, private key) of the CA that signs CSRs, in PEM.
+
+        This is the server's own CA. A server without TLS creates a CA on first use. Raises LookupError if the serving
+        certificate comes from a file.
+        """
+        if not self._config.access.serves_tls:
+            from kvcluster.security.pki import make_ca
+
+            ca = make_ca()
+            return ca.certificate, ca.key
+        if not self.identity.authority:
+            raise LookupError("the API server has no CA of its own")
+        return self.identity.authority, self.identity.authority_key
+
+    @cached_property
+    def credentials(self) -> Credentials:
+        """The administrator's credentials: a client certificate if the server can issue one, otherwise a token.
+
+        The certificate is issued on first use, after `bind`.
+        """
+        identity = self.identity
+        if not identity.serving:
+            return Credentials(identity.ca, self.admin_token)
+        from kvcluster.security.pki import KeyPair, choose_server_name, issue_client, make_kubeconfig_key
+
+        server_name = choose_server_name(identity.serving, urlsplit(self._url).hostname or "")
+        if not identity.authority or self._config.access.client_ca_file:
+            return Credentials(identity.ca, self.admin_token, server_name=server_name)
+        authority = KeyPair(identity.authority, identity.authority_key)
+        admin = issue_client(authority, ADMIN_NAME, ADMIN_GROUPS, key=make_kubeconfig_key())
+        return Credentials(identity.ca, "", admin.certificate, admin.key, server_name)
+
+    def stop_accepting(self) -> None:
+        """Closes the port. Open connections stay. Idempotent."""
+        if self._server is not None:
+            self._server.close()
+        elif self._socket is not None:
+            self._socket.close()
+
+    async def close(self, grace_s: float) -> None:
+        """Closes the port, and after at most `grace_s` seconds the connections. Idempotent."""
+        self.stop_accepting()
+        await cancel_tasks(self._reloading)
+        if self.web is not None:
+            await self.web.shutdown(grace_s)
+            self.web = None
+
+
+async def _reload_certificates(tls: ApiServerTls) -> None:
+    while True:
+        await asyncio.sleep(CERTIFICATE_CHECK_S)
+        error = tls.reload_if_changed()
+        if error:
+            log.warning("the serving certificate was not reloaded: %s", error)

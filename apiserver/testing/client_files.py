@@ -1,0 +1,57 @@
+"""The files that clients of a fake cluster read and change: the kubeconfig, and kubectl's cache."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from pathlib import Path
+
+from apiserver.cluster.kubeconfig import write_kubeconfig
+from apiserver.server import Credentials
+from kvcluster.process.private_dir import PrivateDir, write_private_file
+
+
+class ClientFiles:
+    """A private directory with the administrator's kubeconfig, until `close`.
+
+    Attributes:
+        kubeconfig: The path of the kubeconfig.
+    """
+
+    def __init__(self, url: str, credentials: Credentials) -> None:
+        self._directory = PrivateDir()
+        self.kubeconfig = Path(self._directory.name) / "kubeconfig"
+        write_kubeconfig(self.kubeconfig, url, credentials)
+        self._original = self.kubeconfig.read_bytes()
+        self._shared_cache = _find_shared_cache(url)
+        shutil.rmtree(self._shared_cache, ignore_errors=True)  # another server may have had the port
+
+    def read(self) -> bytes:
+        """Returns the kubeconfig as clients have changed it; b"" if they have not, or have removed it."""
+        content = self.kubeconfig.read_bytes() if self.kubeconfig.is_file() else b""
+        return b"" if content == self._original else content
+
+    def restore(self, kubeconfig: bytes | None) -> None:
+        """Removes all but the kubeconfig, and gives it a result of `read`. None leaves it as it is."""
+        shutil.rmtree(self._shared_cache, ignore_errors=True)
+        for path in self.kubeconfig.parent.iterdir():
+            if path.is_dir() and not path.is_symlink():
+                shutil.rmtree(path, ignore_errors=True)
+            elif path != self.kubeconfig:
+                path.unlink(missing_ok=True)
+        if kubeconfig is not None:
+            write_private_file(self.kubeconfig, kubeconfig or self._original)
+
+    def close(self) -> None:
+        shutil.rmtree(self._shared_cache, ignore_errors=True)
+        self._directory.cleanup()
+
+
+def _find_shared_cache(url: str) -> Path:
+    """Returns where kubectl caches the discovery documents of this address, if it runs outside `kube.env()`.
+
+    It trusts them for hours, although a fake cluster lasts for one test. Upstream: computeDiscoverCacheDir in cli-runtime.
+    """
+    parent = os.environ.get("KUBECACHEDIR") or os.path.expanduser("~/.kube/cache")
+    return Path(parent, "discovery", re.sub(r"[^(\w/.)]", "_", url.partition("://")[2]))

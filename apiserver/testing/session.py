@@ -1,0 +1,96 @@
+"""The cluster of `kube_session`: it keeps what wider fixtures do, and is restored after each test that depends on it.
+
+    wider fixtures ─▶ begin_test ─▶ function fixtures ─▶ test ─▶ their teardown ─▶ restore ─▶ teardown of wider fixtures
+
+The hooks of kvcluster/pytest_plugin.py tell the scopes apart, so the order of a test's arguments does not matter.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from typing import TypeVar
+
+import pytest
+
+from apiserver.cluster.snapshots import ClusterSnapshot
+from apiserver.testing.sync import LocalCluster
+
+FIXTURE = "kube_session"
+Key = TypeVar("Key")
+Value = TypeVar("Value")
+
+
+class SessionScopes:
+    """Saves and restores a cluster as pytest enters and leaves the scope of a test. A test may stop the cluster."""
+
+    def __init__(self, cluster: LocalCluster) -> None:
+        self._thread, self._cluster = cluster._thread, cluster._inner
+        self._before_test: ClusterSnapshot | None = None  # None between tests
+
+    def begin_test(self, test: pytest.Item, request: pytest.FixtureRequest | None) -> None:
+        """Saves the state, before the first function fixture or the test runs. `request` is any request of the test."""
+        declared = getattr(test, "fixturenames", ())
+        if self._thread.is_running and (FIXTURE in declared or "request" in declared):
+            if self._before_test is None:
+                test.addfinalizer(partial(self._end_test, request))  # the first one, so it runs last
+            self._thread.run(self._cluster.set_baseline)
+            self._before_test = self._cluster.baseline
+
+    def _end_test(self, request: pytest.FixtureRequest | None) -> None:
+        before_test, self._before_test = self._before_test, None
+        # Only the request knows the fixtures that `getfixturevalue` has added.
+        if self._thread.is_running and (request is None or FIXTURE in request.fixturenames):
+            self._cluster.baseline = before_test  # the test may have set another one
+            self._thread.run(self._cluster.reset)
+
+    @contextmanager
+    def keeping_changes(self) -> Iterator[None]:
+        """Surrounds the setup of a wider fixture, which `getfixturevalue` may start in the middle of a test."""
+        if self._before_test is None or not self._thread.is_running:
+            yield
+            return
+        self._thread.run(self._cluster.settle_briefly)  # so that the consequences of the test's writes do not count
+        before = self._thread.run(self._cluster.save)
+        yield
+        is_baseline = self._cluster.baseline is self._before_test
+        self._before_test = add_changes(self._before_test, before, self._thread.run(self._cluster.save))
+        if is_baseline:
+            self._cluster.baseline = self._before_test
+
+
+def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSnapshot) -> ClusterSnapshot:
+    """Returns `base` with the changes from `before` to `after`, except those of what differs in `base` and `before`."""
+    store = after.store._replace(
+        records=_merge(base.store.records, before.store.records, after.store.records),
+        ttls_s={**base.store.ttls_s, **after.store.ttls_s},
+    )
+    new_keys = [key for key in after.server.token_keys if key not in before.server.token_keys]
+    server = base.server._replace(
+        identities=_merge(base.server.identities, before.server.identities, after.server.identities),
+        token_keys=(*new_keys, *base.server.token_keys),
+        routes=_merge(base.server.routes, before.server.routes, after.server.routes),
+    )
+    old_nodes = {spec.name for spec in before.node_specs or ()}
+    new_nodes = [spec for spec in after.node_specs or () if spec.name not in old_nodes]
+    assert base.clock is not None and before.clock is not None and after.clock is not None
+    clock = base.clock._replace(
+        now_s=base.clock.now_s + after.clock.now_s - before.clock.now_s,
+        system_s=base.clock.system_s + after.clock.system_s - before.clock.system_s,
+    )
+    rules = _merge(*(dict.fromkeys(state.pod_rules, True) for state in (base, before, after)))
+    return base._replace(
+        store=store,
+        server=server,
+        node_specs=None if base.node_specs is None else [*base.node_specs, *new_nodes],
+        clock=clock,
+        pod_rules=tuple(rules),
+        kubeconfig=after.kubeconfig if base.kubeconfig == before.kubeconfig else base.kubeconfig,
+    )
+
+
+def _merge(base: Mapping[Key, Value], before: Mapping[Key, Value], after: Mapping[Key, Value]) -> dict[Key, Value]:
+    """Returns the entries of `after` where `base` and `before` agree, and those of `base` elsewhere."""
+    sources = {key: after if base.get(key) == before.get(key) else base for key in {**base, **after}}
+    return {key: source[key] for key, source in sources.items() if key in source}

@@ -9,14 +9,18 @@ Upstream: client-go discovery/discovery_client.go.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from functools import lru_cache
 from typing import Any, NamedTuple
+
+import orjson
 
 from apiserver.client.client import Client, Object
 from apiserver.client.resources import ResourceName
 from apiserver.errors import ServerUnreachableError, StatusError
 
 _AGGREGATED = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json"
+MAX_DOCUMENTS = 4
+"""The parsed documents that are kept. Consecutive tests mostly have clusters with the same resources."""
 
 
 class ServedResource(NamedTuple):
@@ -86,15 +90,18 @@ async def discover(client: Client) -> Discovery:
     if apis.get("kind") == "APIGroupDiscoveryList":
         core = await client.raw("/api", accept=_AGGREGATED)
         if core.get("kind") == "APIGroupDiscoveryList":
-            return _read_aggregated([*core["items"], *apis["items"]])
+            known = _read_aggregated(orjson.dumps([*core["items"], *apis["items"]]))
+            return known._replace(resources=list(known.resources), failed=list(known.failed))
         apis = await client.raw("/apis")
     return await _read_unaggregated(client, apis)
 
 
-def _read_aggregated(groups: Iterable[Object]) -> Discovery:
+@lru_cache(MAX_DOCUMENTS)
+def _read_aggregated(groups: bytes) -> Discovery:
+    """Reads a JSON list of groups. The result is cached by content, and read-only."""
     resources: list[ServedResource] = []
     failed: list[str] = []
-    for group in groups:
+    for group in orjson.loads(groups):
         name = (group.get("metadata") or {}).get("name") or ""
         for version in group.get("versions") or ():
             version_name = version["version"]

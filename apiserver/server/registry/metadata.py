@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 from collections import Counter
 from collections.abc import Mapping
+from functools import lru_cache
 from random import Random
 from typing import Any
 
@@ -47,6 +48,8 @@ MAX_KEYS = 100_000
 
 Beyond it, all counts are reset. It is five times the pods of the largest cluster that we aim at (decision 0032).
 """
+MAX_SEEDED_UIDS = 512
+"""The seeded UIDs that are cached, because seeding is slow. A cluster with RBAC starts with about 200 objects."""
 
 
 class IdentityGenerator:
@@ -63,13 +66,15 @@ class IdentityGenerator:
 
     def uid(self, resource: Resource, namespace: str, name: str) -> str:
         """Returns a random UUID as a string. It avoids the `uuid` module, which takes as long as encoding a pod."""
-        bits = self._random_for(f"{resource.storage_prefix}{namespace}/{name}").getrandbits(128)
-        digits = f"{bits & ~(0xF000 << 64 | 0xC000 << 48) | 0x4000 << 64 | 0x8000 << 48:032x}"
-        return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
+        if self._seed is None:
+            return _build_uid(self._random)
+        return _seeded_uid(self._next_seed(f"{resource.storage_prefix}{namespace}/{name}"))
 
     def generate_name(self, resource: Resource, namespace: str, base: str) -> str:
         """Generates a name from `base`, the object's generateName."""
-        return generate_name(base, self._random_for(f"{resource.storage_prefix}{namespace}/{base}").choice)
+        if self._seed is None:
+            return generate_name(base, self._random.choice)
+        return generate_name(base, Random(self._next_seed(f"{resource.storage_prefix}{namespace}/{base}")).choice)
 
     def save(self) -> dict[str, int]:
         """Returns the position in the sequence of UIDs and names, for `restore`."""
@@ -79,13 +84,22 @@ class IdentityGenerator:
         """Continues the sequence at a saved position, after the store was restored to its state at that time."""
         self._created = Counter(position)
 
-    def _random_for(self, key: str) -> Random:
-        if self._seed is None:
-            return self._random
+    def _next_seed(self, key: str) -> str:
         if len(self._created) >= MAX_KEYS:
             self._created.clear()
         self._created[key] += 1
-        return Random(f"{self._seed} {key} {self._created[key]}")
+        return f"{self._seed} {key} {self._created[key]}"
+
+
+def _build_uid(random: Random) -> str:
+    bits = random.getrandbits(128)
+    digits = f"{bits & ~(0xF000 << 64 | 0xC000 << 48) | 0x4000 << 64 | 0x8000 << 48:032x}"
+    return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
+
+
+@lru_cache(MAX_SEEDED_UIDS)
+def _seeded_uid(seed: str) -> str:
+    return _build_uid(Random(seed))
 
 
 def fill_system_fields(resource: Resource, obj: Object, namespace: str, uid: str, now: str) -> None:

@@ -537,7 +537,7 @@ class Registry(ServedResources):
         """
         store, lifetime_s = self.store(resource), resource.lifetime_s
         lease = await self._leases.get(lifetime_s) if lifetime_s else 0
-        cache, key = self._find_cache(resource), store.key(namespace, name) if old is None else old.key
+        cache, key = self._caches.get(resource.storage_prefix), store.key(namespace, name) if old is None else old.key
         try:
             value = encode_value(obj)
             if cache is not None:

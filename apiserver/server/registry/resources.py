@@ -250,7 +250,9 @@ class ServedResources:
         resource = self._by_name.get(resource_name)
         if resource is None:
             return None
-        cache = self._find_cache(resource)
+        cache = self._caches.get(resource.storage_prefix)
+        if cache is None:  # hot path: the usual case makes no call
+            cache = self._find_cache(resource)
         stored = cache.find(namespace, name) if cache is not None and cache.is_listed else None
         if stored is None:  # the cache may be slightly behind the store; `read` makes sure that there is no such object
             stored = await (await self.cache(resource)).read(namespace, name)

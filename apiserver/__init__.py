@@ -25,15 +25,15 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.nodes.runtimes.cri import ArchiveError, BuildError, add_bare_image, build_image
     from apiserver.server import Credentials, User
     from apiserver.server.fault_injection import LoggedRequest
-    from apiserver.server.fault_injection.matching import Match
-    from apiserver.server.fault_injection.rules import FaultMatch
+    from apiserver.server.fault_injection.matching import FaultMatch, Match
     from apiserver.server.fault_injection.watches import WatchMatch
     from apiserver.testing.aio import AsyncLocalCluster
-    from apiserver.testing.handles import Device, Fault, Node, Pods, Requests, Rule
+    from apiserver.testing.handles import Device, Node, Pods, Requests, Rule
     from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
     from apiserver.testing.objects import ObjectCommands
     from apiserver.testing.sync import AwaitableLocalCluster, LocalCluster
     from apiserver.testing.webhooks import WebhookEndpoint
+    from kvcluster.faults.handles import Fault
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -55,15 +55,15 @@ else:
             "apiserver.nodes.runtimes.cri": ["ArchiveError", "BuildError", "add_bare_image", "build_image"],
             "apiserver.server": ["Credentials", "User"],
             "apiserver.server.fault_injection": ["LoggedRequest"],
-            "apiserver.server.fault_injection.matching": ["Match"],
-            "apiserver.server.fault_injection.rules": ["FaultMatch"],
+            "apiserver.server.fault_injection.matching": ["FaultMatch", "Match"],
             "apiserver.server.fault_injection.watches": ["WatchMatch"],
             "apiserver.testing.aio": ["AsyncLocalCluster"],
-            "apiserver.testing.handles": ["Device", "Fault", "Node", "Pods", "Requests", "Rule"],
+            "apiserver.testing.handles": ["Device", "Node", "Pods", "Requests", "Rule"],
             "apiserver.testing.kube": ["AwaitableKubeCluster", "KubeCluster"],
             "apiserver.testing.objects": ["ObjectCommands"],
             "apiserver.testing.sync": ["AwaitableLocalCluster", "LocalCluster"],
             "apiserver.testing.webhooks": ["WebhookEndpoint"],
+            "kvcluster.faults.handles": ["Fault"],
         },
     )
 

@@ -76,6 +76,7 @@ __all__ = [
     "UnimplementedError",
     "UnknownMethodError",
     "UnreadableEntryError",
+    "UnusedFaultError",
     "UserAlreadyExistsError",
     "UserEmptyError",
     "UserNotFoundError",
@@ -451,3 +452,10 @@ class ConnectionLostError(KvClusterError, ConnectionError):
     def __init__(self, message: str | None = None, *, maybe_sent: bool = False) -> None:
         super().__init__(message)
         self.maybe_sent = maybe_sent
+
+
+class UnusedFaultError(AssertionError):
+    """An injected fault has had no effect, so its test proves nothing. The message shows the nearest requests.
+
+    The fault has ended nevertheless. A fault with `optional=True` or a `probability` never raises this error.
+    """

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
@@ -36,6 +37,7 @@ from apiserver.server.auth import LOOPBACK_USER, User
 from apiserver.server.fault_injection import ApiFaultInjector
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
+from kvcluster.faults.rules import FaultRules
 from kvcluster.process.user_files import read_file
 from kvcluster.timing.virtual_clock import Time, VirtualClock, find_clock
 
@@ -302,6 +304,12 @@ class InProcessCluster:
         return self._started_plane.builtin.intercept_requests()
 
     @property
+    def fault_rules(self) -> FaultRules | None:
+        """The rules of `fault_injector`; None if it does not exist yet."""
+        injector = None if self._plane is None else self._plane.builtin.fault_injector
+        return None if injector is None else injector.faults.rules
+
+    @property
     def fleet(self) -> Fleet:
         """The simulated nodes.
 
@@ -408,6 +416,7 @@ class InProcessCluster:
         Raises:
             RuntimeError: The cluster has stopped or uses `etcd_servers`, or the simulated nodes cannot register, for
                 example because an admission policy in the snapshot denies it.
+            UnusedFaultError: A fault has had no effect, and is not optional. The snapshot is restored nevertheless.
         """
         front, store, clock = self._front, self._store, self._virtual_clock
         if front is None or store is None or (self.failed is not None and self.failed.cancelled()):
@@ -415,18 +424,19 @@ class InProcessCluster:
         if clock is not None:
             clock.stop_advancing("the cluster was restored while the clock was being advanced")
         async with self._restoring:
-            old, switch = self._started_plane, front.listener.switch
-            switch.suspend()
-            try:
-                await old.stop(is_replaced=True)
-                if clock is not None and snapshot.clock is not None:
-                    clock.rewind(snapshot.clock)
-                await store.snapshots.restore_keyspace(snapshot.store)
-                self._restore_files(snapshot)
-                self._plane = ControlPlane(front, store.client())
-                await self._plane.start(snapshot, logs_requests=old.builtin.fault_injector is not None)
-            finally:
-                switch.resume(switch.pipeline)  # after a failure, the waiting requests get the old server's errors
+            with nullcontext() if self.fault_rules is None else self.fault_rules.checking():
+                old, switch = self._started_plane, front.listener.switch
+                switch.suspend()
+                try:
+                    await old.stop(is_replaced=True)
+                    if clock is not None and snapshot.clock is not None:
+                        clock.rewind(snapshot.clock)
+                    await store.snapshots.restore_keyspace(snapshot.store)
+                    self._restore_files(snapshot)
+                    self._plane = ControlPlane(front, store.client())
+                    await self._plane.start(snapshot, logs_requests=old.builtin.fault_injector is not None)
+                finally:
+                    switch.resume(switch.pipeline)  # after a failure, the waiting requests get the old server's errors
 
     def _restore_files(self, snapshot: ClusterSnapshot) -> None:
         """A step of `restore`, for subclasses that give files to clients."""
@@ -448,6 +458,7 @@ class InProcessCluster:
 
         Raises:
             RuntimeError: There is no baseline, or the cluster uses `etcd_servers`.
+            UnusedFaultError: A fault has had no effect, and is not optional. The baseline is restored nevertheless.
         """
         if self.baseline is None:
             raise RuntimeError(

@@ -7,10 +7,12 @@ the scenario has finished or waits for something that the fault prevents.
 from __future__ import annotations
 
 from fnmatch import fnmatchcase
+from typing import Any
 
 from apiserver.explore.results import PlannedFault, Point, Step
 from apiserver.explore.supervisor import Supervisor
-from apiserver.server.fault_injection import ApiFaults, FaultMatch, FaultRule
+from apiserver.server.fault_injection import ApiFaults, FaultMatch
+from kvcluster.faults.rules import FaultRule
 
 RETRY_AFTER_S = 1
 
@@ -46,7 +48,7 @@ class Injection:
 class _AtRequest(Injection):
     """A fault that is injected into one request by a server-side rule."""
 
-    def __init__(self, faults: ApiFaults, operator: Supervisor, rule: FaultRule) -> None:
+    def __init__(self, faults: ApiFaults, operator: Supervisor, rule: FaultRule[Any]) -> None:
         super().__init__(faults, operator)
         self._rule = rule
 
@@ -114,7 +116,7 @@ class _StaleRestart(Injection):
     def __init__(self, faults: ApiFaults, operator: Supervisor, point: Point) -> None:
         super().__init__(faults, operator)
         self._point = point
-        self._lag: FaultRule | None = None
+        self._lag: FaultRule[Any] | None = None
 
     async def after_scenario(self) -> None:
         if version := self._find_version():

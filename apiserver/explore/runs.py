@@ -28,6 +28,7 @@ from apiserver.explore.results import ExplorationError, PlannedFault, Run, Step,
 from apiserver.explore.scenario import describe_error, start_scenario
 from apiserver.explore.supervisor import Supervisor
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from kvcluster.errors import UnusedFaultError
 from kvcluster.process.loop_thread import Effect
 from kvcluster.security.pki import PrivateKey
 
@@ -154,12 +155,16 @@ class BaseRun:
         await cluster.reset()
         async with StateRecorder(cluster) as self._recorder:
             self._operator = Supervisor(cluster, self._subject.operator, self._subject.env, self._subject.key)
+            faults = cluster.fault_injector.faults
+            # A run need not reach its fault, and that fault may keep the operator from reaching those of the scenario.
+            faults.rules.are_optional = self._fault is not None
             try:
-                self._injection = inject(self._fault, cluster.fault_injector.faults, self._operator)
+                self._injection = inject(self._fault, faults, self._operator)
                 self._operator.start()
                 yield
             finally:
                 self._is_over = True
+                faults.rules.waive()
                 self._operator.close()
                 for call in self._calls:
                     call.cancel()
@@ -236,6 +241,10 @@ class ReferenceRun(BaseRun):
                 raise ExplorationError(f"the scenario fails without a fault: {describe_error(error)}") from error
             pause_s = self._pause_s
             is_polling = await self._settle(min(SETTLED_S + pause_s, UNWATCHED_S))
+            try:
+                self.kube.backend.fault_injector.faults.rules.check()
+            except UnusedFaultError as unused:
+                raise ExplorationError(f"the scenario fails without a fault: {describe_error(unused)}") from unused
             state = await self._recorder.read()
             run = self._finish(state, "passed")
             profile = OperatorProfile(watched, is_polling, len(run.requests), run.duration_s, pause_s)

@@ -19,6 +19,7 @@ from apiserver.testing.session import SessionScopes
 from apiserver.testing.sync import LocalCluster
 from kvcluster.testing.fixture import SEED, read_markers
 from kvcluster.testing.reports import add_section
+from kvcluster.testing.unused_faults import check_faults_of
 
 if TYPE_CHECKING:
     from apiserver.testing.real import RealSession
@@ -68,6 +69,7 @@ class KubeFixtures:
         else:
             with LocalCluster(**arguments) as cluster:
                 add_section(request, arguments, partial(_describe, cluster))
+                check_faults_of(request.node, cluster)
                 yield cluster
 
 

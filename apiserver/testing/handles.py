@@ -1,44 +1,14 @@
-"""The handles that LocalCluster returns: nodes, devices, pod selections, rules, faults and the request log.
+"""The handles that LocalCluster returns: nodes, devices, pod selections, rules and the request log.
 
 Like the cluster's own methods, their methods block until they are done and can be called from any thread.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
-from apiserver.server.fault_injection import FaultRule, LoggedRequest, RequestLog
+from apiserver.server.fault_injection import LoggedRequest, RequestLog
+from kvcluster.faults.handles import LogHandle
 from kvcluster.process.loop_thread import Handle, blocking
-
-
-class Fault(Handle):
-    """A fault that is injected into the API server, as returned by `kube.fail`, `kube.delay`, `kube.hang` and others.
-
-    Use it to limit the fault to a `with` block, and to check that the code under test really hit it. Without a
-    block, the fault lasts until `end` is called.
-
-    Example:
-
-        with kube.fail(verb="create", resource="jobs", status=500) as fault:
-            ...  # run the code under test
-        print(fault.hits)
-    """
-
-    _inner: FaultRule
-
-    @property
-    def hits(self) -> int:
-        """The number of requests that the fault has affected. For delayed watches, it counts events."""
-        return self._inner.hits
-
-    @property
-    def is_over(self) -> bool:
-        """Whether the fault has expired or was removed with `end`."""
-        return self._inner.is_over
-
-    wait = blocking(FaultRule.wait)
-    end = blocking(FaultRule.end)
 
 
 class Rule(Handle):
@@ -151,7 +121,7 @@ class Node(Handle):
     devices = blocking(NodeHandle.devices)
 
 
-class Requests(Handle):
+class Requests(LogHandle[LoggedRequest]):
     """The API server's request log, as returned by `kube.requests`.
 
     Use it to assert which requests the code under test has sent. Iterating yields the requests, oldest first. Printing
@@ -168,9 +138,3 @@ class Requests(Handle):
     wait = blocking(RequestLog.wait)
     tail = blocking(RequestLog.tail)
     clear = blocking(RequestLog.clear)
-
-    def __iter__(self) -> Iterator[LoggedRequest]:
-        return iter(self._call(list, self._inner))
-
-    def __len__(self) -> int:
-        return int(self._call(len, self._inner))

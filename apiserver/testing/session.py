@@ -16,6 +16,7 @@ import pytest
 
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.testing.sync import LocalCluster
+from kvcluster.testing.unused_faults import check_faults_of
 
 FIXTURE = "kube_session"
 Key = TypeVar("Key")
@@ -26,6 +27,7 @@ class SessionScopes:
     """Saves and restores a cluster as pytest enters and leaves the scope of a test. A test may stop the cluster."""
 
     def __init__(self, cluster: LocalCluster) -> None:
+        self._facade = cluster
         self._thread, self._cluster = cluster._thread, cluster._inner
         self._before_test: ClusterSnapshot | None = None  # None between tests
 
@@ -35,6 +37,7 @@ class SessionScopes:
         if self._thread.is_running and (FIXTURE in declared or "request" in declared):
             if self._before_test is None:
                 test.addfinalizer(partial(self._end_test, request))  # the first one, so it runs last
+                check_faults_of(test, self._facade)
             self._thread.run(self._cluster.set_baseline)
             self._before_test = self._cluster.baseline
 

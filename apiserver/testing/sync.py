@@ -24,9 +24,11 @@ from apiserver.explore.cluster_copy import Call, Intercept, Result
 from apiserver.nodes.simulated import Fleet
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.testing.aio import AsyncLocalCluster
-from apiserver.testing.handles import Fault, Node, Pods, Requests
+from apiserver.testing.handles import Node, Pods, Requests
 from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
 from kvcluster.configuration.arguments import with_arguments_of
+from kvcluster.faults.handles import FacadeWithFaults, Fault
+from kvcluster.faults.rules import FaultRules
 from kvcluster.process.loop_thread import Effect, LoopThread, blocking, effect_of
 from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
 
@@ -42,7 +44,7 @@ async def _open_dashboard(cluster: AsyncLocalCluster) -> str:
     return url
 
 
-class FakeCluster(KubeCluster):
+class FakeCluster(KubeCluster, FacadeWithFaults):
     """The methods that no real cluster has, for `LocalCluster`, its awaitable form and the scenarios of `explore`."""
 
     _inner: AsyncLocalCluster
@@ -89,6 +91,9 @@ class FakeCluster(KubeCluster):
         """The request log since the start or the last `reset`. Requests of the built-in components are excluded."""
         self._check_started()
         return Requests(self._thread, self._inner.fault_injector.requests)
+
+    def _find_fault_rules(self) -> FaultRules | None:
+        return self._inner.fault_rules
 
     history = blocking(AsyncLocalCluster.history)
     fail = blocking(ApiFaults.fail, of="fault_injector.faults", handle=Fault)

@@ -11,6 +11,7 @@
 
 Every method has a path. It accepts the Python method's arguments, and returns the result as JSON. A method that waits, such as
 `advance`, is cancelled when its client disconnects.
+The request that ends a fault without a hit is carried out, and gets status 409.
 Rules and snapshots get an id: GET and DELETE /rules/1, POST /rules/1/wait, POST /restore {"snapshot": "2"}.
 
 Advancing the clock and failing a node are operations of the control API (cluster/control.py), to which this server passes
@@ -38,11 +39,13 @@ from apiserver.errors import StatusError
 from apiserver.nodes.simulated import Fleet, NodeHandle, PodRule
 from apiserver.protocols.capability_url import HOST, CapabilityUrl
 from apiserver.protocols.method_calls import ApiMethod, call_method
-from apiserver.server.fault_injection import FaultRule, LoggedRequest
+from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.sync import LocalCluster
 from apiserver.testing.webhooks import WebhookEndpoint
 from kvcluster.configuration.arguments import list_arguments
+from kvcluster.errors import UnusedFaultError
+from kvcluster.faults.rules import FaultRule
 from kvcluster.process.listening import BACKLOG
 
 SHUTDOWN_S = 0.2
@@ -54,7 +57,13 @@ Each holds a copy of the store, and a suite cannot free them, so one for each te
 """
 READ_ONLY = (["filter"], ["count"])
 """The read-only methods, which GET may call."""
-STATUSES: dict[type[Exception], int] = {LookupError: 404, ValueError: 400, TimeoutError: 504, RuntimeError: 409}
+STATUSES: dict[type[Exception], int] = {
+    LookupError: 404,
+    ValueError: 400,
+    TimeoutError: 504,
+    RuntimeError: 409,
+    UnusedFaultError: 409,
+}
 
 log = logging.getLogger(__name__)
 
@@ -74,7 +83,7 @@ class ApiHandler:
     def __init__(self, cluster: AsyncLocalCluster) -> None:
         self._cluster = cluster
         self._ids = map(str, itertools.count(1))
-        self._rules: dict[str, FaultRule | PodRule] = {}
+        self._rules: dict[str, FaultRule[Any] | PodRule] = {}
         self._snapshots: dict[str, ClusterSnapshot] = {}
         self.address = CapabilityUrl("that `apiserver up --json` prints as test_url")
         self._methods = {
@@ -122,7 +131,11 @@ class ApiHandler:
 
     async def _restore(self, restoring: Awaitable[None]) -> None:
         """Completes a restore even if the client disconnects, because a half-restored cluster has no scheduler."""
-        await restoring
+        try:
+            await restoring
+        except UnusedFaultError:  # it is raised after the restore
+            self._rules.clear()
+            raise
         self._rules.clear()  # a restore cancels all rules
 
     def _find_method(self, path: Sequence[str], arguments: dict[str, Any]) -> ApiMethod:
@@ -153,7 +166,7 @@ class ApiHandler:
             raise LookupError(f"there is no method {name!r}; there are: {', '.join(methods)}")
         return methods[name]
 
-    def _rule(self, id: str) -> FaultRule | PodRule:
+    def _rule(self, id: str) -> FaultRule[Any] | PodRule:
         if id not in self._rules:
             raise LookupError(f"there is no rule {id!r}; `reset` and `restore` remove all rules")
         return self._rules[id]
@@ -190,7 +203,7 @@ class ApiHandler:
         return result if result is None or isinstance(result, dict | str | int | float) else str(result)
 
 
-def _describe_rule(id: str, rule: FaultRule | PodRule) -> dict[str, Any]:
+def _describe_rule(id: str, rule: FaultRule[Any] | PodRule) -> dict[str, Any]:
     description: dict[str, Any] = {"id": id, "is_over": rule.is_over}
     return {**description, "hits": rule.hits} if isinstance(rule, FaultRule) else description
 

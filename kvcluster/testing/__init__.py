@@ -3,4 +3,5 @@
 fixture  the arguments of a test, and its cluster
 cache    keeps clusters running between tests
 reports  adds the state of its clusters to the report of a failed test
+unused_faults  fails a test whose fault has had no effect
 """

@@ -83,7 +83,6 @@ data = peer.take_output()
     "apiserver.server.fault_injection.activity": CLUSTER + "injector = cluster.fault_injector",
     "apiserver.server.fault_injection.faults": CLUSTER,
     "apiserver.server.fault_injection.request_log": CLUSTER + SITE + APPLY_OVER_HTTP,
-    "apiserver.server.fault_injection.rules": CLUSTER,
     "kvcluster": ETCD,
     "kvcluster.client": ETCD,
     "kvcluster.client.concurrency": STORE_CLIENT,
@@ -103,6 +102,11 @@ from kvcluster.process.loop_thread import SyncFacade
     "kvcluster.configuration.settings": "from apiserver.config import AuditConfig",
     "kvcluster.bench": ETCD + "import asyncio",
     "kvcluster.bench.workers": ETCD,
+    "kvcluster.faults.handles": """
+import apiserver
+kube = stack.enter_context(apiserver.LocalCluster(nodes=0))
+""",
+    "kvcluster.faults.rules": CLUSTER,
     "kvcluster.mvcc.chunks": "chunks = [bytes(60), bytes(40)]",
     "kvcluster.process.loop_thread": "from kvcluster import AsyncCluster\ncluster = AsyncCluster(members=1)",
     "kvcluster.timing.virtual_clock": "def evict(): ...",

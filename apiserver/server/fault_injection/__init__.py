@@ -10,14 +10,15 @@ activity     reports whether a client is idle, and releases its Leases
 faults       fails, delays, hangs, cuts or fences requests
 watches      drops or expires watches, or delays their events
 matching     selects requests by verb, resource, name and client
-rules        how often and for how long a fault applies
 rejections   the errors that Kubernetes sends for each status code
 streams      response bodies that are cut or delayed
 contents     decodes the objects in request and response bodies
+
+The rules, and the storage of the log, are those of the store: kvcluster/faults/.
 """
 
 from apiserver.server.fault_injection.activity import ClientActivity
 from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.interceptor import ApiFaultInjector
+from apiserver.server.fault_injection.matching import FaultMatch
 from apiserver.server.fault_injection.request_log import LoggedRequest, RequestLog
-from apiserver.server.fault_injection.rules import FaultMatch, FaultRule

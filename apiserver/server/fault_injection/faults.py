@@ -1,30 +1,35 @@
 """Fault injection for API requests: errors, latency, hangs and broken connections.
 
     faults.fail(verb="create", resource="jobs", status=500, times=2)
-    with faults.delay(5, user_agent="my-operator"):
+    with faults.delay(5, user_agent="my-operator", optional=True):
         ...
 
-Each fault selects requests by verb, resource, name or client (matching.py); rules.py describes how long a rule lasts.
-If several rules match a request, the oldest runs first. It either delays the request and passes it on to the next rule,
-or responds itself.
+Each fault selects requests by verb, resource, name or client (matching.py). kvcluster/faults/rules.py describes how
+long a rule lasts, and the check that it had an effect. If several rules match a request, the oldest runs first.
+It either delays the request and passes it on to the next rule, or responds itself.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from functools import partial
-from random import Random
 from typing import Unpack
 
-from apiserver.errors import StatusError
+from apiserver.errors import StatusError, service_unavailable
 from apiserver.server.fault_injection.contents import read_body
+from apiserver.server.fault_injection.matching import FaultMatch, RequestMatcher
 from apiserver.server.fault_injection.rejections import build_rejection
-from apiserver.server.fault_injection.rules import FaultAction, FaultMatch, FaultRule, RequestRule
 from apiserver.server.fault_injection.streams import CutBody, lost_response
 from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.registry import Registry
+from kvcluster.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
 from kvcluster.timing.timers import TimerClock
+
+FaultAction = Callable[["ApiRule", Request, Serve], Awaitable[Response]]
+ApiRule = RequestRule[RequestMatcher, FaultAction]
+NO_EVENT = "held back no event"
 
 
 class ApiFaults:
@@ -33,22 +38,22 @@ class ApiFaults:
     Args:
         registry: The server's registry.
         clock: The clock that times delays.
-        seed: The random seed for faults with a `probability`.
+        rules: The container of the rules.
     """
 
-    def __init__(self, registry: Registry, clock: TimerClock, seed: int = 0) -> None:
+    def __init__(self, registry: Registry, clock: TimerClock, rules: FaultRules) -> None:
         self._registry = registry
         self._clock = clock
-        self._random = Random(seed)
-        self._rules: tuple[RequestRule, ...] = ()
-        self._fences: dict[FaultRule, asyncio.Event] = {}  # with an event that is set when the rule ends
-        self._fenced: dict[str, FaultRule] = {}  # by user
-        self.watches = WatchFaults(registry, clock)
+        self.rules = rules
+        self._request_rules: tuple[ApiRule, ...] = ()
+        self._fences: dict[FaultRule[RequestMatcher], asyncio.Event] = {}  # each event is set when its rule ends
+        self._fenced: dict[str, FaultRule[RequestMatcher]] = {}  # by user
+        self.watches = WatchFaults(registry, clock, rules)
 
     @property
     def are_active(self) -> bool:
         """Whether any fault rule for requests is active. Watch faults do not count."""
-        return bool(self._rules)
+        return bool(self._request_rules)
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
         if self._fenced and (fence := self._fenced.get(request.user.name)) is not None:
@@ -56,29 +61,39 @@ class ApiFaults:
             return lost_response(Response(0, {}), self._fences[fence])
         if request.info.verb == "list":
             serve = partial(self.watches.serve_list, serve=serve)
-        response = await (self._dispatch(request, serve, self._rules) if self._rules else serve(request))
+        response = await (
+            self._dispatch(request, serve, self._request_rules) if self._request_rules else serve(request)
+        )
         is_watch = request.info.verb == "watch" and not response.is_lost
         return self.watches.wrap_response(request, response) if is_watch else response
 
-    async def _dispatch(self, request: Request, serve: Serve, rules: tuple[RequestRule, ...]) -> Response:
+    async def _dispatch(self, request: Request, serve: Serve, rules: tuple[ApiRule, ...]) -> Response:
         """Passes the request to the first rule that applies; the rule may pass it on to the rules after it."""
         try:
             for index, rule in enumerate(rules, 1):
-                if await rule.try_match(request):
-                    return await rule.respond(request, partial(self._dispatch, serve=serve, rules=rules[index:]))
+                if rule.matcher.needs_object_name and request.info.verb == "create":
+                    await read_body(request)
+                if rule.is_open and rule.matcher.covers_request(request) and rule.take():
+                    request.faults.append(rule.title)
+                    with rule.applying():
+                        return await rule.action(
+                            rule, request, partial(self._dispatch, serve=serve, rules=rules[index:])
+                        )
         except StatusError as error:  # the body cannot be read
             return error_response(error, request.headers.get("accept", ""))
         return await serve(request)
 
-    def _add(self, title: str, action: FaultAction, requests: FaultMatch) -> FaultRule:
-        rule = RequestRule(title, action, self._remove_rule, self._random, self._registry.catalog, **requests)
-        self._rules = (*self._rules, rule)
+    def _add(self, title: str, action: FaultAction, requests: FaultMatch) -> FaultRule[RequestMatcher]:
+        frequency, match = split_frequency(requests)
+        matcher = RequestMatcher(self._registry.catalog, **match)
+        rule = RequestRule(self.rules, title, matcher, self._remove_rule, action, **frequency)
+        self._request_rules = (*self._request_rules, rule)
         return rule
 
-    def _remove_rule(self, rule: FaultRule) -> None:
-        self._rules = tuple(other for other in self._rules if other is not rule)
+    def _remove_rule(self, rule: FaultRule[RequestMatcher]) -> None:
+        self._request_rules = tuple(other for other in self._request_rules if other is not rule)
 
-    def _add_trigger(self, title: str, action: FaultAction, requests: FaultMatch) -> FaultRule:
+    def _add_trigger(self, title: str, action: FaultAction, requests: FaultMatch) -> FaultRule[RequestMatcher]:
         """Adds a rule for the one request that starts a longer fault: the first that matches, or the `nth`."""
         if "times" in requests:
             raise ValueError(f"{title} is triggered by a single request: omit times")
@@ -94,7 +109,7 @@ class ApiFaults:
         message: str = "",
         retry_after: int | None = None,
         **requests: Unpack[FaultMatch],
-    ) -> FaultRule:
+    ) -> FaultRule[RequestMatcher]:
         """Makes matching requests fail with an error response, without serving them.
 
         Use it to test retries, backoff and the handling of conflicts.
@@ -114,13 +129,13 @@ class ApiFaults:
         """
         make_error = build_rejection(status, reason, message, retry_after)
 
-        async def action(rule: RequestRule, request: Request, serve: Serve) -> Response:
+        async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
             await read_body(request)
             return error_response(make_error(request, self._registry.catalog), request.headers.get("accept", ""))
 
         return self._add(f"fail {status}", action, requests)
 
-    def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> FaultRule:
+    def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Delays matching requests before they are served, at most until the rule ends.
 
         Use it to test a client against a slow server.
@@ -135,15 +150,15 @@ class ApiFaults:
         Raises:
             ValueError: An argument is invalid.
         """
-        _check_delay(seconds)
+        check_delay(seconds)
 
-        async def action(rule: RequestRule, request: Request, serve: Serve) -> Response:
+        async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
             await rule.hold(self._clock, seconds)
             return await serve(request)
 
         return self._add(f"delay {seconds:g}", action, requests)
 
-    def hang(self, **requests: Unpack[FaultMatch]) -> FaultRule:
+    def hang(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Blocks matching requests until the rule ends, and then serves them.
 
         Use it to test client timeouts, or to force a race. After a minute of real time, the server responds with 504.
@@ -158,13 +173,13 @@ class ApiFaults:
             ValueError: An argument is invalid.
         """
 
-        async def action(rule: RequestRule, request: Request, serve: Serve) -> Response:
+        async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
             await rule.hold(self._clock)
             return await serve(request)
 
         return self._add("hang", action, requests)
 
-    def cut(self, **requests: Unpack[FaultMatch]) -> FaultRule:
+    def cut(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Serves matching requests, but breaks the connection in the middle of the response.
 
         Use it to test that retries are idempotent: the write takes effect, but the client does not learn that.
@@ -179,13 +194,13 @@ class ApiFaults:
             ValueError: An argument is invalid.
         """
 
-        async def action(rule: RequestRule, request: Request, serve: Serve) -> Response:
+        async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
             response = await serve(request)
             return response._replace(body=b"", rest=b"", stream=CutBody(response))
 
         return self._add("cut", action, requests)
 
-    def lose_response(self, **requests: Unpack[FaultMatch]) -> FaultRule:
+    def lose_response(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Serves matching requests, but breaks the connection before any byte of the response is sent.
 
         Use it to test that retries are idempotent. Unlike with `cut`, the client does not even see the status code.
@@ -200,12 +215,12 @@ class ApiFaults:
             ValueError: An argument is invalid.
         """
 
-        async def action(rule: RequestRule, request: Request, serve: Serve) -> Response:
+        async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
             return lost_response(await serve(request))
 
         return self._add("lose_response", action, requests)
 
-    def fence(self, **requests: Unpack[FaultMatch]) -> FaultRule:
+    def fence(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Serves one request without responding, and then blocks all further requests from its user.
 
         Use it to test a crash at an exact point: wait for the rule, and then kill the client. To the cluster, the client
@@ -227,26 +242,27 @@ class ApiFaults:
             raise ValueError("fence needs user=: the name with which the client authenticates")
         ended = asyncio.Event()
 
-        async def action(trigger: RequestRule, request: Request, serve: Serve) -> Response:
+        async def action(trigger: ApiRule, request: Request, serve: Serve) -> Response:
             self._fenced[request.user.name] = fence
+            fence.waive()  # the user is fenced from now on, even if this request is never completed
             try:
                 return lost_response(await serve(request), ended)
             finally:
                 fence.hit()
 
         trigger = self._add_trigger("fence", action, requests)
-        fence = FaultRule("fence", trigger.matcher, self._remove_fence)
-        fence.trigger = trigger
+        fence = FaultRule(self.rules, "fence", trigger.matcher, self._remove_fence)
+        fence.start_with(trigger)
         self._fences[fence] = ended
         return fence
 
-    def _remove_fence(self, fence: FaultRule) -> None:
+    def _remove_fence(self, fence: FaultRule[RequestMatcher]) -> None:
         self._fenced = {user: other for user, other in self._fenced.items() if other is not fence}
         self._fences.pop(fence).set()
 
     # ---- watch faults ----
 
-    def drop_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule:
+    def drop_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Breaks the connections of the matching watches that are open now.
 
         Use it to test that a client reconnects and resumes its watch.
@@ -258,11 +274,12 @@ class ApiFaults:
             The rule, which has already ended. Its `hits` is the number of dropped watches.
 
         Raises:
+            UnusedFaultError: No such watch is open, and the fault is not optional. `requests.wait` waits for one.
             ValueError: An argument is invalid.
         """
         return self.watches.drop(**watches)
 
-    async def expire_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule:
+    async def expire_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Expires every resourceVersion up to now for matching watches, as a compaction does.
 
         Use it to test that a client relists. Open watches fail with 410, and so do new watches that start at an expired
@@ -279,7 +296,7 @@ class ApiFaults:
         """
         return await self.watches.expire(**watches)
 
-    def delay_watches(self, seconds: float, **watches: Unpack[WatchMatch]) -> FaultRule:
+    def delay_watches(self, seconds: float, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Delays each event of matching watches.
 
         Use it to test a controller whose informer cache lags. Events that are still delayed when the rule ends are sent
@@ -295,10 +312,12 @@ class ApiFaults:
         Raises:
             ValueError: An argument is invalid.
         """
-        _check_delay(seconds)
-        return self.watches.hold(self.watches.add(f"delay_watches {seconds:g}", watches), seconds)
+        check_delay(seconds)
+        return self.watches.hold(self.watches.add(f"delay_watches {seconds:g}", NO_EVENT, watches), seconds)
 
-    def hold_events(self, *, after: FaultMatch | None = None, **watches: Unpack[WatchMatch]) -> FaultRule:
+    def hold_events(
+        self, *, after: FaultMatch | None = None, **watches: Unpack[WatchMatch]
+    ) -> FaultRule[RequestMatcher]:
         """Holds back the events of matching watches until the rule ends, and then sends them all, in order.
 
         Use it to test a controller with a stale informer cache.
@@ -314,18 +333,23 @@ class ApiFaults:
         Raises:
             ValueError: An argument is invalid.
         """
-        held = self.watches.add("hold_events", watches)
+        held = self.watches.add("hold_events", NO_EVENT, watches)
         if after is None:
             return self.watches.hold(held)
 
-        async def action(trigger: RequestRule, request: Request, serve: Serve) -> Response:
+        async def action(trigger: ApiRule, request: Request, serve: Serve) -> Response:
             self.watches.hold(held)
             return await serve(request)
 
-        held.trigger = self._add_trigger("hold_events", action, after)
+        try:
+            held.start_with(self._add_trigger("hold_events", action, after))
+        except (TypeError, ValueError):
+            held.waive()
+            held.stop()
+            raise
         return held
 
-    def lag(self, resource_version: int | str, **watches: Unpack[WatchMatch]) -> FaultRule:
+    def lag(self, resource_version: int | str, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Serves stale state to clients, like an API server whose watch cache lags behind.
 
         Use it to test a controller that restarts and first sees objects that it has already changed or deleted. As in
@@ -349,18 +373,14 @@ class ApiFaults:
         return self.watches.lag(int(resource_version), **watches)
 
     def clear(self) -> None:
-        """Ends all fault rules. Delayed and hanging requests are then served."""
-        for rule in (*self._rules, *self._fences):
-            rule.end()
-        self.watches.clear()
+        """Ends all fault rules. Delayed and hanging requests are then served.
+
+        Raises:
+            UnusedFaultError: A fault has had no effect, and is not optional.
+        """
+        self.rules.stop_all()
+        self.rules.check()
 
     def close(self) -> None:
-        """Ends all rules and fails the waiting requests, because the server stops."""
-        for rule in self._rules:
-            rule.reject()
-        self.clear()
-
-
-def _check_delay(seconds: float) -> None:
-    if seconds <= 0:
-        raise ValueError(f"seconds {seconds!r}: the delay must be positive")
+        """Ends all rules without a check, because the server stops. The waiting requests get status 503."""
+        self.rules.reject_all(partial(service_unavailable, "the server is shutting down"))

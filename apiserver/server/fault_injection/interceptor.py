@@ -11,6 +11,7 @@ from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.request_log import RequestLog
 from apiserver.server.http import Interceptor, Request, Response, Serve, authenticate_early
 from apiserver.server.registry import Registry
+from kvcluster.faults.rules import FaultRules
 from kvcluster.timing.timers import TimerClock
 
 
@@ -47,7 +48,7 @@ class ApiFaultInjector:
         on_delete: Callable[[], object] = lambda: None,
     ) -> None:
         self.requests = RequestLog(server.registry, clock)
-        self.faults = ApiFaults(server.registry, clock, seed)
+        self.faults = ApiFaults(server.registry, clock, FaultRules(self.requests.buffer, seed))
         self._server = server
         self._on_delete = on_delete
         self._tracked: dict[str, ClientActivity] = {}  # by user
@@ -70,5 +71,5 @@ class ApiFaultInjector:
 
     def detach(self) -> None:
         """Ends all faults and stops intercepting requests. The request log can still be read."""
-        self.faults.clear()
+        self.faults.rules.stop_all()
         self._server.interceptor = None

@@ -15,14 +15,15 @@ The cluster's own scheduler, controllers and nodes are covered only if `user_age
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from difflib import get_close_matches
-from typing import Literal, TypedDict, get_args
+from typing import Literal, Protocol, TypedDict, get_args
 
 from apiserver.objects.kinds import Catalog
 from apiserver.server.fault_injection.contents import sent_name
 from apiserver.server.http import Request, RequestInfo
+from kvcluster.faults.request_log import compile_pattern, describe_difference
+from kvcluster.faults.rules import FaultFrequency
 
 Verb = Literal["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"]
 VERBS = get_args(Verb)
@@ -52,6 +53,25 @@ class Match(TypedDict, total=False):
     """The name of the authenticated user, such as "system:serviceaccount:shop:operator"."""
 
 
+class FaultMatch(Match, FaultFrequency, total=False):
+    """Keyword arguments that select the requests into which a fault is injected, and how often.
+
+    By default all requests match, except those of the cluster's own components. `*` is a wildcard in every string
+    field.
+    """
+
+
+class Logged(Protocol):
+    """What a matcher reads of an entry of the request log."""
+
+    info: RequestInfo
+    user: str
+    user_agent: str
+
+    @property
+    def name(self) -> str: ...
+
+
 def is_builtin_component(user_agent: str) -> bool:
     """Returns whether a request comes from the cluster's own scheduler, controllers or nodes."""
     return OWN_VERSION in f"{user_agent}/"
@@ -61,7 +81,8 @@ class RequestMatcher:
     """A compiled `Match`. Raises ValueError for an unknown verb, and for a resource that is not served."""
 
     __slots__ = (
-        "description", "needs_object_name", "_agent", "_name", "_namespace", "_resource", "_subresource", "_user", "_verb",
+        "description", "needs_object_name", "_agent", "_fields", "_name", "_namespace", "_resource", "_subresource",
+        "_user", "_verb",
     )  # fmt: skip
 
     def __init__(
@@ -83,62 +104,67 @@ class RequestMatcher:
             raise ValueError(f"unknown verb {verb!r}; expected one of {', '.join(VERBS)}")
         if plural and "*" not in plural:
             plural = _find_plural(plural, catalog)
-        fields = {
+        fields = self._fields = {
             "verb": verb, "resource": resource, "subresource": subresource, "namespace": namespace, "name": name,
             "user_agent": user_agent, "user": user,
         }  # fmt: skip
         self.description = ", ".join(f"{field}={value!r}" for field, value in fields.items() if value) or "any request"
         self.needs_object_name = bool(name)
         """Whether the matcher needs the name of the object."""
-        self._verb = _compile(verb)
-        self._resource = _compile(plural)
-        self._subresource = _compile(suffix or subresource)
-        self._namespace = _compile(namespace)
-        self._name = _compile(name)
-        self._agent = _compile(user_agent)
-        self._user = _compile(user)
+        self._verb = compile_pattern(verb)
+        self._resource = compile_pattern(plural)
+        self._subresource = compile_pattern(suffix or subresource)
+        self._namespace = compile_pattern(namespace)
+        self._name = compile_pattern(name)
+        self._agent = compile_pattern(user_agent)
+        self._user = compile_pattern(user)
 
-    def covers(self, info: RequestInfo, user: str, user_agent: str, read_name: Callable[[], str]) -> bool:
-        """Returns whether a request matches.
-
-        `read_name` returns the object's name. It is called lazily, since it may decode a body.
-        """
+    def _find_mismatches(
+        self, info: RequestInfo, user: str, user_agent: str, read_name: Callable[[], str]
+    ) -> Iterator[tuple[str, str]]:
+        """Yields each field that does not match, with the request's value. `read_name` may decode a body, so it is last."""
         if self._agent is None:
             if self._user is None and is_builtin_component(user_agent):
-                return False
+                yield "user_agent", user_agent
         elif not self._agent(user_agent) and not self._agent(user_agent.partition("/")[0]):
-            return False
+            yield "user_agent", user_agent
         if self._user is not None and not self._user(user):
-            return False
+            yield "user", user
         if self._verb is not None and not (info.version and self._verb(info.verb)):
-            return False
+            yield "verb", info.verb if info.version else "a request for no resource"
         if self._resource is not None and not (
-            self._resource(info.resource) or self._resource(f"{info.resource}.{info.group}")
+            (self._resource(info.resource) or self._resource(f"{info.resource}.{info.group}"))
+            and (self._subresource is not None or not info.subresource)
         ):
-            return False
-        if self._subresource is not None:
-            if not self._subresource(info.subresource):
-                return False
-        elif self._resource is not None and info.subresource:
-            return False
+            yield "resource", f"{info.resource}/{info.subresource}".rstrip("/")
+        if self._subresource is not None and not self._subresource(info.subresource):
+            yield "subresource", info.subresource
         if self._namespace is not None and not self._namespace(info.namespace):
-            return False
-        return self._name is None or self._name(read_name())
+            yield "namespace", info.namespace
+        if self._name is not None and not self._name(name := read_name()):
+            yield "name", name
 
     def covers_request(self, request: Request) -> bool:
         """Returns whether a request matches. If `needs_object_name` is true, the body of a create must have been read."""
         agent = request.headers.get("user-agent", "")
-        return self.covers(request.info, request.user.name, agent, lambda: sent_name(request))
+        return not any(self._find_mismatches(request.info, request.user.name, agent, lambda: sent_name(request)))
 
+    def covers_entry(self, entry: Logged) -> bool:
+        return not any(self._find_mismatches(entry.info, entry.user, entry.user_agent, lambda: entry.name))
 
-def _compile(pattern: str) -> Callable[[str], bool] | None:
-    """Compiles a wildcard pattern. Returns None for the empty pattern, which matches everything."""
-    if not pattern:
-        return None
-    if "*" not in pattern:
-        return pattern.__eq__
-    expression = re.compile(".*".join(re.escape(literal) for literal in pattern.split("*")), re.DOTALL)
-    return lambda value: expression.fullmatch(value) is not None
+    def find_differences(self, entry: Logged) -> list[str]:
+        mismatches = self._find_mismatches(entry.info, entry.user, entry.user_agent, lambda: entry.name)
+        return [self._describe_mismatch(field, sent) for field, sent in mismatches]
+
+    def _describe_mismatch(self, field: str, sent: str) -> str:
+        asked = self._fields[field]
+        if field == "user_agent" and not asked:
+            client = sent.partition("/")[0]
+            return f"faults spare the cluster's own components and commands, unless you pass user_agent={client!r}"
+        if field == "verb":
+            return describe_difference(asked, sent)
+        asked = asked or self._fields["resource"].partition("/")[2]  # a subresource can be part of `resource`
+        return describe_difference(f"the {field} {asked}", sent or "none")
 
 
 def _find_plural(name: str, catalog: Catalog) -> str:

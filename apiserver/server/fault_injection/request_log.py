@@ -12,9 +12,7 @@ clients.
 
 from __future__ import annotations
 
-import asyncio
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Unpack
 
 from apiserver.features import FeatureSet, using_features
@@ -23,19 +21,8 @@ from apiserver.server.fault_injection.contents import find_metadata, object_name
 from apiserver.server.fault_injection.matching import Match, RequestMatcher, is_builtin_component
 from apiserver.server.http import Request, Response, Serve, decode_content
 from apiserver.server.registry import Registry
+from kvcluster.faults.request_log import BODY_DROPPED, MAX_REQUESTS, RequestBuffer, in_order
 from kvcluster.timing.clock import Clock
-
-MAX_REQUESTS = 10_000
-"""The number of requests to keep before the oldest is dropped.
-
-Built-in components have a separate log of this size. It is meant to hold all requests of one test, while a query, which
-reads the whole log, stays fast.
-"""
-MAX_CONTENT_BYTES = 32 * 1024 * 1024
-"""The total size of the bodies that are kept.
-
-Beyond it the oldest bodies are dropped. It allows 3 KiB for each of MAX_REQUESTS.
-"""
 
 
 class LoggedRequest:
@@ -125,16 +112,11 @@ class LoggedRequest:
         """The product in the user agent, without version and platform; the username if there is no user agent."""
         return self.user_agent.partition("/")[0] or self.user
 
-    def matches(self, matcher: RequestMatcher) -> bool:
-        """Tests this request against a matcher.
-
-        Args:
-            matcher: The compiled selection.
-
-        Returns:
-            Whether the matcher selects this request.
-        """
-        return matcher.covers(self.info, self.user, self.user_agent, lambda: self.name)
+    @property
+    def summary(self) -> str:
+        """The request in a few words, such as "patch deployments shop/web by my-operator"."""
+        name = f"{self.namespace}/{self.name}".strip("/")
+        return " ".join(filter(None, (self.verb, self.resource_path or self.path, name, "by", self.client)))
 
     @property
     def written(self) -> dict[str, Any]:
@@ -150,9 +132,7 @@ class LoggedRequest:
             LookupError: The body was dropped to save memory.
         """
         if self._body is None:
-            raise LookupError(
-                f"the request log has dropped this body: it keeps {MAX_CONTENT_BYTES >> 20} MiB of bodies"
-            )
+            raise LookupError(BODY_DROPPED)
         return self._body
 
     def json(self) -> Any:
@@ -210,26 +190,23 @@ class RequestLog:
 
     Attributes:
         on_request: A function that is called with each new entry, or None.
+        buffer: The entries.
     """
 
     def __init__(self, registry: Registry, clock: Clock, size: int = MAX_REQUESTS) -> None:
         self.on_request: Callable[[LoggedRequest], object] | None = None
         self._registry = registry
         self._clock = clock
-        self._number = 0
         self._in_flight: dict[int, tuple[float, Request]] = {}  # by number, with the arrival time
-        self._requests: deque[LoggedRequest] = deque(maxlen=size)
-        self._own: deque[LoggedRequest] = deque(maxlen=size)
-        self._with_bodies: deque[LoggedRequest] = deque()
-        self._kept_bytes = 0
-        self._has_grown = asyncio.Event()
+        columns = ("TIME", "CLIENT", "VERB", "RESOURCE", "NAME", "STATUS", "FAULT")
+        self.buffer = RequestBuffer(columns, size, self._find_in_flight)
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
         clock = self._clock
-        number = self._number
+        number = self.buffer.next_number
         time_s = clock.now_s()
         started_s = clock.monotonic_s()
-        self._number += 1
+        self.buffer.next_number += 1
         self._in_flight[number] = time_s, request
         response = None
         try:
@@ -241,28 +218,24 @@ class RequestLog:
             self._add(LoggedRequest(number, time_s, duration_s, request, response, self._registry.features))
 
     def _add(self, logged: LoggedRequest) -> None:
-        (self._own if is_builtin_component(logged.user_agent) else self._requests).append(logged)
-        size = logged.kept_bytes
-        if size:
-            self._with_bodies.append(logged)
-            self._kept_bytes += size
-            while self._kept_bytes > MAX_CONTENT_BYTES:
-                oldest = self._with_bodies.popleft()
-                self._kept_bytes -= oldest.kept_bytes
-                oldest.drop_bodies()
+        self.buffer.add(logged, is_builtin_component(logged.user_agent))
         if self.on_request is not None:
             self.on_request(logged)
-        self._has_grown.set()  # wakes the current waiters
-        self._has_grown.clear()
+
+    def _find_in_flight(self) -> list[LoggedRequest]:
+        return [
+            LoggedRequest(number, time_s, 0.0, request, None, self._registry.features)
+            for number, (time_s, request) in self._in_flight.items()
+        ]
 
     # ---- queries ----
 
     def __iter__(self) -> Iterator[LoggedRequest]:
         """Iterates over the requests, oldest first, without those of the cluster's own components."""
-        return iter(_in_order(self._requests))
+        return iter(in_order(self.buffer.of_clients))
 
     def __len__(self) -> int:
-        return len(self._requests)
+        return len(self.buffer.of_clients)
 
     def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
         """Finds logged requests.
@@ -276,10 +249,7 @@ class RequestLog:
         Raises:
             ValueError: The verb or the resource is unknown.
         """
-        return self._find(RequestMatcher(self._registry.catalog, **match))
-
-    def _find(self, matcher: RequestMatcher) -> list[LoggedRequest]:
-        return [logged for logged in _in_order((*self._requests, *self._own)) if logged.matches(matcher)]
+        return self.buffer.find(RequestMatcher(self._registry.catalog, **match))
 
     def count(self, **match: Unpack[Match]) -> int:
         """Counts logged requests.
@@ -311,17 +281,7 @@ class RequestLog:
         Raises:
             ValueError: The verb or the resource is unknown.
         """
-        matcher = RequestMatcher(self._registry.catalog, **match)
-        in_flight = [
-            LoggedRequest(number, time_s, 0.0, request, None, self._registry.features)
-            for number, (time_s, request) in self._in_flight.items()
-        ]
-        latest = _in_order([*self._find(matcher), *(logged for logged in in_flight if logged.matches(matcher))])[
-            -count:
-        ]
-        rows = [("TIME", "CLIENT", "VERB", "RESOURCE", "NAME", "STATUS", "FAULT"), *(logged.cells for logged in latest)]
-        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-        return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
+        return self.buffer.tail(count, RequestMatcher(self._registry.catalog, **match))
 
     async def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
         """Waits until enough requests match. Requests from before the call count too.
@@ -339,25 +299,8 @@ class RequestLog:
             ValueError: The verb or the resource is unknown.
         """
         matcher = RequestMatcher(self._registry.catalog, **match)
-        try:
-            async with asyncio.timeout(timeout_s):
-                while len(matching := self._find(matcher)) < count:
-                    await self._has_grown.wait()
-        except TimeoutError:
-            raise TimeoutError(
-                f"{len(matching)} of {count} requests arrived within {timeout_s:g} s ({matcher.description}). "
-                f"The latest requests of all clients:\n{self.tail(5)}"
-            ) from None
-        return matching
+        return await self.buffer.wait(count, timeout_s, matcher, lambda: self.tail(5))
 
     def clear(self) -> None:
         """Removes all requests from the log."""
-        self._requests.clear()
-        self._own.clear()
-        self._with_bodies.clear()
-        self._kept_bytes = 0
-
-
-def _in_order(requests: Iterable[LoggedRequest]) -> list[LoggedRequest]:
-    """Sorts requests by arrival. The log stores them in the order in which their responses began."""
-    return sorted(requests, key=lambda logged: logged.number)
+        self.buffer.clear()

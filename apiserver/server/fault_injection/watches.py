@@ -8,19 +8,21 @@ wins.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TypedDict, Unpack
+from typing import Any, Unpack
 
 from apiserver.errors import expired
 from apiserver.features import using_features
 from apiserver.server.fault_injection.matching import RequestMatcher
-from apiserver.server.fault_injection.rules import FaultRule
 from apiserver.server.fault_injection.streams import DelayingSink, WatchBody
 from apiserver.server.http import EXACT, Request, Response, Serve, StreamSink
 from apiserver.server.registry import Registry
+from kvcluster.faults.rules import FaultOptions, FaultRule, FaultRules
 from kvcluster.timing.timers import TimerClock
 
+WatchRule = FaultRule[RequestMatcher]
 
-class WatchMatch(TypedDict, total=False):
+
+class WatchMatch(FaultOptions, total=False):
     """Keyword arguments that select watches.
 
     By default all watches match, except those of the cluster's own components. `*` is a wildcard in every field.
@@ -39,14 +41,14 @@ class WatchMatch(TypedDict, total=False):
 
 
 class WatchFaults:
-    def __init__(self, registry: Registry, clock: TimerClock) -> None:
+    def __init__(self, registry: Registry, clock: TimerClock, rules: FaultRules) -> None:
         self._registry = registry
         self._clock = clock
         self._running: dict[WatchBody, None] = {}
-        self._holding: dict[FaultRule, float | None] = {}  # with the delay in seconds
-        self._expired: dict[FaultRule, int] = {}  # with the oldest resourceVersion that is still valid
-        self._lagging: dict[FaultRule, tuple[RequestMatcher, int]] = {}  # with its lists, and their resourceVersion
-        self._rules: dict[FaultRule, None] = {}
+        self._holding: dict[WatchRule, float | None] = {}  # with the delay in seconds
+        self._expired: dict[WatchRule, int] = {}  # with the oldest resourceVersion that is still valid
+        self._lagging: dict[WatchRule, tuple[RequestMatcher, int]] = {}  # with its watches, and the resourceVersion
+        self._rules = rules
 
     def __iter__(self) -> Iterator[WatchBody]:
         """Iterates over the open watches."""
@@ -71,34 +73,33 @@ class WatchFaults:
     def _untrack(self, watch: WatchBody) -> None:
         self._running.pop(watch, None)
 
-    def add(self, title: str, match: WatchMatch) -> FaultRule:
-        """Returns a new rule, which has no effect yet."""
-        rule = FaultRule(title, RequestMatcher(self._registry.catalog, verb="watch", **match), self._remove)
-        self._rules[rule] = None
-        return rule
+    def add(self, title: str, miss: str, match: WatchMatch, verb: str = "watch") -> WatchRule:
+        """Returns a new rule, which has no effect yet. `miss` says what it means that the rule has no hit."""
+        matcher = self._build_matcher(verb, match)
+        return FaultRule(self._rules, title, matcher, self._remove, optional=match.get("optional", False), miss=miss)
 
-    def _remove(self, rule: FaultRule) -> None:
+    def _build_matcher(self, verb: str, match: WatchMatch) -> RequestMatcher:
+        fields: dict[str, Any] = {name: value for name, value in match.items() if name != "optional"}
+        return RequestMatcher(self._registry.catalog, verb=verb, **fields)
+
+    def _remove(self, rule: WatchRule) -> None:
         held = [watch for watch in self._running if self._find_hold(watch) is rule]
-        for rules in (self._rules, self._holding, self._expired, self._lagging):
+        for rules in (self._holding, self._expired, self._lagging):
             rules.pop(rule, None)
         for watch in held:
             self._hold(watch)
 
-    def clear(self) -> None:
-        for rule in list(self._rules):
-            rule.end()
-
     # ---- terminating watches ----
 
-    def drop(self, **match: Unpack[WatchMatch]) -> FaultRule:
-        rule = self.add("drop_watches", match)
+    def drop(self, **match: Unpack[WatchMatch]) -> WatchRule:
+        rule = self.add("drop_watches", "matched no open watch", match)
         for watch in self._matching(rule):
             watch.cut()
         rule.end()
         return rule
 
-    async def expire(self, **match: Unpack[WatchMatch]) -> FaultRule:
-        rule = self.add("expire_watches", match)
+    async def expire(self, **match: Unpack[WatchMatch]) -> WatchRule:
+        rule = self.add("expire_watches", "matched no watch that it could expire", match)
         # Bump the revision, so that every existing resourceVersion is too old, while a new list gets a valid one.
         oldest = await self._registry.bump_revision()
         if rule.is_over:
@@ -109,7 +110,7 @@ class WatchFaults:
                 watch.fail(expired("The resourceVersion for the provided watch is too old."))
         return rule
 
-    def _matching(self, rule: FaultRule) -> list[WatchBody]:
+    def _matching(self, rule: WatchRule) -> list[WatchBody]:
         matching = [watch for watch in self._running if _covers(rule, watch)]
         rule.hit(len(matching))
         for watch in matching:
@@ -118,7 +119,7 @@ class WatchFaults:
 
     # ---- delays ----
 
-    def hold(self, rule: FaultRule, delay_s: float | None = None) -> FaultRule:
+    def hold(self, rule: WatchRule, delay_s: float | None = None) -> WatchRule:
         """Delays the events of the rule's watches from now on; if `delay_s` is None, until the rule ends."""
         self._holding[rule] = delay_s
         for watch in self._running:
@@ -126,9 +127,9 @@ class WatchFaults:
                 self._hold(watch)
         return rule
 
-    def _find_hold(self, watch: WatchBody) -> FaultRule | None:
+    def _find_hold(self, watch: WatchBody) -> WatchRule | None:
         for rule in self._holding:
-            if _covers(rule, watch) and (rule not in self._lagging or self._follows_old_list(rule, watch)):
+            if self._follows_old_list(rule, watch) if rule in self._lagging else _covers(rule, watch):
                 return rule
         return None
 
@@ -146,22 +147,22 @@ class WatchFaults:
 
     # ---- a lagging server ----
 
-    def lag(self, revision: int, **match: Unpack[WatchMatch]) -> FaultRule:
+    def lag(self, revision: int, **match: Unpack[WatchMatch]) -> WatchRule:
         """Serves the lists that accept any resourceVersion at `revision`, and holds the watches that follow them."""
-        rule = self.add("lag", match)
-        self._lagging[rule] = RequestMatcher(self._registry.catalog, verb="list", **match), revision
+        rule = self.add("lag", "matched no list with resourceVersion=0", match, verb="list")
+        self._lagging[rule] = self._build_matcher("watch", match), revision
         return self.hold(rule)
 
-    def _follows_old_list(self, rule: FaultRule, watch: WatchBody) -> bool:
-        _, revision = self._lagging[rule]
-        return _first_revision(watch.request) == revision
+    def _follows_old_list(self, rule: WatchRule, watch: WatchBody) -> bool:
+        watches, revision = self._lagging[rule]
+        return watches.covers_request(watch.request) and _first_revision(watch.request) == revision
 
     async def serve_list(self, request: Request, serve: Serve) -> Response:
         """Serves a list, from an older state if a `lag` rule applies to it."""
         query = request.query
         if query.get("resourceVersion") == "0" and not query.get("continue"):
-            for rule, (lists, revision) in self._lagging.items():
-                if lists.covers_request(request):
+            for rule, (_, revision) in self._lagging.items():
+                if rule.matcher.covers_request(request):
                     rule.hit()
                     request.faults.append(rule.title)
                     # resourceVersion 0 ignores the limit.
@@ -178,7 +179,7 @@ class WatchFaults:
             request.query = query
 
 
-def _covers(rule: FaultRule, watch: WatchBody) -> bool:
+def _covers(rule: WatchRule, watch: WatchBody) -> bool:
     return rule.matcher.covers_request(watch.request)
 
 

@@ -95,6 +95,17 @@ def test_requests_fail_until_the_rule_is_deleted(kube: Kube):
     assert kube.create_config_map("a") == 201
 
 
+def test_a_fault_without_an_effect_is_an_error_of_the_request_that_ends_it(kube: Kube):
+    for end in ("rules/{id}/end", "end_faults", "reset"):
+        rule = kube("fail", verb="update", resource="configmaps")
+        kube.create_config_map("a")
+        status, body = send(f"{kube.test_url}/{end.format(**rule)}")
+        assert status == 409 and "you asked for update; the client sent create" in body["error"]
+    assert kube.create_config_map("a") == 201, "the reset was not carried out"
+    kube("fail", verb="update", optional=True)
+    kube("end_faults")
+
+
 def test_the_request_log_can_be_read(kube: Kube):
     kube.create_config_map("a")
     status, (request,) = send(f"{kube.test_url}/requests?verb=create", method="GET")

@@ -1,4 +1,7 @@
-"""Outages of the components and of the store. Each is a context manager that lasts as long as the outage."""
+"""Outages of the components and of the store. Each is a context manager that lasts as long as the outage.
+
+Their faults are optional: every outage is combined with every scenario, in which a component may have nothing to do.
+"""
 
 from __future__ import annotations
 
@@ -18,14 +21,14 @@ USER_AGENTS = {"scheduler": "kube-scheduler", "controllers": "kube-controller-ma
 @asynccontextmanager
 async def failing(user_agent: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
     """New requests fail, but open watches continue."""
-    with cluster.fault_injector.faults.fail(503, user_agent=user_agent):
+    with cluster.fault_injector.faults.fail(503, user_agent=user_agent, optional=True):
         yield
 
 
 @asynccontextmanager
 async def unreachable(user_agent: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
     async with failing(user_agent, cluster):
-        cluster.fault_injector.faults.drop_watches(user_agent=user_agent)
+        cluster.fault_injector.faults.drop_watches(user_agent=user_agent, optional=True)
         yield
 
 
@@ -33,7 +36,7 @@ async def unreachable(user_agent: str, cluster: AsyncLocalCluster) -> AsyncItera
 async def paused(user_agent: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
     """Requests and events arrive when the fault ends, however outdated they are then."""
     faults = cluster.fault_injector.faults
-    with faults.hang(user_agent=user_agent), faults.hold_events(user_agent=user_agent):
+    with faults.hang(user_agent=user_agent, optional=True), faults.hold_events(user_agent=user_agent, optional=True):
         yield
 
 

@@ -28,7 +28,8 @@ from apiserver.explore.end_state import EndState, StateRecorder
 from apiserver.explore.injections import match_point
 from apiserver.explore.plan import Trace, find_points
 from apiserver.explore.results import Point
-from apiserver.server.fault_injection import ApiFaults, FaultRule
+from apiserver.server.fault_injection import ApiFaults
+from kvcluster.faults.rules import FaultRule
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.apiserver.cluster.outages import OUTAGES
 from tests.apiserver.cluster.scenarios import (
@@ -84,7 +85,7 @@ def list_points(cluster: AsyncLocalCluster) -> list[Point]:
     return list(find_points([trace]).values())
 
 
-def inject(faults: ApiFaults, fault: str, point: Point, user_agent: str) -> FaultRule:
+def inject(faults: ApiFaults, fault: str, point: Point, user_agent: str) -> FaultRule[Any]:
     match: Any = {**match_point(point), "user_agent": user_agent}
     if fault == "rejected":
         return faults.fail(500, **match)

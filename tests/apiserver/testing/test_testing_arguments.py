@@ -13,9 +13,11 @@ import pytest
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
 from apiserver.pytest_plugin import mark_etcd, mark_kube
-from apiserver.server.fault_injection import FaultRule, RequestLog
-from apiserver.testing.handles import Device, Fault, Node, Pods, Requests, Rule
+from apiserver.server.fault_injection import RequestLog
+from apiserver.testing.handles import Device, Node, Pods, Requests, Rule
 from kvcluster import AsyncCluster, Cluster
+from kvcluster.faults.handles import Fault
+from kvcluster.faults.rules import FaultRule
 
 
 def says(function: Callable[[], object], text: str) -> bool:
@@ -62,7 +64,7 @@ def test_a_wrong_name_of_an_argument_gets_the_right_one() -> None:
 
 async def test_the_methods_for_coroutines_have_the_same_arguments() -> None:
     async with LocalCluster(nodes=0) as kube:
-        with await kube.aio.fail(503, verb="list", times=1) as fault:
+        with await kube.aio.fail(503, verb="list", times=1, optional=True) as fault:
             assert fault.hits == 0
         with pytest.raises(TypeError, match="did you mean 'timeout_s'"):
             await kube.aio.wait("pod/web", timeout=3)  # type: ignore[call-overload]
@@ -83,4 +85,4 @@ def test_typed_markers_are_those_of_pytest() -> None:
 )  # fmt: skip
 def test_a_handle_has_all_methods_for_tests(handle: type, inner: type) -> None:
     methods = {name for name, _ in inspect.getmembers(inner, inspect.isfunction) if name[0] != "_"}
-    assert methods - {"hit", "covers"} <= {*dir(handle)}
+    assert methods - {"hit", "covers", "explain", "start_with", "stop", "waive"} <= {*dir(handle)}

@@ -199,7 +199,7 @@ def test_events_are_held_until_the_block_ends(kube: LocalCluster, core: CoreV1Ap
 
 
 def test_all_faults_can_be_ended_at_once(kube: LocalCluster, core: CoreV1Api):
-    faults = [kube.fail(500, resource="pods"), kube.fail(503, verb="list")]
+    faults = [kube.fail(500, resource="pods", optional=True), kube.fail(503, verb="list", optional=True)]
     kube.end_faults()
     assert core.list_namespaced_pod("default").items == []
     assert [fault.hits for fault in faults] == [0, 0]

@@ -160,7 +160,7 @@ def test_env_directs_subprocesses_to_this_cluster(monkeypatch: pytest.MonkeyPatc
 def test_reset_restores_the_baseline():
     with LocalCluster(time="auto") as kube:
         first = kube.dump("namespaces", "configmaps", "services", "nodes")
-        kube.fail(status=500, verb="get")
+        kube.fail(status=500, verb="get", optional=True)
         kube.apply(
             [
                 config_map("a", namespace=None),

@@ -126,7 +126,7 @@ async def test_a_fence_commits_one_write_and_nothing_after_it(
 
 
 async def test_clearing_the_faults_ends_a_fence_that_was_not_reached(operator: Client, faults: ApiFaults):
-    fence = faults.fence(user="operator-1")
+    fence = faults.fence(user="operator-1", optional=True)
     faults.clear()
     await operator.create(CONFIG_MAPS, config_map())
     assert (fence.is_over, fence.hits) == (True, 0)

@@ -47,7 +47,7 @@ async def test_a_rule_ends_with_its_with_block(client: Client, faults: ApiFaults
 
 
 async def test_clear_ends_every_rule(client: Client, faults: ApiFaults):
-    rules = [faults.fail(verb="list"), faults.fail(verb="get")]
+    rules = [faults.fail(verb="list", optional=True), faults.fail(verb="get", optional=True)]
     faults.clear()
     assert await status_of(client.list("pods")) == 200
     assert all(rule.is_over for rule in rules)
@@ -122,7 +122,7 @@ async def test_the_kubernetes_package_retries_a_request_after_429(server: ApiSer
 async def test_a_rule_for_a_resource_does_not_apply_to_its_subresources(client: Client, faults: ApiFaults):
     node = {"metadata": {"name": "n"}}
     await client.create("nodes", node)
-    with faults.fail(verb="patch", resource="nodes"):
+    with faults.fail(verb="patch", resource="nodes", optional=True):
         assert await status_of(client.patch_status("nodes", "n", {"status": {"phase": "Pending"}})) == 200
     with faults.fail(verb="patch", resource="nodes/status"):
         assert await status_of(client.patch_status("nodes", "n", {"status": {"phase": "Running"}})) == 500
@@ -190,7 +190,7 @@ async def test_the_oldest_rule_applies_first(client: Client, faults: ApiFaults):
 
 
 async def test_discovery_fails_only_by_a_rule_without_selection(client: Client, faults: ApiFaults):
-    with faults.fail(verb="get"):
+    with faults.fail(verb="get", optional=True):
         assert await status_of(client.raw("/version")) == 200
     with faults.fail(status=503):
         assert await status_of(client.raw("/version")) == 503

@@ -15,6 +15,7 @@ from apiserver.server import ApiServer
 from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults, RequestLog
 from tests.builders import config_map
 from tests.clocks import ManualTimerClock
+from tests.waiting import WAIT_S
 
 CONFIG_MAPS = "configmaps"
 
@@ -67,7 +68,7 @@ async def test_only_the_selected_watches_are_dropped(client: Client, connect: An
     in_shop = await watch(namespace="shop")
     assert faults.drop_watches(user_agent="other").hits == 1
     assert faults.drop_watches(namespace="shop").hits == 1
-    assert faults.drop_watches(resource="pods").hits == 0
+    assert faults.drop_watches(resource="pods", optional=True).hits == 0
     for dropped in (other, in_shop):
         with pytest.raises(ServerUnreachableError):
             await dropped.next()
@@ -97,13 +98,14 @@ async def test_older_versions_stay_expired_until_the_rule_ends(client: Client, f
 
 
 async def test_an_informer_recovers_from_expired_and_dropped_watches(
-    client: Client, faults: ApiFaults, clock: ManualTimerClock, eventually: Any
+    client: Client, faults: ApiFaults, requests: RequestLog, clock: ManualTimerClock, eventually: Any
 ):
     informer = Informer(client, CONFIG_MAPS, clock=clock)
     running = asyncio.create_task(informer.run())
-    await informer.synced()
-    await faults.expire_watches()
+    await requests.wait(verb="watch", timeout_s=WAIT_S)
+    (await faults.expire_watches()).end()
     await client.create(CONFIG_MAPS, config_map("a"))
+    await eventually(lambda: requests.count(verb="watch") == 2, step_s=1)
     faults.drop_watches()
     await client.create(CONFIG_MAPS, config_map("b"))
     await eventually(lambda: informer.get("b", "default") is not None, step_s=1)
@@ -186,6 +188,6 @@ async def test_a_watch_of_one_object_can_be_selected_by_name(watch: Any, faults:
 
 async def test_the_request_log_contains_the_faults_of_a_watch(watch: Any, faults: ApiFaults, requests: RequestLog):
     await watch()
-    with faults.hold_events():
+    with faults.hold_events(optional=True):
         faults.drop_watches()
     assert [logged.faults for logged in requests.filter(verb="watch")] == [["hold_events", "drop_watches"]]

@@ -1,0 +1,363 @@
+"""Fault rules: each applies a fault to matching requests until it ends.
+
+    with faults.fail(verb="create", optional=True):     # until the block exits
+        ...
+    faults.fail(verb="list", times=2)                   # until two requests have failed
+    rule = faults.delay(5)                              # until rule.end() or faults.clear()
+
+A fault without a hit proves nothing about the code under test, so it raises UnusedFaultError, once: when the test ends
+it, or at the next `FaultRules.check`. A block that exits with an exception raises nothing else; its rule is left for
+`check`, in case the test expects that exception.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from random import Random
+from typing import Any, Generic, Self, TypedDict, TypeVar
+
+from kvcluster.errors import UnusedFaultError
+from kvcluster.faults.request_log import LogEntry, Matcher, RequestBuffer
+from kvcluster.timing.timers import TimerClock
+
+MAX_NEAREST = 3
+"""The number of different requests that the error of an unused fault shows. More would hide the nearest."""
+
+Selection = TypeVar("Selection", bound=Matcher[Any], covariant=True)
+Action = TypeVar("Action")
+
+
+class FaultOptions(TypedDict, total=False):
+    """Keyword arguments that every fault has."""
+
+    optional: bool
+    """Whether the fault may have no effect. Otherwise that raises `UnusedFaultError` when the fault ends."""
+
+
+class FaultFrequency(FaultOptions, total=False):
+    """Keyword arguments that say to which of the matching requests a fault applies. By default, it applies to all."""
+
+    nth: int
+    """Applies the fault only to the nth matching request; 1 is the first."""
+    times: int
+    """Applies the fault to this many requests, and then ends the rule."""
+    probability: float
+    """Applies the fault to each matching request with this probability, above 0 and up to 1. It implies `optional`."""
+
+
+class FaultRules:
+    """The fault rules of one cluster.
+
+    Args:
+        log: The cluster's requests, among which the error of an unused fault finds the nearest.
+        seed: The random seed for faults with a `probability`.
+
+    Attributes:
+        active: The rules that have not ended, oldest first.
+        unchecked: The rules that still need a hit, whether they have ended or not.
+        are_optional: Whether all new rules are optional.
+    """
+
+    def __init__(self, log: RequestBuffer[Any], seed: int = 0) -> None:
+        self.log = log
+        self.random = Random(seed)
+        self.active: dict[FaultRule[Any], None] = {}
+        self.unchecked: dict[FaultRule[Any], None] = {}
+        self.are_optional = False
+        self._seed = seed
+
+    def check(self) -> None:
+        """Raises UnusedFaultError if a rule has had no hit so far. Afterwards, the present rules need none."""
+        _report(list(self.unchecked))
+
+    def waive(self) -> None:
+        """Makes the present rules optional, for example because their test has failed for another reason."""
+        self.unchecked.clear()
+
+    @contextmanager
+    def checking(self) -> Iterator[None]:
+        """Like `check`, but raises the error after the block, which may end the rules and clear the log."""
+        messages = [rule.explain() for rule in self.unchecked]
+        self.waive()
+        yield
+        _raise_unused(messages)
+
+    def stop_all(self) -> None:
+        """Ends all rules without a check. Delayed and hanging requests are then served."""
+        for rule in list(self.active):
+            rule.stop()
+
+    def reject_all(self, error: Callable[[], Exception]) -> None:
+        """Ends all rules without a check, and fails the waiting requests, which could otherwise change a restored state.
+
+        The random sequence of faults with a `probability` starts again.
+        """
+        for rule in list(self.active):
+            if isinstance(rule, RequestRule):
+                rule.reject(error)
+        self.stop_all()
+        self.random.seed(self._seed)
+
+
+class FaultRule(Generic[Selection]):
+    """An injected fault. It ends when its `with` block exits, when `end` is called, or after `times` requests.
+
+    Args:
+        rules: The rules of the cluster, to which this one adds itself.
+        title: Names the fault in the request log and in messages.
+        matcher: Selects the requests.
+        on_end: Called when the rule ends.
+        optional: Whether the rule needs no hit.
+        miss: What it means that the rule has no hit.
+
+    Attributes:
+        hits: The number of requests that the rule has applied to; for delayed watches, the number of events.
+        is_over: Whether the rule has ended.
+    """
+
+    def __init__(
+        self,
+        rules: FaultRules,
+        title: str,
+        matcher: Selection,
+        on_end: Callable[[Any], object],
+        *,
+        optional: bool = False,
+        miss: str = "matched no request",
+    ) -> None:
+        if not isinstance(optional, bool):
+            raise TypeError(f"optional {optional!r}: it must be True or False")
+        self.hits = 0
+        self.is_over = False
+        self.title = title
+        self.matcher = matcher
+        self._rules = rules
+        self._on_end = on_end
+        self._miss = miss
+        self._trigger: FaultRule[Any] | None = None
+        self._was_hit = asyncio.Event()
+        rules.active[self] = None
+        if not optional and not rules.are_optional:
+            rules.unchecked[self] = None
+
+    def start_with(self, trigger: FaultRule[Any]) -> None:
+        """Adopts the rule for the request that starts this fault. They end together, and are checked as one."""
+        self._trigger = trigger
+        if trigger not in self._rules.unchecked:
+            self.waive()
+        trigger.waive()
+
+    def hit(self, count: int = 1) -> None:
+        self.hits += count
+        if count:
+            self.waive()
+        self._was_hit.set()  # wakes the current waiters
+        self._was_hit.clear()
+
+    def waive(self) -> None:
+        """Makes the rule optional."""
+        self._rules.unchecked.pop(self, None)
+
+    async def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
+        """Waits until the rule has been applied, for example until a request hangs.
+
+        Args:
+            hits: The number of hits to wait for, counted from the start of the rule.
+            timeout_s: The timeout, in seconds of real time.
+
+        Raises:
+            TimeoutError: The rule had too few hits within the timeout.
+        """
+        try:
+            async with asyncio.timeout(timeout_s):
+                while self.hits < hits:
+                    await self._was_hit.wait()
+        except TimeoutError:
+            reason = "" if self.hits else f": {self.explain()}"
+            raise TimeoutError(f"{self} did not reach {hits} hits within {timeout_s:g} s{reason}") from None
+
+    def end(self) -> None:
+        """Ends the fault, and releases the requests or events that it holds. This method is idempotent.
+
+        Raises:
+            UnusedFaultError: The fault has had no effect, and is not optional.
+        """
+        self.stop()
+        if self in self._rules.unchecked:
+            _report([self])
+
+    def stop(self) -> None:
+        """Ends the fault without a check."""
+        if not self.is_over:
+            self.is_over = True
+            del self._rules.active[self]
+            if self._trigger is not None:
+                self._trigger.stop()
+            self._on_end(self)
+
+    def explain(self) -> str:
+        """Says that the rule has no hit, and shows the requests that came nearest."""
+        if self._trigger is not None and not self._trigger.hits:
+            return self._trigger.explain()
+        lines = Counter(
+            (entry.summary, ", and ".join(differences) or self._explain_match(entry))
+            for entry, differences in self._rules.log.rank(self.matcher)
+        )
+        nearest = [
+            f"\n  {summary}{f' ({count} times)' if count > 1 else ''}: {reason}"
+            for (summary, reason), count in list(lines.items())[:MAX_NEAREST]
+        ]
+        requests = f"The nearest requests:{''.join(nearest)}" if nearest else "No client has sent a request."
+        return f"the fault {self.title}({self.matcher.description}) {self._miss}. {requests}"
+
+    def _explain_match(self, entry: LogEntry) -> str:
+        """Says why a request that matches was no hit."""
+        return "it matches, but it was closed, or had nothing to affect, while the fault lasted"
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, error_type: object, *_: object) -> None:
+        if error_type is None:
+            self.end()
+        else:
+            self.stop()
+
+    def __repr__(self) -> str:
+        state = "over" if self.is_over else "active"
+        return f"<{self.title}({self.matcher.description}): {state}, {self.hits} hits>"
+
+
+class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
+    """A fault rule for single requests. The keyword arguments are the fields of `FaultFrequency`.
+
+    Attributes:
+        action: What the server does with a request that the rule takes.
+
+    Raises:
+        ValueError: An argument is invalid.
+    """
+
+    def __init__(
+        self,
+        rules: FaultRules,
+        title: str,
+        matcher: Selection,
+        on_end: Callable[[Any], object],
+        action: Action,
+        *,
+        nth: int | None = None,
+        times: int | None = None,
+        probability: float | None = None,
+        optional: bool = False,
+    ) -> None:
+        for field, number in (("nth", nth), ("times", times)):
+            if number is not None and (type(number) is not int or number < 1):
+                raise ValueError(f"{field} {number!r}: it must be a whole number, at least 1")
+        if nth is not None and times is not None:
+            raise ValueError("nth selects a single request: omit times")
+        if probability is not None and not 0 < probability <= 1:
+            raise ValueError(f"probability {probability!r}: it must be above 0 and at most 1")
+        super().__init__(rules, title, matcher, on_end, optional=optional or probability is not None)
+        self.action = action
+        self._nth = nth
+        self._limit = 1 if nth is not None else times
+        self._probability = probability or 1.0
+        self._matched = 0
+        self._in_flight = 0
+        self._held: dict[asyncio.Future[None], None] = {}
+        self._first_number = rules.log.next_number
+        self._end_number: int | None = None
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the rule can take further requests."""
+        return not self.is_over and (self._limit is None or self.hits < self._limit)
+
+    def take(self) -> bool:
+        """Counts a request that matches. Returns whether the fault applies to it; if so, run `action` in `applying`."""
+        self._matched += 1
+        if self._nth is not None and self._matched != self._nth:
+            return False
+        if self._probability < 1 and self._rules.random.random() >= self._probability:
+            return False
+        self.hit()
+        return True
+
+    @contextmanager
+    def applying(self) -> Iterator[None]:
+        """Keeps a rule that has reached its limit from ending, which would release the requests that it holds."""
+        self._in_flight += 1
+        try:
+            yield
+        finally:
+            self._in_flight -= 1
+            if not self.is_open and not self._in_flight:
+                self.stop()
+
+    async def hold(self, clock: TimerClock, seconds: float | None = None) -> None:
+        """Waits until the rule ends, but at most `seconds`."""
+        if self.is_over:
+            return
+        released: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._held[released] = None
+        timer = None if seconds is None else clock.call_later(seconds, lambda: _release(released))
+        try:
+            await released
+        finally:
+            self._held.pop(released, None)
+            if timer is not None:
+                timer.cancel()
+
+    def stop(self) -> None:
+        if not self.is_over:
+            self._end_number = self._rules.log.next_number
+        super().stop()
+        for released in self._held:
+            _release(released)
+
+    def reject(self, error: Callable[[], Exception]) -> None:
+        """Ends the rule. In the waiting requests, `hold` raises an error."""
+        for released in self._held:
+            if not released.done():
+                released.set_exception(error())
+        self.stop()
+
+    def _explain_match(self, entry: LogEntry) -> str:
+        if entry.number < self._first_number:
+            return "it matches, but it arrived before the fault began"
+        if self._end_number is not None and entry.number >= self._end_number:
+            return "it matches, but it arrived after the fault had ended"
+        if self._nth is not None and self._matched:
+            return f"it matches, but you asked for nth={self._nth}, and the count is {self._matched}"
+        return f"it matches, but an older fault took it: {', '.join(entry.faults)}"
+
+
+def check_delay(seconds: float) -> None:
+    if not seconds > 0:
+        raise ValueError(f"seconds {seconds!r}: the delay must be positive")
+
+
+def split_frequency(arguments: Any) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Splits the keyword arguments of a fault into the fields of `FaultFrequency`, and those that select requests."""
+    match = dict(arguments)
+    return {name: match.pop(name) for name in FaultFrequency.__annotations__ if name in match}, match
+
+
+def _report(unused: Sequence[FaultRule[Any]]) -> None:
+    for rule in unused:
+        rule.waive()
+    _raise_unused([rule.explain() for rule in unused])
+
+
+def _raise_unused(messages: Sequence[str]) -> None:
+    if messages:
+        raise UnusedFaultError("\n".join([*messages, "Pass optional=True if a fault need not have an effect."]))
+
+
+def _release(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)

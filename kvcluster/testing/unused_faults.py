@@ -1,0 +1,50 @@
+"""Fails a test that passes although one of its faults has had no effect.
+
+The check is part of the test's call, so pytest reports a failure, and not an error in a teardown. A test that fails or
+is skipped is not checked, not even when its fixtures end their faults.
+
+This module is a pytest plugin, which the first test with a cluster registers. It has no assertions: PYTEST_DONT_REWRITE.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Generator
+
+import pytest
+
+from kvcluster.errors import UnusedFaultError
+from kvcluster.faults.handles import FacadeWithFaults, with_fault_rules
+from kvcluster.faults.rules import FaultRules
+
+CLUSTERS = pytest.StashKey[list[FacadeWithFaults]]()
+"""The stash key for the clusters of a test."""
+
+
+def check_faults_of(test: pytest.Item, cluster: FacadeWithFaults) -> None:
+    """Checks the faults of a cluster at the end of the test."""
+    plugins, plugin = test.config.pluginmanager, sys.modules[__name__]
+    if not plugins.is_registered(plugin):
+        plugins.register(plugin)
+    test.stash.setdefault(CLUSTERS, []).append(cluster)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    yield
+    messages = []
+    for cluster in item.stash.get(CLUSTERS, ()):
+        try:
+            with_fault_rules(cluster, FaultRules.check)
+        except UnusedFaultError as error:
+            messages.append(str(error))
+    if messages:
+        pytest.fail("\n".join(messages), pytrace=False)  # no line of the test has raised it
+
+
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
+    if call.excinfo is not None:
+        for cluster in item.stash.get(CLUSTERS, ()):
+            with_fault_rules(cluster, FaultRules.waive)
+    if call.when == "teardown" and CLUSTERS in item.stash:
+        del item.stash[CLUSTERS]  # pytest keeps all items, which would keep their clusters in memory

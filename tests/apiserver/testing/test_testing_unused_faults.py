@@ -1,0 +1,175 @@
+"""A fault that has had no effect fails its test, and the message shows what the clients sent instead."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import pytest
+
+from apiserver import Fault, LocalCluster
+from kvcluster.errors import UnusedFaultError
+from tests.apiserver.pytest_plugin.runs import run_pytest
+
+SETTINGS = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}}
+PATH = "/api/v1/namespaces/default/configmaps"
+
+
+@pytest.fixture(scope="module")
+def running() -> Iterator[LocalCluster]:
+    with LocalCluster(nodes=0, time="manual", apply=[SETTINGS]) as cluster:
+        yield cluster
+
+
+def patch(kube: LocalCluster) -> None:
+    headers = {"Content-Type": "application/merge-patch+json", "User-Agent": "operator/1.0"}
+    with suppress(HTTPError):
+        urlopen(Request(f"{kube.url}{PATH}/settings", json.dumps({}).encode(), headers, method="PATCH")).close()
+
+
+def explain(fault: Fault) -> str:
+    with pytest.raises(UnusedFaultError) as caught:
+        fault.end()
+    return str(caught.value)
+
+
+def test_the_message_shows_the_nearest_requests(kube: LocalCluster):
+    fault = kube.fail(409, verb="update", resource="configmaps")
+    patch(kube)
+    patch(kube)
+    urlopen(f"{kube.url}/api/v1/pods").close()
+    assert explain(fault).splitlines()[:2] == [
+        "the fault fail 409(verb='update', resource='configmaps') matched no request. The nearest requests:",
+        "  patch configmaps default/settings by operator (2 times): you asked for update; the client sent patch",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("match", "reason"),
+    [
+        ({"resource": "configmaps/status"}, "you asked for the subresource status; the client sent none"),
+        ({"resource": "secrets"}, "you asked for the resource secrets; the client sent configmaps"),
+        ({"namespace": "shop"}, "you asked for the namespace shop; the client sent default"),
+        ({"name": "web-*"}, "you asked for the name web-*; the client sent settings"),
+        ({"user_agent": "other"}, "you asked for the user_agent other; the client sent operator/1.0"),
+        ({"nth": 2}, "you asked for nth=2, and the count is 1"),
+    ],
+)
+def test_the_message_names_the_difference(kube: LocalCluster, match: Any, reason: str):
+    fault = kube.fail(verb="patch", **match)
+    patch(kube)
+    assert reason in explain(fault)
+
+
+def test_the_message_explains_requests_that_match(kube: LocalCluster):
+    patch(kube)
+    assert "it arrived before the fault began" in explain(kube.fail(verb="patch"))
+    with kube.fail(503):
+        shadowed = kube.hang(verb="patch")
+        patch(kube)
+        assert "an older fault took it: fail 503" in explain(shadowed)
+
+
+def test_the_message_says_that_the_commands_of_the_test_are_spared(kube: LocalCluster):
+    fault = kube.fail(verb="delete", resource="configmaps")
+    kube.delete("configmap/settings")
+    assert "unless you pass user_agent='test'" in explain(fault)
+
+
+FAULTS: dict[str, Callable[..., Fault]] = {
+    "fail": lambda kube, **options: kube.fail(**options),
+    "delay": lambda kube, **options: kube.delay(1, **options),
+    "hang": lambda kube, **options: kube.hang(**options),
+    "cut": lambda kube, **options: kube.cut(**options),
+    "lose_response": lambda kube, **options: kube.lose_response(**options),
+    "fence": lambda kube, **options: kube.fence(user="*:operator", **options),
+    "drop_watches": lambda kube, **options: kube.drop_watches(**options),
+    "expire_watches": lambda kube, **options: kube.expire_watches(**options),
+    "delay_watches": lambda kube, **options: kube.delay_watches(1, **options),
+    "hold_events": lambda kube, **options: kube.hold_events(**options),
+    "hold_events after": lambda kube, **options: kube.hold_events(after={"verb": "create"}, **options),
+    "lag": lambda kube, **options: kube.lag(1, **options),
+}
+
+
+def test_every_kind_of_fault_is_checked_unless_it_is_optional(kube: LocalCluster):
+    for name, inject in FAULTS.items():
+        with pytest.raises(UnusedFaultError, match=f"the fault {name.split()[0]}"), inject(kube):
+            pass
+        with inject(kube, optional=True):
+            pass
+    with kube.fail(probability=0.5), kube.hold_events(after={"probability": 0.5}):
+        pass
+    kube.end_faults()  # each has been reported once
+
+
+def test_a_watch_without_events_does_not_use_a_hold(kube: LocalCluster):
+    with urlopen(f"{kube.url}/api/v1/secrets?watch=1"):
+        assert "held back no event" in explain(kube.hold_events(resource="secrets"))
+
+
+@pytest.mark.parametrize(
+    "end", [LocalCluster.end_faults, LocalCluster.reset, lambda kube: kube.restore(kube.snapshot())]
+)
+def test_whatever_ends_all_faults_checks_them(kube: LocalCluster, end: Callable[[LocalCluster], None]):
+    faults = [kube.fail(verb="update"), kube.hang(verb="delete")]
+    patch(kube)
+    with pytest.raises(UnusedFaultError, match="(?s)you asked for update.*you asked for delete"):
+        end(kube)
+    assert all(fault.is_over for fault in faults)
+
+
+def test_another_error_is_not_hidden_and_does_not_excuse_the_fault(kube: LocalCluster):
+    with pytest.raises(KeyError), kube.fail(verb="update"):
+        raise KeyError
+    with pytest.raises(KeyError):
+        fault = kube.fail(verb="delete")
+        try:
+            raise KeyError
+        finally:
+            fault.end()
+    with pytest.raises(UnusedFaultError, match="(?s)update.*delete"):
+        kube.end_faults()
+
+
+def test_leaving_the_cluster_checks_its_faults():
+    with pytest.raises(UnusedFaultError), LocalCluster(nodes=0, controllers=None, scheduler=None) as kube:
+        kube.fail()
+    with pytest.raises(RuntimeError, match="was stopped"):
+        kube.list("pods")
+    with pytest.raises(KeyError), LocalCluster(nodes=0, controllers=None, scheduler=None) as kube:
+        kube.fail()
+        raise KeyError
+
+
+def test_pytest_reports_a_failure_only_if_the_test_otherwise_passes(tmp_path: Path):
+    suite = """
+@pytest.fixture
+def faulty(kube):
+    with kube.fail(verb="update", resource="pods"):
+        yield
+
+def test_unused(kube, faulty):
+    create_as_another_client(kube)
+
+def test_broken(faulty):
+    assert 1 == 2
+
+def test_skipped(faulty):
+    pytest.skip()
+
+def test_session(kube_session):
+    kube_session.fail()
+
+def test_next(kube_session, kube):
+    pass
+"""
+    report = run_pytest(tmp_path, suite)
+    assert "= 3 failed, 1 passed, 1 skipped in" in report
+    assert "you asked for update; the client sent create" in report
+    assert "matched no request" not in report.partition("_ test_broken _")[2].partition("_ test_session _")[0]

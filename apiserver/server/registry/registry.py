@@ -538,6 +538,8 @@ class Registry(ServedResources):
         store, lifetime_s = self.store(resource), resource.lifetime_s
         lease = await self._leases.get(lifetime_s) if lifetime_s else 0
         cache, key = self._caches.get(resource.storage_prefix), store.key(namespace, name) if old is None else old.key
+        if cache is None:  # hot path: the usual case makes no call
+            cache = self._find_cache(resource)
         try:
             value = encode_value(obj)
             if cache is not None:

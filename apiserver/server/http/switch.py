@@ -8,7 +8,7 @@ a read between them                         waits for the new server: clients re
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 
 from apiserver.errors import service_unavailable
 from apiserver.server.http.in_flight import READ_ONLY_METHODS
@@ -23,15 +23,18 @@ class PipelineSwitch:
 
     def __init__(self, pipeline: Pipeline) -> None:
         self.pipeline = pipeline
+        self.handle: Callable[[Request], Awaitable[Response]] = pipeline.handle
+        """Serves a request. It is an attribute, so that the switch costs no call."""
         self._resumed: asyncio.Event | None = None  # exists while the server is being replaced
 
     def suspend(self) -> None:
         """Keeps new requests from the current server, until `resume`."""
         self._resumed = self._resumed or asyncio.Event()
+        self.handle = self._handle_suspended
 
     def resume(self, pipeline: Pipeline) -> None:
         """Passes the waiting requests and all further ones to this pipeline."""
-        self.pipeline = pipeline
+        self.pipeline, self.handle = pipeline, pipeline.handle
         if self._resumed is not None:
             self._resumed.set()
             self._resumed = None
@@ -39,9 +42,6 @@ class PipelineSwitch:
     @property
     def registry(self) -> Registry:
         return self.pipeline.registry
-
-    def handle(self, request: Request) -> Awaitable[Response]:
-        return self.pipeline.handle(request) if self._resumed is None else self._handle_suspended(request)
 
     async def _handle_suspended(self, request: Request) -> Response:
         if request.method not in READ_ONLY_METHODS:

@@ -34,7 +34,15 @@ from apiserver.client.events import EventRecorder, reference_to
 from apiserver.client.informer import Indexer, Informer, InformerFactory
 from apiserver.client.kustomize import find_included_directories, find_kubectl, is_kustomization
 from apiserver.client.leader_election import LeaderElector
-from apiserver.client.manifests import MANIFEST_SUFFIXES, STDIN, ManifestError, Manifests, load_manifests, read_manifest
+from apiserver.client.manifests import (
+    MANIFEST_SUFFIXES,
+    STDIN,
+    ManifestError,
+    Manifests,
+    load_manifests,
+    read_manifest,
+    read_sources,
+)
 from apiserver.client.models import Model, is_model
 from apiserver.client.objects import controller_of, is_deleting, is_finished, is_mirror, is_ready, key_of, split_key
 from apiserver.client.reflector import ListOptions, ObjectReceiver, Reflector

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import subprocess
@@ -55,3 +56,26 @@ def find_included_directories(directory: Path) -> Iterator[Path]:
         for document in documents:
             for field in ("resources", "bases", "components") if isinstance(document, dict) else ():
                 yield from ((directory / str(path)).resolve() for path in document.get(field) or ())
+
+
+def find_inputs(directory: Path) -> list[Path]:
+    """Returns the local files that a build may read: those that a string in a kustomization names, and so on."""
+    files, directories = [], [directory.resolve()]
+    for parent in directories:
+        for kustomization in (parent / name for name in NAMES if (parent / name).is_file()):
+            files.append(kustomization)
+            for value in _list_strings(load_documents(read_file(kustomization))):
+                path = parent / value.rpartition("=")[2]  # generators have KEY=PATH
+                if os.path.isfile(path):
+                    files.append(path)
+                elif os.path.isdir(path) and path.resolve() not in directories:
+                    directories.append(path.resolve())
+    return files
+
+
+def _list_strings(value: object) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, dict | list):
+        for member in value.values() if isinstance(value, dict) else value:
+            yield from _list_strings(member)

@@ -6,8 +6,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+import orjson
+
 from apiserver.client.client import Object
-from apiserver.client.kustomize import KustomizeError, build_kustomization, is_kustomization
+from apiserver.client.kustomize import KustomizeError, build_kustomization, find_inputs, is_kustomization
 from apiserver.client.models import Model, as_object, is_model, to_plain
 from apiserver.objects.meta import load_documents
 from kvcluster.process.user_files import read_file
@@ -47,10 +49,35 @@ def load_manifests(source: Manifests) -> list[Object]:
     return objects
 
 
+def read_sources(source: Manifests) -> list[bytes]:
+    """Returns what `load_manifests` would parse, so that equal results mean equal objects. It is much faster.
+
+    The result is empty if that is unknown: for streams, iterators, models, and sources that cannot be read.
+    """
+    contents: list[bytes] = []
+    try:
+        for entry in source if isinstance(source, list | tuple) else [source]:
+            if not isinstance(entry, str | Path) or _is_inline(entry):
+                contents.append(orjson.dumps(entry))
+            elif (path := Path(entry)).is_dir():
+                contents += map(read_file, find_inputs(path) if is_kustomization(path) else _files(path))
+            elif path.is_file() and path != STDIN:
+                contents.append(read_file(path))
+            else:
+                return []
+    except (OSError, TypeError, ValueError):
+        return []
+    return contents
+
+
+def _is_inline(source: str | Path) -> bool:
+    return isinstance(source, str) and ("\n" in source or source.startswith("{") or not source.strip())
+
+
 def _read(source: Manifests) -> Iterator[Object | ManifestError]:
     if isinstance(source, str) and not source.strip():
         return  # as a path, "" would be the current directory
-    if isinstance(source, str) and ("\n" in source or source.startswith("{")):
+    if isinstance(source, str) and _is_inline(source):
         yield from _parse(source.encode(), "the manifest")
     elif isinstance(source, str | Path):
         path = Path(source)

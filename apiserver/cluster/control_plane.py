@@ -20,7 +20,6 @@ from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.config import ApiServerConfig
 from apiserver.nodes.simulated import dry_run_devices
 from apiserver.protocols.kubelet_socket import KubeletSocket
-from apiserver.server import ApiServer, Listener
 from kvcluster.client import Client as KvClient
 from kvcluster.timing.virtual_clock import VirtualClock
 
@@ -28,6 +27,7 @@ if TYPE_CHECKING:
     from apiserver.cluster.control import LocalControl
     from apiserver.cluster.real_nodes import RealNodes
     from apiserver.nodes.simulated import Fleet
+    from apiserver.server import Listener
     from kvcluster import AsyncCluster
     from kvcluster.cluster import MemberStatus
 
@@ -55,6 +55,8 @@ class ControlPlane:
     """An API server behind the front's listener, and its components. `stop` closes `kv`, the client of the store."""
 
     def __init__(self, front: Front, kv: KvClient) -> None:
+        from apiserver.server import ApiServer
+
         self._front = front
         self._virtual_clock = front.clock if isinstance(front.clock, VirtualClock) else None
         self.kv = kv

@@ -32,7 +32,7 @@ from apiserver.cluster.store_access import StoreAccess
 from apiserver.config import ApiServerConfig
 from apiserver.nodes.simulated import Fleet
 from apiserver.protocols.kubelet_socket import KubeletSocket
-from apiserver.server import SHUTDOWN_S, Credentials, InProcessTransport, Listener
+from apiserver.server import Credentials, InProcessTransport, Listener
 from apiserver.server.auth import LOOPBACK_USER, User
 from apiserver.server.fault_injection import ApiFaultInjector
 from kvcluster.client import Client as KvClient
@@ -195,11 +195,15 @@ class InProcessCluster:
                 await kv.close()
                 raise
             listener.bind()
+            await self._fill_store(self._plane)
             await self._plane.start(logs_requests=self._virtual_clock is not None)
             await self._set_up()
         except BaseException:
             await self.stop()
             raise
+
+    async def _fill_store(self, plane: ControlPlane) -> None:
+        """A step of `start`, for subclasses. The store is running, but the API server is not yet."""
 
     async def _set_up(self) -> None:
         """The last step of `start`, for subclasses. If it fails, the cluster is stopped."""
@@ -285,7 +289,7 @@ class InProcessCluster:
                 if self._plane is not None:
                     await self._plane.stop()
             await self._front.kubelet_socket.close()
-            await self._front.listener.close(SHUTDOWN_S)
+            await self._front.listener.close()
         if self._store is not None:
             await self._store.stop()
         if self._store_access is not None:

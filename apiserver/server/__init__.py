@@ -20,14 +20,13 @@ from typing import TYPE_CHECKING
 from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.server.assembly import SHUTDOWN_S, ApiServer, Credentials, InProcessTransport, Listener, SavedServer
+    from apiserver.server.assembly import ApiServer, Credentials, InProcessTransport, Listener, SavedServer
     from apiserver.server.auth import User
 else:
     __getattr__ = lazy_getattr(
         __name__,
         {
             "apiserver.server.assembly": [
-                "SHUTDOWN_S",
                 "ApiServer",
                 "Credentials",
                 "InProcessTransport",

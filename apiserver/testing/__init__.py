@@ -4,6 +4,7 @@ kube              KubeCluster: what a test can do with any cluster
 sync              LocalCluster: the fake cluster, which adds fault injection, virtual time and simulated nodes
 aio               AsyncLocalCluster: the fake cluster in the caller's event loop
 real/             a namespace of a real cluster, as a KubeCluster
+applied           the objects of the argument `apply`, which the clusters of a process share
 client_files      the kubeconfig and kubectl's cache of a fake cluster
 session           restores the cluster of `kube_session` after each test
 fixture           the logic of the pytest fixtures `kube` and `kube_session`

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Literal, cast
 from weakref import WeakKeyDictionary
 
-from apiserver.client import Manifests, load_manifests
+from apiserver.client import Manifests
 from apiserver.cluster.builtin_components import ComponentSettings
 from apiserver.cluster.control_plane import ControlPlane
 from apiserver.cluster.in_process import InProcessCluster, StoreSettings
@@ -41,6 +41,7 @@ from apiserver.diagnosis.history import History
 from apiserver.features import KubernetesVersion
 from apiserver.nodes.simulated import Devices, DeviceSource
 from apiserver.scheduler import SchedulerConfig, check_config
+from apiserver.testing.applied import load_applied, read_crds, store_crds
 from apiserver.testing.client_files import ClientFiles
 from apiserver.testing.kube import Backend
 from apiserver.testing.objects import ObjectCommands
@@ -103,7 +104,7 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         Args:
             nodes: The number of nodes, which are named node-0, node-1, and so on.
             apply: Manifests to apply at startup, such as `["config/crd"]`: files, directories, YAML strings or objects.
-                They become part of the baseline, so they exist again after each `reset`.
+                CRDs are installed first. The objects are part of the baseline, so they exist again after each `reset`.
             version: The Kubernetes version to serve, from "1.34" to "1.37", which is the default. A shorthand for
                 `server`.
             feature_gates: The feature gates to set, such as {"HPAScaleToZero": True} (docs/versions.md).
@@ -157,7 +158,7 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         access = access_control_for(access, runtime)
         server = add_features(server, version, feature_gates, runtime_config)
         features = features_of(server)
-        self._initial_objects = load_manifests(apply)
+        self._applied = load_applied(apply)
         if devices and runtime != "simulated":
             raise ValueError(
                 f"devices: only for simulated nodes; with the runtime {runtime}, real drivers publish them"
@@ -186,13 +187,32 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         self._commands: WeakKeyDictionary[ControlPlane, ObjectCommands] = WeakKeyDictionary()
         self._files: ClientFiles | None = None
 
-    async def _set_up(self) -> None:
-        if not self._initial_objects:
+    @property
+    def _starts_empty(self) -> bool:
+        return self._store_settings.snapshot is None and not self._store_settings.etcd_servers
+
+    async def _fill_store(self, plane: ControlPlane) -> None:
+        applied, config = self._applied, self._server_config
+        if not applied.crds or not self._starts_empty:
             return
-        await self.wait_ready()
-        await self.objects.apply(self._initial_objects)
-        await self.settle_briefly()
-        await self.set_baseline()
+        server = ApiServerConfig(
+            version=config.version, feature_gates=config.feature_gates, runtime_config=config.runtime_config
+        )
+        if server not in applied.stored_crds:
+            # Another cluster validates them, so that the first cluster of a process is like the later ones.
+            async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, server=server) as scratch:
+                await scratch.objects.apply(applied.crds)
+                applied.stored_crds[server] = await read_crds(scratch._api_server.registry)
+        await store_crds(applied.stored_crds[server], plane.server.registry, plane.kv)
+
+    async def _set_up(self) -> None:
+        applied = self._applied
+        if objects := applied.others if self._starts_empty else [*applied.crds, *applied.others]:
+            await self.wait_ready()
+            await self.objects.apply(objects)
+            await self.settle_briefly()
+        if applied.crds or applied.others:
+            await self.set_baseline()
 
     async def settle_briefly(self) -> None:
         """Lets the components process the objects, for at most SETTLE_S."""

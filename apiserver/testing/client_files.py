@@ -10,6 +10,7 @@ from pathlib import Path
 from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.server import Credentials
 from kvcluster.process.private_dir import PrivateDir, write_private_file
+from kvcluster.process.user_files import read_file
 
 
 class ClientFiles:
@@ -23,13 +24,13 @@ class ClientFiles:
         self._directory = PrivateDir()
         self.kubeconfig = Path(self._directory.name) / "kubeconfig"
         write_kubeconfig(self.kubeconfig, url, credentials)
-        self._original = self.kubeconfig.read_bytes()
+        self._original = read_file(self.kubeconfig)
         self._shared_cache = _find_shared_cache(url)
         shutil.rmtree(self._shared_cache, ignore_errors=True)  # another server may have had the port
 
     def read(self) -> bytes:
         """Returns the kubeconfig as clients have changed it; b"" if they have not, or have removed it."""
-        content = self.kubeconfig.read_bytes() if self.kubeconfig.is_file() else b""
+        content = read_file(self.kubeconfig) if self.kubeconfig.is_file() else b""
         return b"" if content == self._original else content
 
     def restore(self, kubeconfig: bytes | None) -> None:

@@ -55,6 +55,7 @@ class FakeCluster(KubeCluster, FacadeWithFaults):
         await self._inner.start()
         await self._inner.wait_ready()
         await self._inner.set_baseline()
+        self._inner.fault_injector.requests.clear()  # as after a reset, it has no request of the start
 
     @property
     def store_url(self) -> str:

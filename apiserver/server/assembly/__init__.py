@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from apiserver.server.assembly.identity import Credentials
     from apiserver.server.assembly.in_process import InProcessTransport
     from apiserver.server.assembly.listener import Listener
-    from apiserver.server.assembly.server import SHUTDOWN_S, ApiServer, SavedServer, build_catalog
+    from apiserver.server.assembly.server import ApiServer, SavedServer, build_catalog
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -25,6 +25,6 @@ else:
             "apiserver.server.assembly.identity": ["Credentials"],
             "apiserver.server.assembly.in_process": ["InProcessTransport"],
             "apiserver.server.assembly.listener": ["Listener"],
-            "apiserver.server.assembly.server": ["SHUTDOWN_S", "ApiServer", "SavedServer", "build_catalog"],
+            "apiserver.server.assembly.server": ["ApiServer", "SavedServer", "build_catalog"],
         },
     )

@@ -31,6 +31,11 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+SHUTDOWN_S = 0.5
+"""How long a server that stops waits for writes, and then for connections, before it aborts them.
+
+It is far above the time of a write to a healthy store, and is what a stop costs if the store hangs.
+"""
 WILDCARDS = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """The address by which local clients reach a server that listens on all interfaces."""
 HANDSHAKE_S = 10.0
@@ -167,12 +172,12 @@ class Listener:
         elif self._socket is not None:
             self._socket.close()
 
-    async def close(self, grace_s: float) -> None:
-        """Closes the port, and after at most `grace_s` seconds the connections. Idempotent."""
+    async def close(self) -> None:
+        """Closes the port, and after at most SHUTDOWN_S the connections. Idempotent."""
         self.stop_accepting()
         await cancel_tasks(self._reloading)
         if self.web is not None:
-            await self.web.shutdown(grace_s)
+            await self.web.shutdown(SHUTDOWN_S)
             self.web = None
 
 

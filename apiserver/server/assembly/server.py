@@ -30,7 +30,7 @@ from apiserver.server.assembly.identity import Credentials
 from apiserver.server.assembly.in_process import InProcessTransport
 from apiserver.server.assembly.initial_objects import InitialObject, initial_objects
 from apiserver.server.assembly.lease_renewals import renew_leases
-from apiserver.server.assembly.listener import Listener
+from apiserver.server.assembly.listener import SHUTDOWN_S, Listener
 from apiserver.server.assembly.repair import RepairLoop
 from apiserver.server.auth import LOOPBACK_USER, PublicKey, User, issue_for_secret
 from apiserver.server.configuration import (
@@ -67,11 +67,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-SHUTDOWN_S = 0.5
-"""How long `stop` waits for writes, and then for connections, before it aborts them.
-
-It is far above the time of a write to a healthy store, and is what a stop costs if the store hangs.
-"""
 STORE_CHECK_S = 2.0
 """The default of kube-apiserver's --etcd-healthcheck-timeout. A slower store fails the health checks."""
 MAX_CATALOGS = 16
@@ -342,7 +337,7 @@ class ApiServer:
             await self._aggregator.stop()
         await self.registry.stop()
         if self._owns_listener:
-            await self._listener.close(SHUTDOWN_S)
+            await self._listener.close()
         if self._auditor is not None:
             self._auditor.close()
             self._auditor = None

@@ -4,6 +4,8 @@ Read member.py first: it explains how to drive a member. Other packages use `app
 Upstream: server/etcdserver.
 """
 
+from typing import TYPE_CHECKING
+
 from kvcluster.apply import (
     Applied,
     KeyRead,
@@ -33,10 +35,9 @@ from kvcluster.apply import (
     select_range,
     txn_plan,
 )
+from kvcluster.lazy import lazy_getattr
 from kvcluster.member import membership
-from kvcluster.member.backup import Backup
 from kvcluster.member.config import MemberConfig, MemberRecord, member_id
-from kvcluster.member.force_new_cluster import remove_other_members
 from kvcluster.member.keyspace import Keyspace, read_keyspace, replace_keyspace
 from kvcluster.member.member import Member
 from kvcluster.member.peer_messages import (
@@ -47,5 +48,18 @@ from kvcluster.member.peer_messages import (
     encode_peer_message,
 )
 from kvcluster.member.proposals import ENTRY_HEADER_BYTES
-from kvcluster.member.restore import convert_backup, describe_backup, export_snapshot
 from kvcluster.member.snapshot import estimate_snapshot_cost
+
+if TYPE_CHECKING:
+    from kvcluster.member.backup import Backup
+    from kvcluster.member.force_new_cluster import remove_other_members
+    from kvcluster.member.restore import convert_backup, describe_backup, export_snapshot
+else:  # most members never read or write a backup
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "kvcluster.member.backup": ["Backup"],
+            "kvcluster.member.force_new_cluster": ["remove_other_members"],
+            "kvcluster.member.restore": ["convert_backup", "describe_backup", "export_snapshot"],
+        },
+    )

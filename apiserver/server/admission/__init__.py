@@ -7,15 +7,19 @@ authorizer. It also adds IGNORED_OBJECTS if kvcluster runs the nodes. `select_pl
 Upstream: plugin/pkg/admission.
 """
 
+from typing import TYPE_CHECKING
+
 from apiserver.server.admission import certificates, devices, node_credentials, owner_references, roles
 from apiserver.server.admission.api_server import API_SERVER_ADDRESSES
 from apiserver.server.admission.chain import (
+    CONNECT,
     CREATE,
     DELETE,
     UPDATE,
     Attributes,
     Chain,
     Plugin,
+    PluginStep,
     RelatedUpdate,
     Step,
     Steps,
@@ -24,7 +28,6 @@ from apiserver.server.admission.chain import (
 from apiserver.server.admission.default_classes import DEFAULT_INGRESS_CLASS, DEFAULT_STORAGE_CLASS
 from apiserver.server.admission.ignored import IGNORED_OBJECTS
 from apiserver.server.admission.limits import LIMIT_RANGER
-from apiserver.server.admission.mutating_policies import MutatingPolicies
 from apiserver.server.admission.namespaces import NAMESPACE_LIFECYCLE
 from apiserver.server.admission.node_restriction import NODE_RESTRICTION
 from apiserver.server.admission.nodes import NODE_TAINTS
@@ -33,12 +36,24 @@ from apiserver.server.admission.options import DeleteOptions, WriteOptions
 from apiserver.server.admission.pod_resize import NODE_FEATURES, POD_RESIZE
 from apiserver.server.admission.pod_security import POD_SECURITY
 from apiserver.server.admission.pods import POD_TOPOLOGY, PRIORITY, RUNTIME_CLASS, default_tolerations, service_account
-from apiserver.server.admission.policies import Decide
 from apiserver.server.admission.quotas import RESOURCE_QUOTA
 from apiserver.server.admission.selection import select_plugins
 from apiserver.server.admission.storage import CLAIM_RESIZE, STORAGE_IN_USE
-from apiserver.server.admission.validating_policies import ValidatingPolicies
-from apiserver.server.admission.webhooks import CallError, Webhooks, build_webhook_plugins
+from kvcluster.lazy import lazy_getattr
+
+if TYPE_CHECKING:
+    from apiserver.server.admission.mutating_policies import MutatingPolicies
+    from apiserver.server.admission.validating_policies import ValidatingPolicies
+    from apiserver.server.admission.webhooks import CallError, Webhooks
+else:  # most servers have no policies and no webhooks
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "apiserver.server.admission.mutating_policies": ["MutatingPolicies"],
+            "apiserver.server.admission.validating_policies": ["ValidatingPolicies"],
+            "apiserver.server.admission.webhooks": ["CallError", "Webhooks"],
+        },
+    )
 
 PLUGINS: tuple[Plugin, ...] = (
     NAMESPACE_LIFECYCLE,

@@ -17,7 +17,7 @@ from typing import Any
 from apiserver.errors import PatchError, StatusError, internal_error
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import DecodeError, Object, deep_copy, equal_json, json_patch, overlay
-from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, Reinvoke, reject
+from apiserver.server.admission.chain import Attributes, Reinvoke, reject
 from apiserver.server.admission.matching import MatchConditionError, evaluate_with_budget, objects_in
 from apiserver.server.admission.mutating import Reinvocation, decode_patched, replace, run_reinvocable
 from apiserver.server.admission.policies import (
@@ -35,10 +35,6 @@ class MutationError(Exception):
 
 
 class MutatingPolicies(Policies):
-    def build_plugin(self) -> Plugin:
-        step = PluginStep(self.mutate, (CREATE, UPDATE, DELETE), applies_to=self.may_apply)
-        return Plugin("MutatingAdmissionPolicy", mutate=(step,))
-
     async def mutate(self, attributes: Attributes) -> Reinvoke:
         return await run_reinvocable(self._run, attributes)
 

@@ -12,8 +12,7 @@ from __future__ import annotations
 
 from apiserver.objects.meta import Object
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
-from apiserver.server.admission.policies import Decide
-from apiserver.server.auth import AuthorizationRequest
+from apiserver.server.auth import AuthorizationRequest, Decide
 
 
 def build_plugin(decide: Decide) -> Plugin:

@@ -19,9 +19,8 @@ from apiserver.objects.meta import Object, label_selector_of, split_api_version
 from apiserver.server.admission.chain import Attributes
 from apiserver.server.admission.matching import AdmissionMatcher, Conditions, objects_in
 from apiserver.server.admission.reviews import as_review_object, build_request
-from apiserver.server.auth import AuthorizationRequest, Decision, service_account_user
+from apiserver.server.auth import AuthorizationRequest, Decide, service_account_user
 
-Decide = Callable[[AuthorizationRequest], Decision]
 VersionsOf = Callable[[Resource], Sequence[Resource]]
 
 _EVERYTHING = {"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*/*"]}

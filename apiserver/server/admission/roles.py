@@ -18,15 +18,9 @@ from typing import Any
 
 from apiserver.errors import not_found
 from apiserver.objects.meta import Object
+from apiserver.server import auth  # loads the modules for RBAC on first use
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
-from apiserver.server.auth import (
-    SUPERUSER_RULES,
-    AuthorizationRequest,
-    ResolvedRules,
-    User,
-    escalation_message,
-    is_superuser,
-)
+from apiserver.server.auth import SUPERUSER_RULES, AuthorizationRequest, ResolvedRules, User, is_superuser
 
 GROUP = "rbac.authorization.k8s.io"
 ROLES = (f"roles.{GROUP}", f"clusterroles.{GROUP}")
@@ -53,9 +47,9 @@ def build_plugin(
         if is_authorized(attributes, "escalate", attributes.resource.plural, name):
             return
         held = rules_of(attributes.options.user, attributes.namespace)
-        message = escalation_message(attributes.options.user, held, rules)
+        message = auth.escalation_message(attributes.options.user, held, rules)
         is_aggregated = aggregation is not None or before[1] is not None
-        if not message and is_aggregated and escalation_message(attributes.options.user, held, SUPERUSER_RULES):
+        if not message and is_aggregated and auth.escalation_message(attributes.options.user, held, SUPERUSER_RULES):
             message = "must have cluster-admin privileges to use the aggregationRule"
         if message:
             raise reject(attributes, message)
@@ -74,7 +68,7 @@ def build_plugin(
         rules = await find_rules(kind, attributes.namespace, name)
         if rules is None:
             raise not_found(GROUP, plural, name)
-        message = escalation_message(
+        message = auth.escalation_message(
             attributes.options.user, rules_of(attributes.options.user, attributes.namespace), rules
         )
         if message:

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object
-from apiserver.server.admission.chain import CONNECT, CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, reject
+from apiserver.server.admission.chain import Attributes, reject
 from apiserver.server.admission.matching import MatchConditionError, evaluate_with_budget
 from apiserver.server.admission.policies import (
     AdmissionPolicy,
@@ -60,10 +60,6 @@ class PolicyResult(NamedTuple):
 
 
 class ValidatingPolicies(Policies):
-    def build_plugin(self) -> Plugin:
-        step = PluginStep(self.validate, (CREATE, UPDATE, DELETE, CONNECT), applies_to=self.may_apply)
-        return Plugin("ValidatingAdmissionPolicy", validate=(step,))
-
     async def validate(self, attributes: Attributes) -> None:
         """Evaluates all policies. Raises the first denial."""
         denials: list[tuple[str, str]] = []  # (message, reason)

@@ -19,19 +19,13 @@ from apiserver.errors import bad_request, internal_error
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import DecodeError, Object, equal_json
 from apiserver.server.admission.chain import (
-    CONNECT,
-    CREATE,
-    DELETE,
-    UPDATE,
     Attributes,
-    Plugin,
-    PluginStep,
     Reinvoke,
     reject,
 )
 from apiserver.server.admission.matching import AdmissionMatcher, Conditions, MatchConditionError, objects_in
 from apiserver.server.admission.mutating import Reinvocation, decode_patched, replace, run_reinvocable
-from apiserver.server.admission.policies import Decide, VersionsOf, build_activation
+from apiserver.server.admission.policies import VersionsOf, build_activation
 from apiserver.server.admission.reviews import (
     VERSIONS,
     ReviewResponse,
@@ -43,6 +37,7 @@ from apiserver.server.admission.reviews import (
     denial,
     read_response,
 )
+from apiserver.server.auth import Decide
 
 Call = Callable[[Object, Object, float], Awaitable[object]]
 """A function from (clientConfig, AdmissionReview, timeout in seconds) to the response body. It raises CallError."""
@@ -183,17 +178,3 @@ async def _patch(webhook: str, attributes: Attributes, version: Resource, respon
         raise internal_error(str(error)) from None
     await replace(attributes, version, patched)
     return True
-
-
-def build_webhook_plugins(mutating: Webhooks, validating: Webhooks) -> tuple[Plugin, Plugin]:
-    operations = (CREATE, UPDATE, DELETE, CONNECT)
-    return (
-        Plugin(
-            "MutatingAdmissionWebhook",
-            mutate=(PluginStep(mutating.mutate, operations, applies_to=mutating.may_apply, sees_reviews=True),),
-        ),
-        Plugin(
-            "ValidatingAdmissionWebhook",
-            validate=(PluginStep(validating.validate, operations, applies_to=validating.may_apply, sees_reviews=True),),
-        ),
-    )

@@ -13,12 +13,12 @@ from apiserver.server.admission import (
     NODE_RESTRICTION,
     OPTIONAL_PLUGINS,
     PLUGINS,
-    Decide,
     Plugin,
     default_tolerations,
     owner_references,
     select_plugins,
 )
+from apiserver.server.auth import Decide
 
 
 def build_plugins(config: ApiServerConfig, decide: Decide, others: Iterable[Plugin]) -> tuple[Plugin, ...]:

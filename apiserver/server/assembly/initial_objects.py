@@ -18,7 +18,7 @@ from typing import NamedTuple
 from apiserver.config import ApiServerConfig
 from apiserver.objects.meta import Object, merge_patch
 from apiserver.objects.placement import SERVICE_CIDR_FINALIZER
-from apiserver.server.auth import build_bootstrap_policy, reconcile
+from apiserver.server import auth  # loads the modules for RBAC on first use
 
 NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")
 PRIORITIES = (
@@ -102,8 +102,8 @@ def initial_objects(
 
 def initial_roles(*, for_node_join: bool) -> Iterator[InitialObject]:
     """Yields the default RBAC objects. `for_node_join` adds those that let nodes join with kubeadm."""
-    for obj in build_bootstrap_policy(for_node_join=for_node_join):
-        yield InitialObject("rbac.authorization.k8s.io", f"{obj['kind'].lower()}s", obj, reconcile)
+    for obj in auth.build_bootstrap_policy(for_node_join=for_node_join):
+        yield InitialObject("rbac.authorization.k8s.io", f"{obj['kind'].lower()}s", obj, auth.reconcile)
 
 
 def merge(wanted: Object, stored: Object) -> Object | None:

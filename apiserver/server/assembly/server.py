@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Coroutine, Iterable, Mapping
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from apiserver.config import ApiServerConfig, features_of
@@ -44,6 +44,7 @@ from apiserver.server.configuration import (
 )
 from apiserver.server.http import (
     Extension,
+    Handlers,
     InFlightLimiter,
     Interceptor,
     Pipeline,
@@ -54,7 +55,7 @@ from apiserver.server.http import (
 )
 from apiserver.server.registry import Allocator, Registry, enforce_limit_periodically
 from apiserver.server.storage import compact_periodically
-from apiserver.server.subresources import Kubelets, build_handlers, kubelet_socket_path
+from apiserver.server.subresources import Kubelets, kubelet_socket_path
 from apiserver.server.upstreams import ServiceAddresses
 from kvcluster.client import Client
 from kvcluster.errors import KvClusterError
@@ -212,7 +213,7 @@ class ApiServer:
             kubelets = Kubelets(self.registry, config.kubelets, partial(self._access.kubelet_certificate, identity))
             self._pipeline = Pipeline(
                 self.registry, listener.address, self._check_store, self._access.auth, scheme=listener.scheme,
-                handlers=build_handlers(kubelets, self.service_addresses),
+                handlers=cache(partial(_build_handlers, kubelets, self.service_addresses)),
                 in_flight=InFlightLimiter(config.max_requests_in_flight, config.max_mutating_in_flight),
                 interceptor=self._interceptor, auditor=self._auditor, extension=self._serve_extensions,
             )  # fmt: skip
@@ -341,6 +342,12 @@ class ApiServer:
         if self._auditor is not None:
             self._auditor.close()
             self._auditor = None
+
+
+def _build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
+    from apiserver.server.subresources import build_handlers
+
+    return build_handlers(kubelets, addresses)
 
 
 def build_catalog(config: ApiServerConfig) -> Catalog:

@@ -5,18 +5,20 @@ Upstream: apiserver/pkg/authentication, apiserver/pkg/authorization and plugin/p
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from apiserver.server.auth.authentication import UNSECURED_USER, AuthChain, Authenticator, without_websocket_token
 from apiserver.server.auth.authorization import (
     ALWAYS_ALLOW,
     SUPERUSER_RULES,
     AuthorizationRequest,
     Authorizer,
+    Decide,
     Decision,
     ResolvedRules,
     is_superuser,
     rejection,
 )
-from apiserver.server.auth.bootstrap_policy import build_bootstrap_policy, read_default_role, reconcile
 from apiserver.server.auth.credentials import (
     BootstrapTokens,
     TokenFileError,
@@ -24,17 +26,8 @@ from apiserver.server.auth.credentials import (
     load_token_file,
     parse_tokens,
 )
-from apiserver.server.auth.escalation import escalation_message
 from apiserver.server.auth.front_proxy import FrontProxies, ProxyHeaders
 from apiserver.server.auth.impersonation import IMPERSONATION, impersonate
-from apiserver.server.auth.node_authorizer import (
-    LEASES_NAMESPACE,
-    NODE_GROUP,
-    NodeAuthorizer,
-    NodeGraph,
-    kubelet_node_name,
-)
-from apiserver.server.auth.rbac import RoleIndex
 from apiserver.server.auth.service_account_tokens import (
     DEFAULT_SECONDS,
     MAX_SECONDS,
@@ -46,11 +39,31 @@ from apiserver.server.auth.signing_keys import KeyFileError, PublicKey, SigningK
 from apiserver.server.auth.user import (
     ADMIN_USER,
     ANONYMOUS_USER,
+    LEASES_NAMESPACE,
     LOOPBACK_USER,
     MASTERS,
+    NODE_GROUP,
     SERVICE_ACCOUNT_PREFIX,
     User,
     find_service_account,
+    kubelet_node_name,
     service_account_user,
     with_authenticated,
 )
+from kvcluster.lazy import lazy_getattr
+
+if TYPE_CHECKING:
+    from apiserver.server.auth.bootstrap_policy import build_bootstrap_policy, read_default_role, reconcile
+    from apiserver.server.auth.escalation import escalation_message
+    from apiserver.server.auth.node_authorizer import NodeAuthorizer, NodeGraph
+    from apiserver.server.auth.rbac import RoleIndex
+else:  # only the modes RBAC and Node need these
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "apiserver.server.auth.bootstrap_policy": ["build_bootstrap_policy", "read_default_role", "reconcile"],
+            "apiserver.server.auth.escalation": ["escalation_message"],
+            "apiserver.server.auth.node_authorizer": ["NodeAuthorizer", "NodeGraph"],
+            "apiserver.server.auth.rbac": ["RoleIndex"],
+        },
+    )

@@ -48,6 +48,9 @@ class ResolvedRules(NamedTuple):
     is_incomplete: bool = False
 
 
+Decide = Callable[[AuthorizationRequest], Decision]
+
+
 class Authorizer(NamedTuple):
     """The functions of an authorizer.
 

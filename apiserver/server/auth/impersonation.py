@@ -23,7 +23,7 @@ Upstream: apiserver/pkg/endpoints/filters/impersonation.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import NamedTuple
 from urllib.parse import unquote
@@ -31,14 +31,15 @@ from urllib.parse import unquote
 from apiserver.errors import StatusError, bad_request
 from apiserver.features import is_enabled
 from apiserver.objects.meta import check_dns1123_label, check_dns1123_subdomain
-from apiserver.server.auth.authorization import AuthorizationRequest, Decision, rejection
-from apiserver.server.auth.node_authorizer import NODE_GROUP, NODE_PREFIX
+from apiserver.server.auth.authorization import AuthorizationRequest, Decide, rejection
 from apiserver.server.auth.user import (
     ALL_AUTHENTICATED,
     ALL_SERVICE_ACCOUNTS,
     ALL_UNAUTHENTICATED,
     ANONYMOUS,
     MASTERS,
+    NODE_GROUP,
+    NODE_PREFIX,
     SERVICE_ACCOUNT_GROUP_PREFIX,
     User,
     find_service_account,
@@ -67,8 +68,6 @@ MANY_VALUES = 4
 
 Upstream: manyAuthorizationChecksInLoop.
 """
-
-Decide = Callable[[AuthorizationRequest], Decision]
 
 
 class Impersonation(NamedTuple):

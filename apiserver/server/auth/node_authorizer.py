@@ -22,17 +22,7 @@ from apiserver.objects.meta import Object
 from apiserver.objects.placement import MIRROR, ObjectKey, find_references, objects_of_pod
 from apiserver.server.auth.authorization import AuthorizationRequest, Decision
 from apiserver.server.auth.rbac import Grants
-from apiserver.server.auth.user import User
-
-NODE_PREFIX, NODE_GROUP = "system:node:", "system:nodes"
-LEASES_NAMESPACE = "kube-node-lease"
-
-
-def kubelet_node_name(user: User) -> str | None:
-    """Returns the node name of a kubelet's user, or None for other users. It is "" for the user "system:node:"."""
-    if user.name.startswith(NODE_PREFIX) and NODE_GROUP in user.groups:
-        return user.name.removeprefix(NODE_PREFIX)
-    return None
+from apiserver.server.auth.user import LEASES_NAMESPACE, kubelet_node_name
 
 
 class NodeGraph:

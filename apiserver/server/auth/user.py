@@ -22,6 +22,8 @@ ALL_SERVICE_ACCOUNTS = "system:serviceaccounts"
 SERVICE_ACCOUNT_GROUP_PREFIX = "system:serviceaccounts:"
 
 NO_EXTRA: Mapping[str, tuple[str, ...]] = {}
+NODE_PREFIX, NODE_GROUP = "system:node:", "system:nodes"
+LEASES_NAMESPACE = "kube-node-lease"
 
 
 class User(NamedTuple):
@@ -86,3 +88,10 @@ def find_service_account(user_name: str) -> tuple[str, str] | None:
         return None
     namespace, colon, name = user_name[len(SERVICE_ACCOUNT_PREFIX) :].partition(":")
     return (namespace, name) if colon and namespace and name and ":" not in name else None
+
+
+def kubelet_node_name(user: User) -> str | None:
+    """Returns the node name of a kubelet's user, or None for other users. It is "" for the user "system:node:"."""
+    if user.name.startswith(NODE_PREFIX) and NODE_GROUP in user.groups:
+        return user.name.removeprefix(NODE_PREFIX)
+    return None

@@ -10,18 +10,15 @@ from typing import get_args
 
 from apiserver.config import AuthorizationMode
 from apiserver.features import using_features
+from apiserver.server import auth  # loads the modules for RBAC on first use
 from apiserver.server.auth import (
     ALWAYS_ALLOW,
     AuthorizationRequest,
     Authorizer,
     Decision,
-    NodeAuthorizer,
-    NodeGraph,
     ResolvedRules,
-    RoleIndex,
     User,
     kubelet_node_name,
-    read_default_role,
 )
 from apiserver.server.configuration.stored_index import StoredIndex
 from apiserver.server.registry import Registry
@@ -62,7 +59,7 @@ def build_authorizer(modes: Sequence[str], registry: Registry) -> tuple[Authoriz
 
 
 def _build_rbac_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]:
-    roles = RoleIndex()
+    roles = auth.RoleIndex()
     stored = StoredIndex(registry, roles, ROLES)
 
     def allows(access: AuthorizationRequest) -> bool:
@@ -81,9 +78,9 @@ def _build_rbac_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]
 
 
 def _build_node_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]:
-    objects = NodeGraph()
+    objects = auth.NodeGraph()
     with using_features(registry.features):
-        authorizer = NodeAuthorizer(objects, read_default_role("system:node"))
+        authorizer = auth.NodeAuthorizer(objects, auth.read_default_role("system:node"))
     stored = StoredIndex(registry, objects, OBJECTS_OF_NODES)
 
     def decide(access: AuthorizationRequest) -> Decision:

@@ -5,21 +5,52 @@ Upstream: apiserver/pkg/admission/configuration.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
+from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object
-from apiserver.server.admission import (
-    Decide,
-    MutatingPolicies,
-    Plugin,
-    ValidatingPolicies,
-    Webhooks,
-    build_webhook_plugins,
-)
+from apiserver.server import admission  # loads the modules of policies and webhooks on first use
+from apiserver.server.admission import CONNECT, CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep
+from apiserver.server.auth import Decide
 from apiserver.server.configuration.watches import ConfigurationWatches
 from apiserver.server.registry import Registry
 from apiserver.server.upstreams import ServiceAddresses
+
+_WRITES = (CREATE, UPDATE, DELETE)
+
+
+class _Configured:
+    """The webhooks or policies of one phase, "mutate" or "validate". `build` creates them for the first stored object."""
+
+    def __init__(self, phase: str, build: Callable[[], Any]) -> None:
+        self._phase = phase
+        self._build = build
+        self._built: Any = None
+
+    def configure(self, objects: list[Object]) -> None:
+        if self._exists_for(objects):
+            self._built.configure(objects)
+
+    def configure_bindings(self, objects: list[Object]) -> None:
+        if self._exists_for(objects):
+            self._built.configure_bindings(objects)
+
+    def _exists_for(self, objects: list[Object]) -> bool:
+        if objects and self._built is None:
+            self._built = self._build()
+        return self._built is not None
+
+    def build_plugin(self, name: str, operations: tuple[str, ...], *, sees_reviews: bool = False) -> Plugin:
+        step = PluginStep(self._run, operations, applies_to=self._may_apply, sees_reviews=sees_reviews)
+        return Plugin(name, mutate=(step,)) if self._phase == "mutate" else Plugin(name, validate=(step,))
+
+    def _may_apply(self, operation: str, resource: Resource, subresource: str) -> bool:
+        return self._built is not None and self._built.may_apply(operation, resource, subresource)
+
+    def _run(self, attributes: Attributes) -> Awaitable[Any]:
+        return getattr(self._built, self._phase)(attributes)
 
 
 class StoredWebhooks:
@@ -30,11 +61,14 @@ class StoredWebhooks:
     ) -> None:
         self._addresses = addresses
         self._calls: Any = None  # a WebhookClient, whose module loads aiohttp
-        mutating = Webhooks(self.call, registry.versions_of, decide)
-        validating = Webhooks(self.call, registry.versions_of, decide)
+        mutating = _Configured("mutate", lambda: admission.Webhooks(self.call, registry.versions_of, decide))
+        validating = _Configured("validate", lambda: admission.Webhooks(self.call, registry.versions_of, decide))
         watches.add_admission("mutatingwebhookconfigurations", mutating.configure)
         watches.add_admission("validatingwebhookconfigurations", validating.configure)
-        self.plugins: tuple[Plugin, ...] = build_webhook_plugins(mutating, validating)
+        self.plugins: tuple[Plugin, ...] = (
+            mutating.build_plugin("MutatingAdmissionWebhook", (*_WRITES, CONNECT), sees_reviews=True),
+            validating.build_plugin("ValidatingAdmissionWebhook", (*_WRITES, CONNECT), sees_reviews=True),
+        )
 
     async def call(self, client: Object, review: Object, timeout_s: float) -> object:
         """Posts a review to a webhook, and returns the decoded response. Raises CallError."""
@@ -51,13 +85,16 @@ class StoredWebhooks:
 
 def build_policy_plugins(registry: Registry, watches: ConfigurationWatches, decide: Decide) -> tuple[Plugin, ...]:
     """Builds the admission policy plugins, which `watches` configure. `decide` is the server's authorizer."""
-    mutating = MutatingPolicies(registry.versions_of, decide)
-    validating = ValidatingPolicies(registry.versions_of, decide)
+    mutating = _Configured("mutate", lambda: admission.MutatingPolicies(registry.versions_of, decide))
+    validating = _Configured("validate", lambda: admission.ValidatingPolicies(registry.versions_of, decide))
     watches.add_admission("mutatingadmissionpolicies", mutating.configure)
     watches.add_admission("mutatingadmissionpolicybindings", mutating.configure_bindings)
     watches.add_admission("validatingadmissionpolicies", validating.configure)
     watches.add_admission("validatingadmissionpolicybindings", validating.configure_bindings)
-    return mutating.build_plugin(), validating.build_plugin()
+    return (
+        mutating.build_plugin("MutatingAdmissionPolicy", _WRITES),
+        validating.build_plugin("ValidatingAdmissionPolicy", (*_WRITES, CONNECT)),
+    )
 
 
 class EmptyResources:

@@ -70,7 +70,7 @@ class Pipeline:
         address: HOST:PORT, as shown in discovery.
         check_store: The health check of the store.
         auth: The authenticator and authorizer.
-        handlers: The handlers of subresources that are not fields of their object, and of resources that are not
+        handlers: Returns the handlers of subresources that are not fields of their object, and of resources that are not
             stored.
         extension: The handler for API groups of extension servers.
         scheme: The scheme of the server's URL: "http" or "https".
@@ -86,7 +86,7 @@ class Pipeline:
         check_store: Callable[[], Awaitable[StoreHealth]],
         auth: AuthChain,
         *,
-        handlers: Handlers,
+        handlers: Callable[[], Handlers],
         extension: Extension,
         scheme: str = "http",
         in_flight: InFlightLimiter | None = None,

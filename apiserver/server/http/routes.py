@@ -8,6 +8,8 @@ Upstream: apiserver/pkg/endpoints/installer.go and apiextensions-apiserver/pkg/a
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from apiserver.errors import bad_request, method_not_allowed, no_such_resource, not_found
 from apiserver.objects.kinds import Resource
 from apiserver.server.http.objects import COLLECTION_HANDLERS, OBJECT_HANDLERS, SUBRESOURCE_HANDLERS, Handler, Handlers
@@ -19,7 +21,7 @@ _ACROSS_NAMESPACES = ("list", "watch")
 """The only verbs that a namespaced resource supports across all namespaces."""
 
 
-def find_handler(resource: Resource, request: Request, handlers: Handlers) -> Handler:
+def find_handler(resource: Resource, request: Request, handlers: Callable[[], Handlers]) -> Handler:
     """Returns the handler of the verb that was authorized.
 
     The result depends on whether the path has a namespace, a name and further segments, but not on their values.
@@ -27,7 +29,8 @@ def find_handler(resource: Resource, request: Request, handlers: Handlers) -> Ha
     Args:
         resource: The resource that the path names.
         request: The request.
-        handlers: The handlers of subresources that are not fields of their object, and of resources that are not stored.
+        handlers: Returns the handlers of subresources that are not fields of their object, and of resources that are not
+            stored.
 
     Raises:
         StatusError: NotFound, MethodNotAllowed, or BadRequest for a write to a custom resource without a name.
@@ -43,9 +46,9 @@ def find_handler(resource: Resource, request: Request, handlers: Handlers) -> Ha
         _check_builtin_path(resource, request)
     subresource = resource.find_subresource(info.subresource)
     if subresource is not None:
-        table, verbs = handlers.get(subresource.name, SUBRESOURCE_HANDLERS), subresource.verbs
+        table, verbs = handlers().get(subresource.name, SUBRESOURCE_HANDLERS), subresource.verbs
     elif resource.is_virtual:
-        table, verbs = handlers.get(resource.full_name) or handlers.get(resource.plural, {}), resource.verbs
+        table, verbs = handlers().get(resource.full_name) or handlers().get(resource.plural, {}), resource.verbs
     else:
         table, verbs = OBJECT_HANDLERS if info.name else COLLECTION_HANDLERS, resource.verbs
     if info.verb not in table or info.verb not in (*verbs, OTHER_VERB):

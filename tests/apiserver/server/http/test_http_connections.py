@@ -303,7 +303,7 @@ async def test_a_stream_is_closed_if_the_client_has_left_before_it_begins(http):
         await may_respond.wait()
         return Response(200, {}, stream=Stream())  # type: ignore[arg-type]
 
-    pipeline = Pipeline(http.server.registry, "h", AsyncMock(), AsyncMock(), handlers={}, extension=forward)
+    pipeline = Pipeline(http.server.registry, "h", AsyncMock(), AsyncMock(), handlers=dict, extension=forward)
     sent = Request("POST", "/apis/metrics.k8s.io/v1/pods", {}, {}, b"", LOOPBACK_USER)
     request = asyncio.create_task(pipeline.handle(sent))
     await forwarding.wait()

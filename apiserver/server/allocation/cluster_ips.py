@@ -139,6 +139,10 @@ class ClusterIpAllocator:
 
     async def _create(self, service: tuple[str, str], ip: str) -> bool:
         """Creates the IPAddress object for the Service with this namespace and name. Returns False if it exists."""
+        return await self._store().create("", ip, self.encode_address(service, ip)[1]) is not None
+
+    def encode_address(self, service: tuple[str, str], ip: str) -> tuple[bytes, bytes]:
+        """Returns the key and the value of a new IPAddress object for the Service with this namespace and name."""
         resource = self._resource("ipaddresses")
         address = {
             "kind": "IPAddress",
@@ -151,7 +155,7 @@ class ClusterIpAllocator:
             },
             "spec": {"parentRef": {"resource": "services", "namespace": service[0], "name": service[1]}},
         }
-        return await self._store().create("", ip, encode_value(address)) is not None
+        return self._store().key("", ip), encode_value(address)
 
     async def release(self, ip: str, revision: int = 0) -> None:
         """Deletes the IPAddress object, unless it has finalizers or was written after a nonzero `revision`."""

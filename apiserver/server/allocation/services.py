@@ -127,10 +127,25 @@ class ServiceAllocator:
             await self._addresses.release(address, revision)
         await self._ports.release(ports)
 
-    async def repair(self) -> None:
-        """Allocates the addresses and ports of all stored services, and releases unused addresses. Runs when a server starts."""
-        await self.repair_addresses()
+    def assign_first(self, service: Object) -> tuple[bytes, bytes]:
+        """Completes the first Service of a cluster in place, whose requested cluster IP cannot be in use.
+
+        Returns the key and the value of its IPAddress, which the caller stores with it.
+        """
+        spec = service["spec"]
+        spec["clusterIPs"] = [spec["clusterIP"]]
+        self._set_families(service, {})
+        return self._addresses.encode_address(service_key(service), spec["clusterIP"])
+
+    async def repair(self) -> bool:
+        """Allocates the addresses and ports of all stored services, and releases unused addresses.
+
+        It runs when a server starts. Returns whether there are any Services or IPAddresses.
+        """
+        if not await self.repair_addresses():
+            return False
         await self._ports.mark_allocated(await self._find_used_ports())
+        return True
 
     async def needs_repair(self) -> bool:
         """Returns whether the watch caches show missing or stale IPAddresses. A pending write may cause a false
@@ -139,13 +154,16 @@ class ServiceAllocator:
         addresses, services = [await self._registry.cache(self._resource(*name)) for name in (_ADDRESSES, _SERVICES)]
         return any(self._addresses.plan_repairs(addresses.page().items, _cluster_ips_by_service(services.objects())))
 
-    async def repair_addresses(self) -> None:
-        """Creates the missing IPAddress objects, and deletes those that no Service uses."""
+    async def repair_addresses(self) -> bool:
+        """Creates the missing IPAddress objects, and deletes those that no Service uses.
+
+        Returns whether there were any Services or IPAddresses.
+        """
         # IPAddresses are read first. Otherwise a Service that is deleted in between would get its address back.
         addresses = await self._registry.store(self._resource(*_ADDRESSES)).list()
-        await self._addresses.repair(
-            self._addresses.plan_repairs(addresses.items, _cluster_ips_by_service(await self._list_services()))
-        )
+        services = await self._list_services()
+        await self._addresses.repair(self._addresses.plan_repairs(addresses.items, _cluster_ips_by_service(services)))
+        return bool(addresses.items or services)
 
     def _resource(self, group: str, plural: str) -> Resource:
         return self._registry.catalog.builtin(group, "v1", plural)

@@ -11,9 +11,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import partial
 
+import orjson
+
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource, decode_object
 from apiserver.objects.meta import Object, ResultCache, deep_copy, format_time
+from apiserver.server.allocation import ServiceAllocator
 from apiserver.server.assembly.initial_objects import InitialObject
 from apiserver.server.registry import Registry, Write, WriteOptions, fill_system_fields, track_create
 from apiserver.server.storage import encode_value, read_with_retries
@@ -26,26 +29,34 @@ _templates: ResultCache[bytes] = ResultCache()
 """The encoded objects, with the placeholders _UID and _NOW. All servers of a process create nearly the same ones."""
 
 
-async def bootstrap(registry: Registry, kv: Client, objects: Iterable[InitialObject]) -> None:
+async def bootstrap(
+    registry: Registry, kv: Client, objects: Iterable[InitialObject], unused: ServiceAllocator | None = None
+) -> None:
     """Creates or updates initial objects.
 
-    The Service default/kubernetes is created last, and like any other Service, because it needs a cluster IP.
+    The Service default/kubernetes is created last, and like any other Service, because it needs a cluster IP. In a new
+    cluster it is stored with the other objects: then pass the allocator, which has no addresses yet, as `unused`.
 
     Raises StatusError, and propagates store errors.
     """
     wanted = [(registry.catalog.builtin(initial.group, "v1", initial.plural), initial) for initial in objects]
     keys = [registry.store(resource).key(*_namespace_and_name(initial.obj)) for resource, initial in wanted]
     existing = await _find_existing(kv, keys)
+    is_new = existing.isdisjoint(keys)  # otherwise, a stored ServiceCIDR may have another range
     now = format_time(registry.clock.now_s())
     missing, services = [], []
     for (resource, initial), key in zip(wanted, keys, strict=True):
         if key in existing:
             await _update(registry, resource, initial)
-        elif resource.plural == "services":
+        elif resource.plural == "services" and (unused is None or not is_new):
             services.append((resource, _decode(resource, initial.obj)))
         else:
-            uid = registry.new_uid(resource, *_namespace_and_name(initial.obj))
-            missing.append((key, _encode(resource, initial.obj, uid, now)))
+            value = _encode(resource, initial.obj, registry.new_uid(resource, *_namespace_and_name(initial.obj)), now)
+            if resource.plural == "services" and unused is not None:
+                service = orjson.loads(value)
+                missing.append(unused.assign_first(service))
+                value = encode_value(service)
+            missing.append((key, value))
     for start in range(0, len(missing), TRANSACTION_OPS):
         await _put(kv, missing[start : start + TRANSACTION_OPS])
     for resource, service in services:

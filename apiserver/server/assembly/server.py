@@ -220,12 +220,12 @@ class ApiServer:
             self._access.trust_clients(identity.client_ca)
             now = format_time(self.registry.clock.now_s())
             objects = [*initial_objects(network, self._access.authentication_data(identity), now, config)]
-            await self._services.repair()
+            unused = None if await self._services.repair() else self._services
             await self.custom_resources.load()
             local_services = local_api_services(self.registry.catalog)
             api_services = (InitialObject(API_SERVICES, "apiservices", service) for service in local_services)
             access_objects = self._access.initial_objects(network, identity)
-            await bootstrap(self.registry, self._kv, (*objects, *access_objects, *api_services))
+            await bootstrap(self.registry, self._kv, (*objects, *access_objects, *api_services), unused)
             await self.registry.start()
             await self._access.start()
             await self.custom_resources.start()

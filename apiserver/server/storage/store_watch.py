@@ -168,7 +168,10 @@ class StoreWatch:
                 await asyncio.sleep(RETRY_S)
 
     async def _watch(self) -> None:
-        self._has_exact_progress = is_progress_exact((await self.kv.status()).version)
+        # A store in this process has this package's version.
+        self._has_exact_progress = self._find_revision is not None or is_progress_exact(
+            (await self.kv.status()).version
+        )
         revision = (await self.kv.get(_PROBE)).revision
         watcher = await self.kv.watch(PREFIX, prefix_end(PREFIX), start_revision=revision + 1, progress_notify=True)
         try:

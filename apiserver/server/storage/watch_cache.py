@@ -27,7 +27,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Sequence
 from itertools import islice, takewhile
 from operator import attrgetter
 from typing import NamedTuple
@@ -194,10 +194,11 @@ class WatchCache:
                 break
         self.fill(items, revision)
 
-    def fill(self, items: Iterable[Stored], revision: int) -> None:
+    def fill(self, items: Sequence[Stored], revision: int) -> None:
         """Starts an unlisted cache from a list. The store watch must not have dropped a later change of its objects."""
         self.store_watch.add(self._prefix, self)
-        self._objects.update({stored.key: stored for stored in items})  # an unlisted cache is empty
+        if items:
+            self._objects.update({stored.key: stored for stored in items})  # an unlisted cache is empty
         self._listed_revision = self._oldest = self.changed_revision = revision
         self.listings += 1
         held, self._held = self._held, None

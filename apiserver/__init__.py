@@ -28,8 +28,9 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.server.fault_injection.matching import FaultMatch, Match
     from apiserver.server.fault_injection.watches import WatchMatch
     from apiserver.testing.aio import AsyncLocalCluster
-    from apiserver.testing.handles import Device, Node, Pods, Requests, Rule
+    from apiserver.testing.handles import Requests
     from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
+    from apiserver.testing.node_handles import Device, Node, Pods, Rule
     from apiserver.testing.objects import ObjectCommands
     from apiserver.testing.sync import AwaitableLocalCluster, LocalCluster
     from apiserver.testing.webhooks import WebhookEndpoint
@@ -58,7 +59,8 @@ else:
             "apiserver.server.fault_injection.matching": ["FaultMatch", "Match"],
             "apiserver.server.fault_injection.watches": ["WatchMatch"],
             "apiserver.testing.aio": ["AsyncLocalCluster"],
-            "apiserver.testing.handles": ["Device", "Node", "Pods", "Requests", "Rule"],
+            "apiserver.testing.handles": ["Requests"],
+            "apiserver.testing.node_handles": ["Device", "Node", "Pods", "Rule"],
             "apiserver.testing.kube": ["AwaitableKubeCluster", "KubeCluster"],
             "apiserver.testing.objects": ["ObjectCommands"],
             "apiserver.testing.sync": ["AwaitableLocalCluster", "LocalCluster"],

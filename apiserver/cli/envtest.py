@@ -45,7 +45,7 @@ def _check_flags(flags: Sequence[str]) -> str:
             "-h and --version would make the API server exit at once; see --help and --kubernetes-version"
         )
     if options.components.controllers:
-        from apiserver.controllers import choose_controllers  # noqa: PLC0415 - it loads all controllers
+        from apiserver.controllers import choose_controllers  # noqa: PLC0415 - most commands need no controllers
 
         choose_controllers(options.components.controllers)
     server = options.server

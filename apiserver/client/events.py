@@ -115,6 +115,18 @@ class EventRecorder:
         if self._writer is None:
             self._writer = asyncio.get_running_loop().create_task(self._write(), name=f"events of {self._component}")
 
+    def build_first(self, obj: Object, type: str, reason: str, message: str) -> Object:
+        """Returns the Event that `event` would write for a first occurrence now, without writing it."""
+        now_s = self._clock.now_s()
+        return self._complete(_Queued(self._build(obj, type, reason, message, "", ""), now_s, now_s))
+
+    def _complete(self, queued: _Queued) -> Object:
+        return (
+            queued.event
+            | self._first_occurrence_fields(queued.first_s)
+            | self._recurrence_fields(queued.count, queued.last_s)
+        )
+
     async def flushed(self) -> None:
         """Waits until all queued events have been written or dropped."""
         while self._writer is not None:
@@ -214,12 +226,7 @@ class EventRecorder:
             else:
                 lru_put(self._cache, key, (name, count))
                 return
-        await self._client.create(
-            "events",
-            event
-            | self._first_occurrence_fields(queued.first_s)
-            | self._recurrence_fields(queued.count, queued.last_s),
-        )
+        await self._client.create("events", self._complete(queued))
         lru_put(self._cache, key, (event["metadata"]["name"], queued.count))
 
 

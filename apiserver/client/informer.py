@@ -16,6 +16,8 @@ import asyncio
 import logging
 import weakref
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from functools import partial
 from random import Random
 from typing import Any, Unpack
 
@@ -161,6 +163,7 @@ class Informer:
         self._on_update: Handlers = []
         self._on_delete: Handlers = []
         self._synced = asyncio.Event()
+        self._postponed: Handlers | None = None  # see InformerFactory.adding_consumer
         receiver = weakref.proxy(self)  # avoids a reference cycle (see kvcluster/process/gc_tuning.py)
         self._reflector = Reflector(client, resource, receiver, clock or LoopClock(), random, **selection)
 
@@ -218,8 +221,14 @@ class Informer:
             self._on_delete.append(on_delete)
         if on_add is not None:
             self._on_add.append(on_add)
-            for obj in self.store.objects():
-                self._notify([on_add], obj)
+            if self._postponed is None:
+                self._replay(on_add)
+            else:
+                self._postponed.append(partial(self._replay, on_add))
+
+    def _replay(self, on_add: Callable[[Object], object]) -> None:
+        for obj in self.store.objects():
+            self._notify([on_add], obj)
 
     # ------------------------------------------------------------------------------------------------ changes
 
@@ -297,6 +306,7 @@ class InformerFactory:
         self._informers: dict[tuple[Any, ...], Informer] = {}
         self._tasks: dict[tuple[Any, ...], asyncio.Task[None]] = {}
         self._ref_count = 0
+        self._on_request: Callable[[Informer], None] | None = None
 
     def informer(self, resource: Named, **selection: Unpack[ListOptions]) -> Informer:
         """Returns the shared informer for a resource and selection, and creates it if necessary.
@@ -318,7 +328,33 @@ class InformerFactory:
             self._informers[key] = informer
             if self._ref_count:
                 self._start(key, informer)
+        if self._on_request is not None:
+            self._on_request(informer)
         return informer
+
+    @contextmanager
+    def adding_consumer(self) -> Iterator[list[Informer]]:
+        """Yields a list that collects the informers that the block requests. The block must not await.
+
+        Their new handlers get the cached objects at the end of the block, because a constructor that adds a handler
+        may set the handler's state only afterwards.
+        """
+        requested: list[Informer] = []
+        replays: Handlers = []
+
+        def on_request(informer: Informer) -> None:
+            requested.append(informer)
+            informer._postponed = replays
+
+        self._on_request = on_request
+        try:
+            yield requested
+        finally:
+            self._on_request = None
+            for informer in requested:
+                informer._postponed = None
+        for replay in replays:
+            replay()
 
     def __iter__(self) -> Iterator[Informer]:
         """Iterates over the informers requested so far."""

@@ -1,33 +1,57 @@
-"""Builds the controllers, the scheduler and the nodes of an InProcessCluster. Each restore builds new instances."""
+"""Builds the controllers, the scheduler and the nodes of one API server, at its start or on demand (dormancy.py)."""
 
 # ruff: noqa: PLC0415 - a cluster loads only the components that it starts
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+import asyncio
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
-from apiserver.client import Client, TimerClock
+from apiserver.client import Client, Informer, TimerClock
 from apiserver.cluster.components import Component, Components
-from apiserver.controllers import Controller
-from apiserver.nodes.simulated import DeviceSource, Fleet, NodeSpec
+from apiserver.cluster.dormancy import Dormancy, Listed
+from apiserver.cluster.initial_state import aggregate_roles, refresh_nodes, store_initial_objects
+from apiserver.cluster.readiness import wait_nodes
+from apiserver.cluster.triggers import (
+    CONTROLLERS,
+    LOAD_BALANCERS,
+    NODE_LIFECYCLE,
+    NODES,
+    ROLE_AGGREGATION,
+    ROOT_CA_PUBLISHER,
+    SCHEDULER,
+    SERVICE_ACCOUNTS,
+    TRIGGERS,
+)
+from apiserver.controllers import Controller, ControllerContext, choose_controllers
+from apiserver.controllers.catalog import CLOUD_AGENT, Factory
+from apiserver.controllers.controller import Resumption
+from apiserver.features import using_features
+from apiserver.nodes.simulated import DeviceSource, NodeSpec
+from apiserver.nodes.simulated.node_specs import idle_after_start_s
 from apiserver.protocols.kubelet_socket import KubeletSocket
-from apiserver.scheduler import Scheduler, SchedulerConfig
+from apiserver.scheduler import SchedulerConfig
+from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.fault_injection import ApiFaultInjector
+from apiserver.server.fault_injection.matching import RequestMatcher
 
 if TYPE_CHECKING:
     from apiserver.cluster.real_nodes import RealNodes
     from apiserver.controllers import ControllerManager
+    from apiserver.nodes.simulated import Fleet
+    from apiserver.scheduler import Scheduler
     from apiserver.server import ApiServer
+    from apiserver.server.http import Request
 
 NODES_AGENT = "kubelet/kvcluster"
-COLLECT_AFTER_S = 0.5
-"""The startup delay of the garbage collector controller. Its watches on every resource are half of the startup work.
-
-Most tests end earlier, and never pay for them. A longer delay keeps the dependents of a deleted object for longer.
-"""
+SCHEDULER_AGENT = "kube-scheduler/kvcluster"
+CONTROLLERS_AGENT = "kube-controller-manager/kvcluster"
+MAX_DORMANT_NODES = 20
+"""A larger fleet starts at once. Its first lease renewal is expected within half a second, and would wake it anyway."""
 
 
 class ComponentSettings(NamedTuple):
@@ -41,6 +65,36 @@ class ComponentSettings(NamedTuple):
     seed: int | None
     has_cloud: bool
     signs_certificates: bool
+    are_on_demand: bool = False
+    """Whether components may be dormant. This needs the request hook, and a store without objects of unknown origin."""
+
+    @property
+    def has_default_scheduler(self) -> bool:
+        return isinstance(self.scheduler, SchedulerConfig) and self.scheduler == SchedulerConfig()
+
+
+class ComponentState(NamedTuple):
+    """What the components of a snapshot know besides the store.
+
+    Attributes:
+        node_specs: The simulated nodes and their devices, of which the store holds only the published state. None if
+            there are none.
+        dormant: The components for which the store has no work.
+        initial_nodes: The UID of each Node of the initial state, by name.
+        root_ca: The certificate that the store has in each namespace, if its publisher is dormant.
+    """
+
+    node_specs: Sequence[NodeSpec] | None = None
+    dormant: frozenset[str] = frozenset()
+    initial_nodes: Mapping[str, str] = MappingProxyType({})
+    root_ca: str = ""
+
+    def add_changes(self, before: ComponentState, after: ComponentState) -> ComponentState:
+        """Returns the state for a store that has also got the changes from `before` to `after`."""
+        old_nodes = {spec.name for spec in before.node_specs or ()}
+        new_nodes = [spec for spec in after.node_specs or () if spec.name not in old_nodes]
+        node_specs = None if self.node_specs is None else [*self.node_specs, *new_nodes]
+        return self._replace(node_specs=node_specs, dormant=self.dormant & after.dormant)
 
 
 @dataclass(eq=False)
@@ -54,73 +108,210 @@ class BuiltinComponents:
     kubelet_socket: KubeletSocket
     fault_injector: ApiFaultInjector | None = field(default=None, init=False)
     fleet: Fleet | None = field(default=None, init=False)
+    """The simulated nodes; None while they are dormant. `find_nodes` wakes them."""
     real_nodes: RealNodes | None = field(default=None, init=False)
     _manager: ControllerManager | None = field(default=None, init=False)
+    _state: ComponentState = field(default=ComponentState(), init=False)
+    _prepared_s: float = field(default=0.0, init=False)
 
-    def start(self, node_specs: Sequence[NodeSpec] | None = None) -> None:
-        """Builds and runs all components. `node_specs` replaces the initial simulated nodes."""
+    # -- the start ------------------------------------------------------------------------------------------------------
+
+    async def prepare(self, saved: ComponentState | None) -> None:
+        """Chooses the dormant components, and writes what they would write at their start. Call it before `start`.
+
+        `saved` is the result of `save` if the store has the objects of a snapshot, and None if it is new.
+        """
+        self._prepared_s = self.clock.monotonic_s()
+        with using_features(self.server.registry.features):
+            self._state = await (self._prepare_new() if saved is None else self._prepare_restored(saved))
+        await self.server.registry.catch_up()  # these writes must wake nothing
+
+    async def _prepare_new(self) -> ComponentState:
+        settings, root_ca = self.settings, self.server.ca.decode()
+        dormant = self._find_candidates()
+        if settings.devices or not self._idle_s(settings.nodes):
+            dormant -= {NODES}
+        if not self.server.config.creates_default_accounts:
+            dormant -= {SERVICE_ACCOUNTS}
+        if not dormant:
+            return ComponentState()
+        names = [f"node-{index}" for index in range(settings.nodes if NODES in dormant else 0)]
+        specs = [
+            NodeSpec(name, index, {}, {}, settings.devices.for_node(name, index)) for index, name in enumerate(names)
+        ]
+        socket = str(self.kubelet_socket.path) if specs else ""
+        client = Client(self.server.in_process_transport(), user_agent=f"{CONTROLLERS_AGENT}/{ROLE_AGGREGATION}")
+        uids = await store_initial_objects(self.server.registry, client, self.clock, dormant, specs, socket, root_ca)
+        if ROLE_AGGREGATION in dormant and "RBAC" in self.server.config.access.authorization_modes:
+            await aggregate_roles(client)
+        return ComponentState(specs or None, dormant, uids, root_ca)
+
+    async def _prepare_restored(self, saved: ComponentState) -> ComponentState:
+        root_ca, dormant = self.server.ca.decode(), saved.dormant & self._find_candidates()
+        if root_ca != saved.root_ca:
+            dormant -= {ROOT_CA_PUBLISHER}
+        if NODES in dormant:
+            await refresh_nodes(self.server.registry, saved.initial_nodes, str(self.kubelet_socket.path))
+        return saved._replace(dormant=dormant, root_ca=root_ca)
+
+    def _find_candidates(self) -> frozenset[str]:
+        """Returns the components that the settings allow to be dormant. Plugins and real nodes may do anything."""
         settings = self.settings
+        names = set(self._choose_controllers())
+        if settings.has_default_scheduler:
+            names.add(SCHEDULER)
+        if settings.nodes and settings.runtime == "simulated":
+            names.add(NODES)
+        return frozenset(names & TRIGGERS.keys() if settings.are_on_demand else ())
+
+    def _idle_s(self, nodes: int) -> float:
+        """Returns how long this many new nodes send nothing."""
+        return max(idle_after_start_s(nodes, self.settings.seed or 0), 0.0) if 0 < nodes <= MAX_DORMANT_NODES else 0.0
+
+    def start(self) -> None:
+        """Builds and runs the components that are not dormant."""
+        settings, state = self.settings, self._state
+        dormancy = self.supervisor.dormancy = Dormancy(state.dormant, self._wake, self.server.registry, self.clock)
+        for name, uid in state.initial_nodes.items() if NODES in state.dormant else ():
+            dormancy.ownership.add_owner(uid, "v1", "Node", name)
+        if state.initial_nodes:
+            delay_s = self._prepared_s + self._idle_s(len(state.initial_nodes)) - self.clock.monotonic_s()
+            dormancy.wake_after(delay_s, NODES, NODE_LIFECYCLE)
         builders: dict[str, Callable[[], Component]] = {}
-        if settings.controllers is not None:
-            builders["controllers"] = partial(self._build_controllers, settings.controllers)
-        if settings.scheduler is not None:
-            builders["scheduler"] = partial(self._build_scheduler, settings.scheduler)
-        if settings.nodes:
-            is_simulated = settings.runtime == "simulated"
-            builders["nodes"] = partial(self._build_fleet, node_specs) if is_simulated else self._build_real_nodes
+        if settings.scheduler is not None and SCHEDULER not in state.dormant:
+            builders[SCHEDULER] = self._build_scheduler
+        if settings.nodes and NODES not in state.dormant:
+            builders[NODES] = self._build_fleet if settings.runtime == "simulated" else self._build_real_nodes
+        awake = {name: build for name, build in self._choose_controllers().items() if name not in state.dormant}
+        if awake or (settings.controllers is not None and not state.dormant):
+            self.supervisor.add(CONTROLLERS, self._build_manager(awake), self._rebuild_manager)
         self.supervisor.start(builders)
+
+    async def wait_ready(self, client: Client, stall_s: float) -> None:
+        """Waits as `InProcessCluster.wait_ready` does. Dormant nodes are Ready."""
+        if NODES in self._dormant:
+            return
+        await wait_nodes(client, self.settings.nodes, self.settings.controllers or (), stall_s=stall_s)
+        if self.fleet is not None:
+            async with asyncio.timeout(stall_s):
+                await self.fleet.registered.wait()
+
+    async def save(self) -> ComponentState:
+        """Returns the state for `prepare`. Call it after the store's keys were read, so that it covers all of them."""
+        if self._dormant:
+            await self.server.registry.catch_up()
+        node_specs = self._state.node_specs if self.fleet is None else self.fleet.node_specs()
+        return self._state._replace(node_specs=node_specs, dormant=self._dormant)
+
+    # -- waking ---------------------------------------------------------------------------------------------------------
+
+    @property
+    def _dormant(self) -> frozenset[str]:
+        return frozenset() if self.supervisor.dormancy is None else self.supervisor.dormancy.names
+
+    def find_nodes(self) -> Fleet | RealNodes | None:
+        """Returns the simulated or the real nodes, and wakes them if they are dormant. None without nodes."""
+        if self.supervisor.dormancy is not None:
+            self.supervisor.dormancy.wake(NODES)
+        return self.fleet or self.real_nodes
+
+    def _wake(self, name: str) -> Listed:
+        if name == SCHEDULER:
+            scheduler = self._build_scheduler()
+            self.supervisor.add(SCHEDULER, scheduler, self._build_scheduler)
+            return scheduler.is_watching.wait
+        if name == NODES:
+            fleet = self._build_fleet()
+            fleet.resume(self._state.initial_nodes, self._prepared_s)
+            self.supervisor.add(NODES, fleet, self._build_fleet)
+            return fleet.is_watching.wait
+        manager = self._manager
+        if manager is None:
+            manager = self._build_manager({})
+            self.supervisor.add(CONTROLLERS, manager, self._rebuild_manager)
+        resumption = Resumption(self._prepared_s, tuple(self._state.initial_nodes))
+        return partial(_wait_synced, manager.resume(name, self._choose_controllers()[name], resumption))
+
+    # -- requests -------------------------------------------------------------------------------------------------------
 
     def intercept_requests(self) -> ApiFaultInjector:
         """Returns the server's request log and faults. The first call attaches them to the server."""
         if self.fault_injector is None:
             seed = self.settings.seed or 0
-            self.fault_injector = ApiFaultInjector(self.server, self.clock, seed, self._start_garbage_collector)
+            self.fault_injector = ApiFaultInjector(self.server, self.clock, seed, self._before_request)
         return self.fault_injector
 
-    def _start_garbage_collector(self) -> None:
-        if self._manager is not None:
-            self._manager.start_garbage_collector()
+    async def _before_request(self, request: Request) -> None:
+        if self.supervisor.dormancy is not None:
+            await self.supervisor.dormancy.before_request(request)
+
+    async def wake_clients(self, user: str, user_agent: str) -> None:
+        """Wakes the components that a fault with these patterns selects, so that it hits what it would always hit."""
+        dormancy = self.supervisor.dormancy
+        if dormancy is None or not (user or user_agent):  # other faults spare the components
+            return
+        matcher = RequestMatcher(self.server.registry.catalog, user=user, user_agent=user_agent)
+        for name in TRIGGERS:
+            if any(matcher.covers_client(LOOPBACK_USER.name, agent) for agent in _list_agents(name)):
+                dormancy.wake(name)
+        await dormancy.wait_listed()
 
     def _connect(self, name: str, user_agent: str) -> Client:
         """Returns a client for a component. Its informers share the server's objects and never mutate them."""
         transport = self.server.in_process_transport(shares_objects=True, running=self.supervisor.running[name])
         return Client(transport, clock=self.clock, user_agent=user_agent)
 
-    def _build_controllers(self, names: Iterable[str | type[Controller]]) -> ControllerManager:
+    # -- building -------------------------------------------------------------------------------------------------------
+
+    def _choose_controllers(self) -> dict[str, Factory]:
+        if self.settings.controllers is None:
+            return {}
+        cloud = {LOAD_BALANCERS: _build_load_balancers} if self.settings.has_cloud else {}
+        return choose_controllers(self.settings.controllers) | cloud
+
+    def _build_manager(self, controllers: Mapping[str, Factory]) -> ControllerManager:
         from apiserver.controllers import ControllerManager
-        from apiserver.controllers.clouds import simulated_cloud
 
         features = self.server.registry.features
         self._manager = ControllerManager(
-            self._connect("controllers", "kube-controller-manager/kvcluster"),
+            self._connect(CONTROLLERS, CONTROLLERS_AGENT),
             self.clock,
-            names=names,
+            names=(),
             root_ca=self.server.ca.decode(),
             signing=self.server.signing_key_pair if self.settings.signs_certificates else None,
             sign_account_token=self.server.sign_account_token,
-            collect_after_s=0.0 if self.fault_injector is None else COLLECT_AFTER_S,
-            others=simulated_cloud() if self.settings.has_cloud else {},
+            others=controllers,
             version=features.version,
             feature_gates=features.overrides,
         )
         return self._manager
 
-    def _build_scheduler(self, config: SchedulerConfig) -> Scheduler:
+    def _rebuild_manager(self) -> ControllerManager:
+        """Builds the controller manager for a restart, with all controllers."""
+        return self._build_manager(self._choose_controllers())
+
+    def _build_scheduler(self) -> Scheduler:
+        from apiserver.scheduler import Scheduler
+
+        config = self.settings.scheduler
+        assert config is not None
         if self.settings.seed is not None:
             config = config._replace(seed=self.settings.seed)
-        client, features = self._connect("scheduler", "kube-scheduler/kvcluster"), self.server.registry.features
+        client, features = self._connect(SCHEDULER, SCHEDULER_AGENT), self.server.registry.features
         return Scheduler(client, config, clock=self.clock, version=features.version, feature_gates=features.overrides)
 
-    def _build_fleet(self, node_specs: Sequence[NodeSpec] | None) -> Fleet:
+    def _build_fleet(self) -> Fleet:
+        from apiserver.nodes.simulated import Fleet
+
         features = self.server.registry.features
         self.fleet = Fleet(
-            self._connect("nodes", NODES_AGENT),
+            self._connect(NODES, NODES_AGENT),
             self.settings.nodes,
             clock=self.clock,
             seed=self.settings.seed or 0,
             devices=self.settings.devices,
             socket=self.kubelet_socket,
-            node_specs=node_specs,
+            node_specs=self._state.node_specs,
             renew_leases=self._renew_leases,
             version=features.version,
             feature_gates=features.overrides,
@@ -136,7 +327,7 @@ class BuiltinComponents:
     def _build_real_nodes(self) -> RealNodes:
         from apiserver.cluster.real_nodes import RealNodes
 
-        client = self._connect("nodes", NODES_AGENT)
+        client = self._connect(NODES, NODES_AGENT)
         self.real_nodes = RealNodes(
             client,
             self.settings.nodes,
@@ -145,3 +336,21 @@ class BuiltinComponents:
             features=self.server.registry.features,
         )
         return self.real_nodes
+
+
+def _list_agents(name: str) -> tuple[str, ...]:
+    """Returns the user agents of a component. The informers of all controllers have that of their manager."""
+    if name in (NODES, SCHEDULER):
+        return (NODES_AGENT if name == NODES else SCHEDULER_AGENT,)
+    return CONTROLLERS_AGENT, CLOUD_AGENT if name == LOAD_BALANCERS else f"{CONTROLLERS_AGENT}/{name}"
+
+
+def _build_load_balancers(context: ControllerContext) -> Controller:
+    from apiserver.controllers.clouds import simulated_cloud
+
+    return simulated_cloud()[LOAD_BALANCERS](context)
+
+
+async def _wait_synced(informers: Iterable[Informer]) -> None:
+    for informer in informers:
+        await informer.synced()

@@ -10,11 +10,14 @@ import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from apiserver.client import TimerClock
 from kvcluster.process.tasks import cancel_tasks
 from kvcluster.timing.clock import backoff_s
+
+if TYPE_CHECKING:
+    from apiserver.cluster.dormancy import Dormancy
 
 log = logging.getLogger(__name__)
 
@@ -67,36 +70,52 @@ class Components:
     def __init__(self, clock: TimerClock, on_fail: Callable[[Exception], None]) -> None:
         self._clock = clock
         self._on_fail = on_fail
-        self._builders: Mapping[str, Callable[[], Component]] = {}
+        self._builders: dict[str, Callable[[], Component]] = {}
+        self.dormancy: Dormancy | None = None
+        """The components that have not been needed yet. To a caller who kills or pauses one, they are running."""
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self.running: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
         """An event for each component, set while it is not paused. The component's client transport waits for it."""
 
     def start(self, builders: Mapping[str, Callable[[], Component]]) -> None:
         """Builds and runs the components, by name. All are built first, so that an invalid setting starts none."""
-        self._builders = builders
+        self._builders |= builders
         for name, component in {name: build() for name, build in builders.items()}.items():
             self._run(name, component)
 
+    def add(self, name: str, component: Component, rebuild: Callable[[], Component]) -> None:
+        """Runs one more component. `rebuild` builds the instance for each restart."""
+        self._builders[name] = rebuild
+        self._run(name, component)
+
+    def _wake_all(self) -> None:
+        if self.dormancy is not None:
+            self.dormancy.wake_all()
+
     async def stop(self) -> None:
         """Stops all components."""
+        if self.dormancy is not None:
+            self.dormancy.close()
         tasks, self._tasks = self._tasks, {}
         await cancel_tasks(tasks.values())
 
     def kill_one(self, name: str) -> None:
         """Stops "scheduler" or "controllers" until `start_one`. Raises ValueError if it is not running."""
+        self._wake_all()
         if name not in self._tasks or name == "nodes":
             raise ValueError(f"{name} is not running")
         self._tasks.pop(name).cancel()
 
     def pause_one(self, name: str) -> None:
         """Suspends the events and requests of "scheduler" or "controllers" until `start_one`. Raises ValueError."""
+        self._wake_all()
         if name not in self._tasks or name == "nodes":
             raise ValueError(f"{name} is not running")
         self.running[name].clear()
 
     def start_one(self, name: str) -> None:
         """Restarts a killed or permanently failed component, or resumes a paused one. Raises ValueError."""
+        self._wake_all()
         if name in self._tasks and not self.running[name].is_set():
             self.running[name].set()
             return
@@ -113,7 +132,11 @@ class Components:
         prebuilt = [first]
 
         async def run() -> None:
-            await (prebuilt.pop() if prebuilt else self._builders[name]()).run()
+            try:
+                await (prebuilt.pop() if prebuilt else self._builders[name]()).run()
+            except Exception:
+                self._wake_all()  # a new instance is complete, so nothing must be added to it later
+                raise
 
         try:
             await keep_running(name, run, self._clock)

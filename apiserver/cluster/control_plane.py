@@ -18,7 +18,6 @@ from apiserver.cluster.components import Components
 from apiserver.cluster.records import Records
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.config import ApiServerConfig
-from apiserver.nodes.simulated import dry_run_devices
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from kvcluster.client import Client as KvClient
 from kvcluster.timing.virtual_clock import VirtualClock
@@ -80,13 +79,16 @@ class ControlPlane:
         if snapshot is not None:
             self.server.load(snapshot.server)
         await self.server.start()
-        if snapshot is None:
+        if snapshot is None and builtin.settings.devices:
+            from apiserver.nodes.simulated import dry_run_devices
+
             await dry_run_devices(self._connect(), builtin.settings.devices.for_node("node-0", 0))
-        else:
+        await builtin.prepare(None if snapshot is None else snapshot.components)
+        if snapshot is not None:
             await self.records.begin()
         if logs_requests:
             builtin.intercept_requests()
-        builtin.start(None if snapshot is None else snapshot.node_specs)
+        builtin.start()
         if snapshot is not None and snapshot.pod_rules and builtin.fleet is not None:
             builtin.fleet.rules.adopt(snapshot.pod_rules)
         await self._front.listener.serve(self.server.pipeline)
@@ -99,11 +101,12 @@ class ControlPlane:
         """Returns the state from which another instance can start. The store must be embedded."""
         assert self._front.store is not None
         keyspace = await self._front.store.snapshots.read_keyspace()
+        components = await self.builtin.save()
         fleet, clock = self.builtin.fleet, self._virtual_clock
         return ClusterSnapshot(
             keyspace,
             self.server.save(),
-            None if fleet is None else fleet.node_specs(),
+            components,
             None if clock is None else clock.read(),
             () if fleet is None else fleet.rules.active,
         )
@@ -123,7 +126,7 @@ class ControlPlane:
 
     @property
     def nodes(self) -> Fleet | RealNodes | None:
-        return self.builtin.fleet or self.builtin.real_nodes
+        return self.builtin.find_nodes()
 
     @cached_property
     def control(self) -> LocalControl:

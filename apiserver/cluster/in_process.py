@@ -16,7 +16,7 @@ its error, and the other components keep running until `stop`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
@@ -26,11 +26,9 @@ from apiserver.cluster.builtin_components import ComponentSettings
 from apiserver.cluster.components import Components
 from apiserver.cluster.control_plane import ControlPlane, Front
 from apiserver.cluster.kubeconfig import build_kubeconfig
-from apiserver.cluster.readiness import wait_nodes
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.cluster.store_access import StoreAccess
 from apiserver.config import ApiServerConfig
-from apiserver.nodes.simulated import Fleet
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.server import Credentials, InProcessTransport, Listener
 from apiserver.server.auth import LOOPBACK_USER, User
@@ -45,6 +43,7 @@ if TYPE_CHECKING:  # a cluster loads its components when it starts
     from apiserver.cluster.control import LocalControl
     from apiserver.cluster.real_nodes import RealNodes
     from apiserver.dashboard import DashboardServer
+    from apiserver.nodes.simulated import Fleet
     from apiserver.server import ApiServer
     from kvcluster import AsyncCluster
     from kvcluster.cluster import MemberStatus
@@ -73,10 +72,14 @@ class InProcessCluster:
     ) -> None:
         self._store_settings = store
         self._server_config = server
-        self._settings = components
         self._store_access: StoreAccess | None = None
         self._store: AsyncCluster | None = None
         self._virtual_clock = find_clock(time)
+        is_store_new = store.snapshot is None and not store.etcd_servers
+        is_audited = bool(server.audit.log_path)  # the audit log must have the components' first requests
+        self._settings = components._replace(
+            are_on_demand=self._virtual_clock is not None and is_store_new and not is_audited
+        )
         self._clock: TimerClock = self._virtual_clock or LoopClock()
         self._front: Front | None = None
         self._plane: ControlPlane | None = None
@@ -307,6 +310,10 @@ class InProcessCluster:
         """
         return self._started_plane.builtin.intercept_requests()
 
+    async def prepare_fault(self, options: Mapping[str, Any]) -> None:
+        """Wakes the dormant components that a fault with these keyword arguments selects. Call it before the fault."""
+        await self._started_plane.builtin.wake_clients(options.get("user", ""), options.get("user_agent", ""))
+
     @property
     def fault_rules(self) -> FaultRules | None:
         """The rules of `fault_injector`; None if it does not exist yet."""
@@ -320,6 +327,8 @@ class InProcessCluster:
         Raises:
             RuntimeError: The cluster has no simulated nodes.
         """
+        from apiserver.nodes.simulated import Fleet
+
         nodes = self.nodes
         if not isinstance(nodes, Fleet):
             raise RuntimeError("the cluster has no simulated nodes")
@@ -332,16 +341,16 @@ class InProcessCluster:
         Raises:
             RuntimeError: The cluster has no real nodes.
         """
-        nodes = self.nodes
-        if nodes is None or isinstance(nodes, Fleet):
+        nodes = None if self._plane is None else self._plane.builtin.real_nodes
+        if nodes is None:
             raise RuntimeError("the cluster has no real nodes")
         return nodes
 
     @property
     def limitations(self) -> str:
         """The features that real nodes lack on this host, such as Services; "" if none. Valid after `wait_ready`."""
-        nodes = self.nodes
-        return "" if nodes is None or isinstance(nodes, Fleet) else nodes.limitations
+        nodes = None if self._plane is None else self._plane.builtin.real_nodes
+        return "" if nodes is None else nodes.limitations
 
     @property
     def nodes(self) -> Fleet | RealNodes | None:
@@ -381,11 +390,7 @@ class InProcessCluster:
         Raises:
             TimeoutError: No further node became ready within `timeout_s`.
         """
-        client = self.client(user_agent="test/kvcluster")
-        await wait_nodes(client, self._settings.nodes, self._settings.controllers or (), stall_s=timeout_s)
-        async with asyncio.timeout(timeout_s):
-            if (fleet := self._started_plane.builtin.fleet) is not None:
-                await fleet.registered.wait()
+        await self._started_plane.builtin.wait_ready(self.client(user_agent="test/kvcluster"), timeout_s)
 
     async def snapshot(self) -> ClusterSnapshot:
         """Captures the objects, the clock, the simulated nodes and the routes of `service`, but no faults or pod rules.

@@ -16,7 +16,7 @@ from apiserver.client import (
     wait_for,
     watch_objects,
 )
-from apiserver.controllers import Controller
+from apiserver.controllers import Controller, choose_controllers
 from apiserver.nodes.simulated import DeviceSource
 
 STALL_S = 60.0
@@ -64,8 +64,6 @@ async def wait_nodes(
     `controllers` are the enabled controllers. Other nodes, such as those from a snapshot, are ignored. Raises
     TimeoutError as `stall_timeout` does.
     """
-    from apiserver.controllers import choose_controllers  # noqa: PLC0415 - it loads all controllers
-
     untaints = "node-lifecycle-controller" in choose_controllers(controllers)
 
     pending = [f"node-{index}" for index in range(count)]

@@ -10,16 +10,18 @@ GET /kvcluster/authors?after=1234        the authors of the recent writes after 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from apiserver.client import Client, discover, split_reference
-from apiserver.diagnosis.history import History, build_history, read_events
 from apiserver.errors import bad_request, method_not_allowed
 from apiserver.features import using_features
 from apiserver.objects.meta import encode
 from apiserver.server.http import Extension, Request, Response, Serve
 from apiserver.server.registry import Registry
 from kvcluster.client import Client as KvClient
+
+if TYPE_CHECKING:
+    from apiserver.diagnosis.history import History
 
 PREFIX = "/kvcluster/"
 
@@ -42,6 +44,8 @@ class Records:
 
         Raises ValueError for an unknown resource.
         """
+        from apiserver.diagnosis.history import build_history, read_events  # noqa: PLC0415 - few tests ask for it
+
         registry, storage_key = self._registry, b""
         if reference:
             type_name, name = split_reference(reference)

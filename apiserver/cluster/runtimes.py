@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import TypeVar, get_args
 
 from apiserver.config import AccessConfig, Cloud, Runtime
-from apiserver.nodes.runtimes import can_protect_files, missing_packages
 
 T = TypeVar("T")
 
@@ -29,8 +28,12 @@ def check_runtime(name: str) -> str:
     kind, _, socket = name.partition(":")
     if kind not in RUNTIMES or (socket and kind != "cri"):
         raise ValueError(f"runtime is {name!r}; it must be one of: {', '.join(RUNTIMES)}")
-    if kind != "simulated" and sys.platform != "linux":
+    if kind == "simulated":
+        return name
+    if sys.platform != "linux":
         raise ValueError(f"the runtime {kind} needs Linux; the default runtime, simulated, does not")
+    from apiserver.nodes.runtimes import can_protect_files, missing_packages  # noqa: PLC0415 - real nodes are an extra
+
     if socket and not Path(socket).is_socket():
         raise ValueError(f"no container runtime listens at {socket}: there is no such socket")
     if name == "process" and not can_protect_files():

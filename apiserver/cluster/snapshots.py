@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from apiserver.nodes.simulated import NodeSpec, PodRule
+    from apiserver.cluster.builtin_components import ComponentState
+    from apiserver.nodes.simulated import PodRule
     from apiserver.server import SavedServer
     from kvcluster.member import Keyspace
     from kvcluster.timing.virtual_clock import ClockReading
@@ -22,8 +23,7 @@ class ClusterSnapshot(NamedTuple):
     Attributes:
         store: The keys of the store, with their leases.
         server: What the API server knows besides the store.
-        node_specs: The simulated nodes and their devices, of which the store holds only the published state. None if the
-            cluster has no simulated nodes.
+        components: The simulated nodes, and which components are still dormant.
         clock: The time of the virtual clock; None with the real clock.
         pod_rules: The active rules of simulated pods. Only a baseline has them.
         kubeconfig: The kubeconfig file if clients have changed it, or else b"". Only a baseline has it; others have None.
@@ -40,7 +40,7 @@ class ClusterSnapshot(NamedTuple):
 
     store: Keyspace
     server: SavedServer
-    node_specs: Sequence[NodeSpec] | None
+    components: ComponentState
     clock: ClockReading | None
     pod_rules: Sequence[PodRule] = ()
     kubeconfig: bytes | None = None

@@ -1,6 +1,8 @@
 """The built-in controllers, and the public API for writing your own.
 
-manager                   selects controllers, and runs their informers and workers
+catalog                   the names of the controllers, and their selection
+manager                   runs their informers and workers
+initial_objects           the objects that controllers write when a cluster starts
 controller                the base classes, and shared API writes
 deployment                Deployments (rollout, deployment_status)
 replica_set               ReplicaSets and ReplicationControllers (replicas)
@@ -49,6 +51,12 @@ from typing import TYPE_CHECKING
 from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:
+    from apiserver.controllers.catalog import (
+        CONTROLLERS,
+        EXTERNAL_NODE_CONTROLLERS,
+        SIMULATED_VOLUMES,
+        choose_controllers,
+    )
     from apiserver.controllers.controller import (
         Controller,
         ControllerContext,
@@ -57,13 +65,7 @@ if TYPE_CHECKING:
         set_finalizer,
     )
     from apiserver.controllers.local_volumes import LocalVolumeController
-    from apiserver.controllers.manager import (
-        CONTROLLERS,
-        EXTERNAL_NODE_CONTROLLERS,
-        SIMULATED_VOLUMES,
-        ControllerManager,
-        choose_controllers,
-    )
+    from apiserver.controllers.manager import ControllerManager
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -76,11 +78,11 @@ else:
                 "set_finalizer",
             ],
             "apiserver.controllers.local_volumes": ["LocalVolumeController"],
-            "apiserver.controllers.manager": [
+            "apiserver.controllers.manager": ["ControllerManager"],
+            "apiserver.controllers.catalog": [
                 "CONTROLLERS",
                 "EXTERNAL_NODE_CONTROLLERS",
                 "SIMULATED_VOLUMES",
-                "ControllerManager",
                 "choose_controllers",
             ],
         },

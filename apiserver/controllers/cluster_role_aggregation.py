@@ -8,15 +8,9 @@ Upstream: pkg/controller/clusterroleaggregation.
 
 from __future__ import annotations
 
-from typing import Any
-
-from apiserver.client import Object, is_deleting
+from apiserver.client import Object
 from apiserver.controllers.controller import ControllerContext, ObjectController
-from apiserver.errors import ignoring
-from apiserver.objects.meta import label_selector_of
-
-CLUSTER_ROLES = "rbac.authorization.k8s.io/v1/clusterroles"
-MANAGER = "clusterrole-aggregation-controller"
+from apiserver.controllers.initial_objects import CLUSTER_ROLES, aggregate_role
 
 
 class ClusterRoleAggregationController(ObjectController):
@@ -35,28 +29,4 @@ class ClusterRoleAggregationController(ObjectController):
                 self.enqueue(other)
 
     async def reconcile_object(self, key: str, role: Object) -> None:
-        if not role.get("aggregationRule") or is_deleting(role):
-            return
-        rules = aggregate_rules(role, self._objects.list())
-        if rules == (role.get("rules") or []):
-            return
-        wanted = {
-            "apiVersion": "rbac.authorization.k8s.io/v1",
-            "kind": "ClusterRole",
-            "metadata": {"name": key},
-            "rules": rules,
-        }
-        with ignoring("NotFound"):
-            await self._client.apply(CLUSTER_ROLES, wanted, field_manager=MANAGER, force=True)
-
-
-def aggregate_rules(role: Object, roles: list[Object]) -> list[Any]:
-    """Returns the aggregated rules of the role. An empty selector matches every role."""
-    others = [other for other in roles if other["metadata"]["name"] != role["metadata"]["name"]]
-    others.sort(key=lambda other: str(other["metadata"]["name"]))
-    rules: list[Any] = []
-    for selector in map(label_selector_of, role["aggregationRule"].get("clusterRoleSelectors") or ()):
-        for other in others:
-            if selector.matches(other["metadata"].get("labels")):
-                rules += [rule for rule in other.get("rules") or () if rule not in rules]
-    return rules
+        await aggregate_role(self._client, role, self._objects.list())

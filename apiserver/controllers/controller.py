@@ -29,6 +29,18 @@ from apiserver.errors import ignoring
 from apiserver.objects.meta import format_time
 
 
+class Resumption(NamedTuple):
+    """Tells a controller that it was dormant, and that what it writes at its start exists (initial_objects.py).
+
+    Attributes:
+        since_s: The monotonic time at which the controller would have started.
+        nodes: The names of the nodes that had registered and renewed their Leases at that time.
+    """
+
+    since_s: float
+    nodes: tuple[str, ...]
+
+
 class ControllerContext(NamedTuple):
     """The dependencies that the manager passes to a controller: a client, informers, a clock and a recorder."""
 
@@ -43,8 +55,8 @@ class ControllerContext(NamedTuple):
     signing: Callable[[], tuple[bytes, bytes]] | None = None
     # Returns the token to store in a Secret, given a ServiceAccount and the Secret's name.
     sign_account_token: Callable[[Object, str], str] | None = None
-    # Seconds until the garbage collector starts to watch every resource, unless `begin` is called earlier.
-    collect_after_s: float = 0.0
+    # Set if a fake cluster builds a built-in controller on demand, after its own start.
+    resumption: Resumption | None = None
 
     def with_user_agent(self, user_agent: str) -> ControllerContext:
         """Returns a context whose requests carry this user agent."""

@@ -71,10 +71,6 @@ class DependencyGraph:
 
     # ---- queries ----
 
-    @property
-    def is_watching(self) -> bool:
-        return bool(self._monitors)
-
     async def synced(self) -> None:
         """Waits until the informers of all resources have synced."""
         await self._synced.wait()

@@ -50,12 +50,7 @@ class GarbageCollector(Controller):
         super().__init__(context)
         self._graph = DependencyGraph(self._client, context.informers, self.queue.add, self._crd_changed)
         self._recorder = context.recorder("garbage-collector-controller")
-        self.queue.add_after(REDISCOVER, context.collect_after_s, is_routine=True)
-
-    def begin(self) -> None:
-        """Starts watching every resource. It is called when an object is being deleted, and is idempotent."""
-        if not self._graph.is_watching:
-            self.queue.add(REDISCOVER)
+        self.queue.add(REDISCOVER)
 
     def _crd_changed(self, crd: Object) -> None:
         self.queue.add_after(REDISCOVER, REDISCOVER_SOON_S)

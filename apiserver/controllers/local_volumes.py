@@ -19,7 +19,8 @@ from pathlib import Path
 
 from apiserver.client import Object, is_deleting, split_key
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, patch_status
-from apiserver.controllers.volume_binder import CLASSES, IS_DEFAULT, STORAGE_PROVISIONERS
+from apiserver.controllers.initial_objects import CLASSES, PROVISIONER, build_default_class
+from apiserver.controllers.volume_binder import STORAGE_PROVISIONERS
 from apiserver.controllers.volume_expander import needs_expansion
 from apiserver.controllers.volume_protection import CLAIMS, VOLUMES
 from apiserver.errors import ignoring
@@ -34,8 +35,6 @@ from apiserver.objects.placement import (
 )
 from kvcluster.process.private_dir import remove_dir
 
-CLASS_NAME = "standard"
-PROVISIONER = "nodes.kvcluster/local-directory"
 RETRY_S = 15.0
 """The backoff after a directory could not be created. It equals the resync period of PVCs (volume_binder.py)."""
 _CLASS_KEY = ""
@@ -75,7 +74,8 @@ class LocalVolumeController(Controller):
         self._nodes = context.informers.informer("nodes")
         self._claims.add_handler(on_change=self._claim_changed)
         self._volumes.add_handler(on_change=self.enqueue)
-        self.queue.add(_CLASS_KEY)
+        if context.resumption is None:
+            self.queue.add(_CLASS_KEY)
 
     def _claim_changed(self, claim: Object) -> None:
         if (claim["metadata"].get("annotations") or {}).get(STORAGE_PROVISIONERS[0]) == PROVISIONER:
@@ -83,23 +83,12 @@ class LocalVolumeController(Controller):
 
     async def reconcile(self, key: str) -> None:
         if key == _CLASS_KEY:
-            await self._add_default_class()
+            with ignoring("AlreadyExists"):
+                await self._client.create(CLASSES, build_default_class())
         elif split_key(key)[0]:
             await self._provision(key)
         else:
             await self._reclaim(key)
-
-    async def _add_default_class(self) -> None:
-        """Creates the default StorageClass, unless one of this name exists."""
-        metadata = {"name": CLASS_NAME, "annotations": {IS_DEFAULT: "true"}}
-        storage_class = {
-            "metadata": metadata,
-            "provisioner": PROVISIONER,
-            "volumeBindingMode": "WaitForFirstConsumer",
-            "allowVolumeExpansion": True,
-        }
-        with ignoring("AlreadyExists"):
-            await self._client.create(CLASSES, storage_class)
 
     async def _provision(self, key: str) -> None:
         claim = self._claims.store.find(key)

@@ -21,105 +21,19 @@ from functools import partial
 from apiserver.client import (
     Client,
     EventRecorder,
+    Informer,
     InformerFactory,
     LoopClock,
     Object,
     ServerUnreachableError,
     TimerClock,
 )
-from apiserver.controllers.attachments import AttachDetachController
-from apiserver.controllers.autoscaling import HorizontalPodAutoscalerController
-from apiserver.controllers.bootstrap_tokens import BootstrapSigner, TokenCleaner
-from apiserver.controllers.certificates import CertificateApprover, CertificateCleaner, CertificateSigner
-from apiserver.controllers.cluster_role_aggregation import ClusterRoleAggregationController
-from apiserver.controllers.controller import Controller, ControllerContext
-from apiserver.controllers.cron_job import CronJobController
-from apiserver.controllers.daemon_set import DaemonSetController
-from apiserver.controllers.deployment import DeploymentController
-from apiserver.controllers.device_taint_eviction import DeviceTaintEvictionController
-from apiserver.controllers.disruption import DisruptionController
-from apiserver.controllers.endpoint_slice import EndpointSliceController
-from apiserver.controllers.endpoint_slice_mirroring import EndpointSliceMirroringController
-from apiserver.controllers.endpoints import EndpointsController
-from apiserver.controllers.ephemeral_volumes import EphemeralVolumeController
-from apiserver.controllers.garbage_collector import GarbageCollector
-from apiserver.controllers.job import JobController
-from apiserver.controllers.local_volumes import LocalVolumeController
-from apiserver.controllers.namespace import NamespaceController
-from apiserver.controllers.namespace_defaults import RootCaController, ServiceAccountController
-from apiserver.controllers.node_ipam import NodeIpamController
-from apiserver.controllers.node_lifecycle import NodeLifecycleController
-from apiserver.controllers.pod_garbage_collector import PodGarbageCollector
-from apiserver.controllers.policy_types import PolicyTypesController
-from apiserver.controllers.replica_set import ReplicaSetController, ReplicationControllerController
-from apiserver.controllers.resource_claims import ResourceClaimController
-from apiserver.controllers.resource_quota import ResourceQuotaController
-from apiserver.controllers.service_cidrs import ServiceCidrController
-from apiserver.controllers.stateful_set import StatefulSetController
-from apiserver.controllers.taint_eviction import TaintEvictionController
-from apiserver.controllers.token_secrets import TokenSecretController
-from apiserver.controllers.ttl_after_finished import TtlAfterFinishedController
-from apiserver.controllers.volume_binder import VolumeBinder
-from apiserver.controllers.volume_expander import VolumeExpander
-from apiserver.controllers.volume_protection import (
-    PvcProtectionController,
-    PvProtectionController,
-    VacProtectionController,
-)
+from apiserver.controllers.catalog import Factory, choose_controllers
+from apiserver.controllers.controller import Controller, ControllerContext, Resumption
 from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 
 log = logging.getLogger(__name__)
-
-SIMULATED_VOLUMES = "simulated-volume-controller"
-CONTROLLERS: dict[str, Callable[[ControllerContext], Controller]] = {
-    "deployment-controller": DeploymentController,
-    "replicaset-controller": ReplicaSetController,
-    "replicationcontroller-controller": ReplicationControllerController,
-    "statefulset-controller": StatefulSetController,
-    "daemonset-controller": DaemonSetController,
-    "job-controller": JobController,
-    "cronjob-controller": CronJobController,
-    "ttl-after-finished-controller": TtlAfterFinishedController,
-    "horizontal-pod-autoscaler-controller": HorizontalPodAutoscalerController,
-    "disruption-controller": DisruptionController,
-    "resourcequota-controller": ResourceQuotaController,
-    "namespace-controller": NamespaceController,
-    "serviceaccount-controller": ServiceAccountController,
-    "serviceaccount-token-controller": TokenSecretController,
-    "root-ca-certificate-publisher-controller": RootCaController,
-    "clusterrole-aggregation-controller": ClusterRoleAggregationController,
-    "certificatesigningrequest-approving-controller": CertificateApprover,
-    "certificatesigningrequest-signing-controller": CertificateSigner,
-    "certificatesigningrequest-cleaner-controller": CertificateCleaner,
-    "validatingadmissionpolicy-status-controller": PolicyTypesController,
-    "endpointslice-controller": EndpointSliceController,
-    "endpointslice-mirroring-controller": EndpointSliceMirroringController,
-    "endpoints-controller": EndpointsController,
-    "service-cidr-controller": ServiceCidrController,
-    "garbage-collector-controller": GarbageCollector,
-    "node-lifecycle-controller": NodeLifecycleController,
-    "taint-eviction-controller": TaintEvictionController,
-    "device-taint-eviction-controller": DeviceTaintEvictionController,
-    "pod-garbage-collector-controller": PodGarbageCollector,
-    "persistentvolume-binder-controller": VolumeBinder,
-    "persistentvolume-expander-controller": VolumeExpander,
-    "ephemeral-volume-controller": EphemeralVolumeController,
-    "resourceclaim-controller": ResourceClaimController,
-    "persistentvolumeclaim-protection-controller": PvcProtectionController,
-    "persistentvolume-protection-controller": PvProtectionController,
-    "volumeattributesclass-protection-controller": VacProtectionController,
-}
-
-EXTERNAL_NODE_CONTROLLERS: dict[str, Callable[[ControllerContext], Controller]] = {
-    "bootstrap-signer-controller": BootstrapSigner,
-    "token-cleaner-controller": TokenCleaner,
-    "node-ipam-controller": NodeIpamController,
-    "persistentvolume-attach-detach-controller": AttachDetachController,
-}
-"""The controllers that are needed only if external nodes can join the cluster."""
-DISABLED_BY_DEFAULT = {SIMULATED_VOLUMES: LocalVolumeController, **EXTERNAL_NODE_CONTROLLERS}
-"""Controllers that run only if they are named: "*" does not include them."""
 
 
 class ControllerManager:
@@ -135,7 +49,6 @@ class ControllerManager:
         root_ca: The CA certificate (PEM) to publish in every namespace.
         signing: Returns the certificate and private key (PEM) of the CA that signs CSRs. With None, nothing is signed.
         sign_account_token: Returns a token for a service account and the name of a Secret.
-        collect_after_s: Seconds until the garbage collector starts to watch every resource.
         others: Factories of additional controllers by name. Use it to pass extra arguments, such as a cloud provider.
         version: The Kubernetes version to behave like, which should be that of the API server.
         feature_gates: The feature gates that differ from the defaults of that version.
@@ -162,7 +75,6 @@ class ControllerManager:
         root_ca: str = "",
         signing: Callable[[], tuple[bytes, bytes]] | None = None,
         sign_account_token: Callable[[Object, str], str] | None = None,
-        collect_after_s: float = 0.0,
         others: Mapping[str, Callable[[ControllerContext], Controller]] = {},
         version: KubernetesVersion = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
@@ -173,17 +85,27 @@ class ControllerManager:
         self._clock = clock
         self._features = find_features(version, feature_gates)
         self.recorders: list[EventRecorder] = []
-        context = ControllerContext(
-            client, self._informers, clock, self._recorder, root_ca, signing, sign_account_token, collect_after_s
+        self._context = ControllerContext(
+            client, self._informers, clock, self._recorder, root_ca, signing, sign_account_token
         )
+        self._added: asyncio.Queue[tuple[str, list[Informer]]] = asyncio.Queue()
         chosen = {**choose_controllers(names), **others}
-        # As upstream, each controller's user agent is the manager's, followed by the controller's name.
-        agent = client.user_agent
+        self.controllers = {name: self._build(name, build, None) for name, build in chosen.items()}
+        for name in chosen:
+            self._added.put_nowait((name, []))
+
+    def _build(self, name: str, build: Factory, resumption: Resumption | None) -> Controller:
+        context, agent = self._context._replace(resumption=resumption), self._client.user_agent
         with using_features(self._features):
-            self.controllers = {
-                name: build(context.with_user_agent(f"{agent}/{name}") if agent else context)
-                for name, build in chosen.items()
-            }
+            # As upstream, each controller's user agent is the manager's, followed by the controller's name.
+            return build(context.with_user_agent(f"{agent}/{name}") if agent else context)
+
+    def resume(self, name: str, build: Factory, resumption: Resumption) -> list[Informer]:
+        """Adds a controller that was dormant, even while the manager runs. Returns the informers that it needs."""
+        with using_features(self._features), self._informers.adding_consumer() as informers:
+            self.controllers[name] = self._build(name, build, resumption)
+        self._added.put_nowait((name, informers))
+        return informers
 
     async def run(self) -> None:
         """Reconciles until cancelled."""
@@ -195,20 +117,20 @@ class ControllerManager:
             await self._informers.synced()
             try:
                 async with asyncio.TaskGroup() as group:
-                    for name, controller in self.controllers.items():
-                        work = controller.queue.run(controller.workers, controller.reconcile, partial(_log_error, name))
-                        group.create_task(work, name=name)
+                    while True:
+                        name, informers = await self._added.get()
+                        group.create_task(self._work(name, informers), name=name)
             finally:
                 for controller in self.controllers.values():
                     controller.queue.close()
                 for recorder in self.recorders:
                     await recorder.close()
 
-    def start_garbage_collector(self) -> None:
-        """Starts the garbage collector now, because something is being deleted and may have dependents."""
-        for controller in self.controllers.values():
-            if isinstance(controller, GarbageCollector):
-                controller.begin()
+    async def _work(self, name: str, informers: list[Informer]) -> None:
+        for informer in informers:
+            await informer.synced()
+        controller = self.controllers[name]
+        await controller.queue.run(controller.workers, controller.reconcile, partial(_log_error, name))
 
     def _recorder(self, component: str, client: Client | None = None) -> EventRecorder:
         recorder = EventRecorder(client or self._client, component=component, clock=self._clock)
@@ -218,52 +140,6 @@ class ControllerManager:
     def is_idle(self) -> bool:
         """Returns whether no key is queued or being reconciled. Delayed keys may be pending."""
         return all(controller.queue.is_idle() for controller in self.controllers.values())
-
-
-NOT_IMPLEMENTED = frozenset((
-    "cloud-node-lifecycle-controller",
-    "kube-apiserver-serving-clustertrustbundle-publisher-controller", "legacy-serviceaccount-token-cleaner-controller",
-    "node-route-controller",
-    "selinux-warning-controller",
-    "service-lb-controller", "storageversion-garbage-collector-controller", "storage-version-migrator-controller",
-    "ttl-controller",
-))  # fmt: skip
-"""The controllers of kube-controller-manager that are not implemented. "-name" is accepted for them."""
-
-
-def choose_controllers(names: Iterable[str | type[Controller]]) -> dict[str, Callable[[ControllerContext], Controller]]:
-    """Resolves a `--controllers` list. Use it to validate the list before a cluster starts.
-
-    Args:
-        names: Controller names, "*" for the default ones, "-name" to disable one, or subclasses of `Controller`.
-
-    Returns:
-        The factories by name: built-in controllers first, then the classes.
-
-    Raises:
-        ValueError: A controller name is unknown.
-        TypeError: An entry is neither a string nor a subclass of `Controller`.
-    """
-    wanted, classes = [], {}
-    for name in names:
-        if isinstance(name, type) and issubclass(name, Controller):
-            classes[name.__name__] = name
-            continue
-        if not isinstance(name, str):
-            raise TypeError(f"a controller must be a name or a subclass of Controller, not {name!r}")
-        wanted.append(name)
-        is_known = name == "*" or name.removeprefix("-") in (*CONTROLLERS, *DISABLED_BY_DEFAULT)
-        if not is_known and not (name.startswith("-") and name[1:] in NOT_IMPLEMENTED):
-            raise ValueError(f"{name!r} is not a controller; there are: {', '.join(CONTROLLERS)}")
-    chosen = {
-        name: build
-        for name, build in CONTROLLERS.items()
-        if name in wanted or ("*" in wanted and f"-{name}" not in wanted)
-    }
-    requested = {
-        name: build for name, build in DISABLED_BY_DEFAULT.items() if name in wanted and f"-{name}" not in wanted
-    }
-    return chosen | requested | classes
 
 
 def _log_error(name: str, key: str, error: Exception) -> None:

@@ -9,13 +9,13 @@ import copy
 
 from apiserver.client import Object, is_deleting
 from apiserver.controllers.controller import ControllerContext, ObjectController
+from apiserver.controllers.initial_objects import ROOT_CA, build_root_ca
 from apiserver.controllers.pod_control import ignoring_namespace_termination
 from apiserver.errors import ignoring
 
 SERVICE_ACCOUNTS = "serviceaccounts"
 ACCOUNT_NAME = "default"
 CONFIG_MAPS = "configmaps"
-NAME = "kube-root-ca.crt"
 
 
 class RootCaController(ObjectController):
@@ -29,7 +29,7 @@ class RootCaController(ObjectController):
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._data = {"ca.crt": context.root_ca}
-        self._config_maps = context.informers.informer(CONFIG_MAPS, field_selector=f"metadata.name={NAME}")
+        self._config_maps = context.informers.informer(CONFIG_MAPS, field_selector=f"metadata.name={ROOT_CA}")
         self._config_maps.add_handler(
             on_update=lambda old, obj: self._config_map_changed(obj), on_delete=self._config_map_changed
         )
@@ -40,25 +40,12 @@ class RootCaController(ObjectController):
     async def reconcile_object(self, key: str, namespace: Object) -> None:
         if is_deleting(namespace):
             return
-        current = self._config_maps.get(NAME, key)
+        current = self._config_maps.get(ROOT_CA, key)
         with ignoring("AlreadyExists", "NotFound"), ignoring_namespace_termination():
             if current is None:
-                await self._client.create(CONFIG_MAPS, self._build(key))
+                await self._client.create(CONFIG_MAPS, build_root_ca(key, self._data["ca.crt"]))
             elif current.get("data") != self._data:
                 await self._client.update(CONFIG_MAPS, {**copy.deepcopy(current), "data": dict(self._data)})
-
-    def _build(self, namespace: str) -> Object:
-        description = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across distributions of Kubernetes clusters."  # noqa: E501
-        return {
-            "apiVersion": "v1",
-            "kind": "ConfigMap",
-            "metadata": {
-                "name": NAME,
-                "namespace": namespace,
-                "annotations": {"kubernetes.io/description": description},
-            },
-            "data": dict(self._data),
-        }
 
 
 class ServiceAccountController(ObjectController):

@@ -26,7 +26,8 @@ from __future__ import annotations
 from math import inf
 
 from apiserver.client import Object, Objects, find_condition, is_deleting, is_ready
-from apiserver.controllers.controller import Controller, ControllerContext
+from apiserver.controllers.controller import Controller, ControllerContext, Resumption
+from apiserver.controllers.initial_objects import NODE_CONTROLLER, describe_registration
 from apiserver.controllers.node_zones import Zones, zone_of
 from apiserver.controllers.pods import index_by_node, pods_on
 from apiserver.errors import ignoring
@@ -76,24 +77,25 @@ class NodeLifecycleController(Controller):
         self._nodes = context.informers.informer(NODES)
         self._leases = context.informers.informer(LEASES)
         self._pods = context.informers.informer(PODS)
-        self._recorder = context.recorder("node-controller")
-        self._heartbeats_s: dict[str, float] = {}
-        self._grace_s: dict[str, float] = {}
+        self._recorder = context.recorder(NODE_CONTROLLER)
+        resumption = context.resumption or Resumption(0.0, ())
+        self._heartbeats_s = dict.fromkeys(resumption.nodes, resumption.since_s)
+        self._grace_s = dict.fromkeys(resumption.nodes, GRACE_S)
+        self._unlisted = set(resumption.nodes)  # their Leases are no new heartbeats when they are first listed
         self._marked_s = -inf  # when a node was last set to Unknown
         self._resumed_s = -inf  # when the last outage of the controller ended
         self._zones = Zones()
         self._unready_s: dict[str, float] = {}  # when each node became unready
         index_by_node(self._pods)
         self._nodes.add_handler(on_add=self._node_added, on_update=self._node_updated, on_delete=self._node_deleted)
-        self._leases.add_handler(on_change=self._lease_renewed)
+        self._leases.add_handler(on_add=self._lease_added, on_change=self._lease_renewed)
 
     def _node_added(self, node: Object) -> None:
         name = node["metadata"]["name"]
         if name not in self._heartbeats_s:
             self._heartbeats_s[name] = self._clock.monotonic_s()
             self._grace_s[name] = STARTUP_GRACE_S
-            message = f"Node {name} event: Registered Node {name} in Controller"
-            self._recorder.event(node, "Normal", "RegisteredNode", message)
+            self._recorder.event(node, *describe_registration(node))
         self._record_readiness(node)
         self.queue.add(name)
 
@@ -132,6 +134,13 @@ class NodeLifecycleController(Controller):
         if self._grace_s.get(name) != GRACE_S:
             self._grace_s[name] = GRACE_S
             self.queue.add(name)  # its timer was set for the longer startup grace period
+
+    def _lease_added(self, lease: Object) -> None:
+        name = lease["metadata"]["name"]
+        if lease["metadata"]["namespace"] == LEASE_NAMESPACE and name in self._unlisted:
+            self._unlisted.remove(name)
+        else:
+            self._lease_renewed(lease)
 
     def _lease_renewed(self, lease: Object) -> None:
         if lease["metadata"]["namespace"] != LEASE_NAMESPACE:

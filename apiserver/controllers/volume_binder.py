@@ -18,6 +18,7 @@ from contextlib import suppress
 
 from apiserver.client import Object, is_deleting, is_finished, key_of, split_key
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
+from apiserver.controllers.initial_objects import CLASSES, IS_DEFAULT
 from apiserver.controllers.pods import node_name_of
 from apiserver.controllers.volume_plugins import (
     CSI_DRIVERS,
@@ -49,8 +50,6 @@ from apiserver.objects.placement import (
     waits_for_first_consumer,
 )
 
-CLASSES = "storage.k8s.io/v1/storageclasses"
-IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"
 STORAGE_PROVISIONERS = ("volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner")
 """The annotations that name a PVC's provisioner. A provisioner may read either."""
 RESYNC_S = 15.0

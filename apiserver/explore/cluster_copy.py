@@ -7,7 +7,6 @@ from concurrent.futures import Future
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from apiserver.cluster.in_process import InProcessCluster
-from apiserver.diagnosis.verdicts import name_of
 from kvcluster.process.loop_thread import Effect
 
 Result = TypeVar("Result")
@@ -26,6 +25,8 @@ class Call(NamedTuple):
         """Describes a step that has returned, such as "apply site/blog and 2 more"."""
         if not isinstance(result, list):
             return f"{self.method} {self.arguments[0] if self.arguments else self.options['reference']}"
+        from apiserver.diagnosis.verdicts import name_of  # noqa: PLC0415 - every fake cluster imports this module
+
         names = [name_of(obj, obj["kind"]) for obj in result] or ["nothing"]
         return f"{self.method} {names[0]}" + (f" and {len(names) - 1} more" if names[1:] else "")
 

@@ -70,16 +70,20 @@ class KubeletSocket:
         self._listener: asyncio.Server | None = None
         self._directory: PrivateDir | None = None
 
+    @property
+    def path(self) -> Path:
+        """The path of the socket, which exists only after `open`."""
+        if self._directory is None:
+            self._directory = PrivateDir()
+        return Path(self._directory.name) / SOCKET_NAME
+
     async def open(self, build: Callable[[], ConnectionServer]) -> Path:
         """Closes all connections, and returns the socket's path. `build` creates the server for new connections."""
         await self.disconnect()
         self._build = build
-        if self._directory is None:
-            self._directory = PrivateDir()
-        path = Path(self._directory.name) / SOCKET_NAME
         if self._listener is None:
-            self._listener = await serve_local(self._connect, path)
-        return path
+            self._listener = await serve_local(self._connect, self.path)
+        return self.path
 
     def _connect(self) -> asyncio.BaseProtocol:
         if self._server is None:

@@ -12,62 +12,131 @@ Upstream: pkg/scheduler, which kube-scheduler runs.
 
 from __future__ import annotations
 
-from apiserver.client import Informer, InformerFactory
-from apiserver.objects.meta import LabelSelector
-from apiserver.objects.meta.selectors import Requirement
-from apiserver.scheduler.affinity_terms import AffinityTerm
-from apiserver.scheduler.config import ProfileConfig, SchedulerConfig, check_config
-from apiserver.scheduler.config_file import parse_config
-from apiserver.scheduler.extender_config import ExtenderConfig
-from apiserver.scheduler.extension_points import (
-    BindPlugin,
-    ClosablePlugin,
-    EnqueueExtensions,
-    FilterPlugin,
-    InformerPlugin,
-    NamedPlugin,
-    NormalizeScorePlugin,
-    PermitPlugin,
-    Plugin,
-    PostBindPlugin,
-    PostFilterPlugin,
-    PreBindPlugin,
-    PreemptPlugin,
-    PreEnqueuePlugin,
-    PreFilterPlugin,
-    PreparePlugin,
-    PreScorePlugin,
-    QueueingHintPlugin,
-    QueueSortPlugin,
-    ReservePlugin,
-    RuleCountPlugin,
-    ScorePlugin,
-    SignPlugin,
-    StaleNodesPlugin,
-    TrackPlugin,
-    UnreservePlugin,
-)
-from apiserver.scheduler.framework import (
-    MAX_NODE_SCORE,
-    SKIP,
-    SUCCESS,
-    Code,
-    CycleState,
-    Status,
-    Tracker,
-    allow,
-    error,
-    normalize_to_max,
-    unresolvable,
-    unschedulable,
-    wait,
-)
-from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.node_to_status import Candidate, NodeToStatus, Nomination
-from apiserver.scheduler.pod_info import PodInfo, PodKey
-from apiserver.scheduler.profile import PluginError, WeightedPlugin
-from apiserver.scheduler.scheduler import Scheduler
-from apiserver.scheduler.simulation import Placement, Simulation, simulate
+from typing import TYPE_CHECKING
+
+from kvcluster.lazy import lazy_getattr
+
+if TYPE_CHECKING:
+    from apiserver.client import Informer, InformerFactory
+    from apiserver.objects.meta import LabelSelector
+    from apiserver.objects.meta.selectors import Requirement
+    from apiserver.scheduler.affinity_terms import AffinityTerm
+    from apiserver.scheduler.config import ProfileConfig, SchedulerConfig
+    from apiserver.scheduler.config_file import parse_config
+    from apiserver.scheduler.extender_config import ExtenderConfig
+    from apiserver.scheduler.extension_points import (
+        BindPlugin,
+        ClosablePlugin,
+        EnqueueExtensions,
+        FilterPlugin,
+        InformerPlugin,
+        NamedPlugin,
+        NormalizeScorePlugin,
+        PermitPlugin,
+        Plugin,
+        PostBindPlugin,
+        PostFilterPlugin,
+        PreBindPlugin,
+        PreemptPlugin,
+        PreEnqueuePlugin,
+        PreFilterPlugin,
+        PreparePlugin,
+        PreScorePlugin,
+        QueueingHintPlugin,
+        QueueSortPlugin,
+        ReservePlugin,
+        RuleCountPlugin,
+        ScorePlugin,
+        SignPlugin,
+        StaleNodesPlugin,
+        TrackPlugin,
+        UnreservePlugin,
+    )
+    from apiserver.scheduler.framework import (
+        MAX_NODE_SCORE,
+        SKIP,
+        SUCCESS,
+        Code,
+        CycleState,
+        Status,
+        Tracker,
+        allow,
+        error,
+        normalize_to_max,
+        unresolvable,
+        unschedulable,
+        wait,
+    )
+    from apiserver.scheduler.node_info import NodeInfo
+    from apiserver.scheduler.node_to_status import Candidate, NodeToStatus, Nomination
+    from apiserver.scheduler.pod_info import PodInfo, PodKey
+    from apiserver.scheduler.profile import PluginError, WeightedPlugin
+    from apiserver.scheduler.profile_builder import check_config
+    from apiserver.scheduler.scheduler import Scheduler
+    from apiserver.scheduler.simulation import Placement, Simulation, simulate
+else:
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "apiserver.client": ["Informer", "InformerFactory"],
+            "apiserver.objects.meta": ["LabelSelector"],
+            "apiserver.objects.meta.selectors": ["Requirement"],
+            "apiserver.scheduler.affinity_terms": ["AffinityTerm"],
+            "apiserver.scheduler.config": ["ProfileConfig", "SchedulerConfig"],
+            "apiserver.scheduler.profile_builder": ["check_config"],
+            "apiserver.scheduler.config_file": ["parse_config"],
+            "apiserver.scheduler.extender_config": ["ExtenderConfig"],
+            "apiserver.scheduler.extension_points": [
+                "BindPlugin",
+                "ClosablePlugin",
+                "EnqueueExtensions",
+                "FilterPlugin",
+                "InformerPlugin",
+                "NamedPlugin",
+                "NormalizeScorePlugin",
+                "PermitPlugin",
+                "Plugin",
+                "PostBindPlugin",
+                "PostFilterPlugin",
+                "PreBindPlugin",
+                "PreemptPlugin",
+                "PreEnqueuePlugin",
+                "PreFilterPlugin",
+                "PreparePlugin",
+                "PreScorePlugin",
+                "QueueingHintPlugin",
+                "QueueSortPlugin",
+                "ReservePlugin",
+                "RuleCountPlugin",
+                "ScorePlugin",
+                "SignPlugin",
+                "StaleNodesPlugin",
+                "TrackPlugin",
+                "UnreservePlugin",
+            ],
+            "apiserver.scheduler.framework": [
+                "MAX_NODE_SCORE",
+                "SKIP",
+                "SUCCESS",
+                "Code",
+                "CycleState",
+                "Status",
+                "Tracker",
+                "allow",
+                "error",
+                "normalize_to_max",
+                "unresolvable",
+                "unschedulable",
+                "wait",
+            ],
+            "apiserver.scheduler.node_info": ["NodeInfo"],
+            "apiserver.scheduler.node_to_status": ["Candidate", "NodeToStatus", "Nomination"],
+            "apiserver.scheduler.pod_info": ["PodInfo", "PodKey"],
+            "apiserver.scheduler.profile": ["PluginError", "WeightedPlugin"],
+            "apiserver.scheduler.scheduler": ["Scheduler"],
+            "apiserver.scheduler.simulation": ["Placement", "Simulation", "simulate"],
+        },
+    )
 
 __all__ = [
     "MAX_NODE_SCORE",

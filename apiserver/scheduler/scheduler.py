@@ -25,7 +25,7 @@ from typing import Any
 from apiserver.client import Client, InformerFactory, LoopClock, TimerClock
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.config import SchedulerConfig, build_profiles
+from apiserver.scheduler.config import SchedulerConfig
 from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.event_handlers import EventHandlers
 from apiserver.scheduler.evictions import evict
@@ -36,6 +36,7 @@ from apiserver.scheduler.plugin_calls import PluginFailure, call_async, call_for
 from apiserver.scheduler.plugins.default_preemption import nominate_best
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 from apiserver.scheduler.profile import PluginError, SchedulingProfile
+from apiserver.scheduler.profile_builder import build_profiles
 from apiserver.scheduler.queue import ANY_EVENT, QueuedPod, SchedulingQueue
 from apiserver.scheduler.reports import FailureReport, Reporter, scheduler_recorder
 from apiserver.scheduler.watchdog import Watchdog
@@ -115,6 +116,8 @@ class Scheduler:
         self._cycles = {name: self._new_cycle(profile) for name, profile in self.profiles.items()}
         self._watchdog = Watchdog(config.plugin_limit_s)
         self._wake = asyncio.Event()
+        self.is_watching = asyncio.Event()
+        """Set when `run` has listed all objects, and sees each further change."""
         self._bindings: dict[PodKey, asyncio.Task[None]] = {}
         # The start times of the bindings that count towards `max_bindings`, oldest first.
         self._recent: dict[PodKey, float] = {}
@@ -165,6 +168,7 @@ class Scheduler:
         try:
             async with self._informers:
                 await self._informers.synced()
+                self.is_watching.set()
                 await self._loop()
         finally:
             await cancel_tasks([*self._bindings.values(), *self._preemptions])

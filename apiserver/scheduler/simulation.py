@@ -18,12 +18,13 @@ from typing import Any, NamedTuple
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.objects.placement import default_requests
 from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.config import SchedulerConfig, build_profiles
+from apiserver.scheduler.config import SchedulerConfig
 from apiserver.scheduler.cycle import SchedulingCycle
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.plugin_calls import call_plugin
 from apiserver.scheduler.plugins import DynamicResources
 from apiserver.scheduler.pod_info import PodInfo
+from apiserver.scheduler.profile_builder import build_profiles
 from apiserver.scheduler.simulated_claims import (
     SimulatedClaims,
     explain_devices,

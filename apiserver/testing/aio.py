@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Literal, cast
+from typing import TYPE_CHECKING, Any, Literal, cast
 from weakref import WeakKeyDictionary
 
 from apiserver.client import Manifests
@@ -36,17 +36,19 @@ from apiserver.config import (
     add_features,
     features_of,
 )
-from apiserver.controllers import Controller
-from apiserver.diagnosis.history import History
+from apiserver.controllers import Controller, choose_controllers
 from apiserver.features import KubernetesVersion
 from apiserver.nodes.simulated import Devices, DeviceSource
-from apiserver.scheduler import SchedulerConfig, check_config
+from apiserver.scheduler import SchedulerConfig
 from apiserver.testing.applied import load_applied, read_crds, store_crds
 from apiserver.testing.client_files import ClientFiles
 from apiserver.testing.kube import Backend
 from apiserver.testing.objects import ObjectCommands
 from kvcluster.configuration.settings import split_list
 from kvcluster.timing.virtual_clock import Time
+
+if TYPE_CHECKING:
+    from apiserver.diagnosis.history import History
 
 SETTLE_S = 2.0
 """The maximum real time that controllers get to process the objects of `apply` before the start returns.
@@ -176,10 +178,10 @@ class AsyncLocalCluster(InProcessCluster, Backend):
             signs_certificates=not access.tls_cert_file,
         )
         if controllers is not None:
-            from apiserver.controllers import choose_controllers  # noqa: PLC0415 - it loads all controllers
-
             choose_controllers(controllers)
-        if scheduler is not None:
+        if scheduler is not None and not components.has_default_scheduler:
+            from apiserver.scheduler import check_config  # noqa: PLC0415 - it loads all plugins
+
             check_config(scheduler, version=features.version)
         sockets = None if socket_dir is None else Path(socket_dir)
         store = StoreSettings(members, store_port, sockets, snapshot, list(etcd_servers), tune_gc)

@@ -1,124 +1,13 @@
-"""The handles that LocalCluster returns: nodes, devices, pod selections, rules and the request log.
+"""The handle of the request log, which LocalCluster returns. node_handles.py has those of nodes and pods.
 
-Like the cluster's own methods, their methods block until they are done and can be called from any thread.
+Like the cluster's own methods, its methods block until they are done and can be called from any thread.
 """
 
 from __future__ import annotations
 
-from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
 from apiserver.server.fault_injection import LoggedRequest, RequestLog
 from kvcluster.faults.handles import LogHandle
-from kvcluster.process.loop_thread import Handle, blocking
-
-
-class Rule(Handle):
-    """A behavior rule for simulated pods, as returned by the methods of `Pods`.
-
-    Use it to make a failure temporary. The rule lasts until its `with` block exits, or until `end` is called.
-
-    Example:
-
-        rule = kube.pods("app=web").image_pull_error()
-        ...  # check that the code under test reports the failure
-        rule.end()
-    """
-
-    _inner: PodRule
-
-    @property
-    def is_over(self) -> bool:
-        """Whether the rule is no longer active."""
-        return self._inner.is_over
-
-    end = blocking(PodRule.end)
-
-
-class Pods(Handle):
-    """A selection of existing and future simulated pods, as returned by `kube.pods`.
-
-    Use it to script how the pods behave: they can start slowly, crash, run out of memory, and so on. Each method
-    returns a `Rule`. If several rules apply to a pod, the newest one wins. Durations are in seconds of the cluster's
-    clock, and exit codes range from 0 to 255.
-
-    Example:
-
-        with kube.pods("app=web").crash_loop(exit_code=3):
-            kube.advance(minutes=2)
-    """
-
-    hold = blocking(PodSelection.hold, handle=Rule)
-    slow_start = blocking(PodSelection.slow_start, handle=Rule)
-    image_pull_error = blocking(PodSelection.image_pull_error, handle=Rule)
-    keep_running = blocking(PodSelection.keep_running, handle=Rule)
-    not_ready = blocking(PodSelection.not_ready, handle=Rule)
-    crash_loop = blocking(PodSelection.crash_loop, handle=Rule)
-    out_of_memory = blocking(PodSelection.out_of_memory, handle=Rule)
-    fail = blocking(PodSelection.fail, handle=Rule)
-    finish = blocking(PodSelection.finish, handle=Rule)
-    handle_term = blocking(PodSelection.handle_term, handle=Rule)
-    use = blocking(PodSelection.use, handle=Rule)
-    on_logs = blocking(PodSelection.on_logs, handle=Rule)
-    on_exec = blocking(PodSelection.on_exec, handle=Rule)
-
-
-class Device(Handle):
-    """A DRA device of a simulated node, as returned by `kube.node(…).device`.
-
-    Use it to test how workloads react when a device, such as a GPU, fails or disappears.
-
-    Example:
-
-        gpu = kube.node("node-0").device("gpu-3")
-        gpu.fail()
-        gpu.recover()
-    """
-
-    _inner: DeviceHandle
-
-    @property
-    def name(self) -> str:
-        """The device's name in the driver's ResourceSlices, such as "gpu-3"."""
-        return self._inner.name
-
-    @property
-    def driver(self) -> str:
-        """The name of the DRA driver that publishes the device."""
-        return self._inner.driver
-
-    fail = blocking(DeviceHandle.fail)
-    busy = blocking(DeviceHandle.busy)
-    remove = blocking(DeviceHandle.remove)
-    recover = blocking(DeviceHandle.recover)
-
-
-class Node(Handle):
-    """A simulated node, as returned by `kube.node` and `kube.add_node`.
-
-    Use it to test node failure and maintenance.
-
-    Example:
-
-        node = kube.node("node-0")
-        node.fail()
-        kube.advance(minutes=1)  # the node lifecycle controller marks it NotReady
-        node.recover()
-    """
-
-    _inner: NodeHandle
-
-    @property
-    def name(self) -> str:
-        """The name of the Node object."""
-        return self._inner.name
-
-    fail = blocking(NodeHandle.fail)
-    recover = blocking(NodeHandle.recover)
-    drain = blocking(NodeHandle.drain)
-    cordon = blocking(NodeHandle.cordon)
-    uncordon = blocking(NodeHandle.uncordon)
-    remove = blocking(NodeHandle.remove)
-    device = blocking(NodeHandle.device, handle=Device)
-    devices = blocking(NodeHandle.devices)
+from kvcluster.process.loop_thread import blocking
 
 
 class Requests(LogHandle[LoggedRequest]):

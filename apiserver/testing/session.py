@@ -75,8 +75,6 @@ def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSn
         token_keys=(*new_keys, *base.server.token_keys),
         routes=_merge(base.server.routes, before.server.routes, after.server.routes),
     )
-    old_nodes = {spec.name for spec in before.node_specs or ()}
-    new_nodes = [spec for spec in after.node_specs or () if spec.name not in old_nodes]
     assert base.clock is not None and before.clock is not None and after.clock is not None
     clock = base.clock._replace(
         now_s=base.clock.now_s + after.clock.now_s - before.clock.now_s,
@@ -86,7 +84,7 @@ def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSn
     return base._replace(
         store=store,
         server=server,
-        node_specs=None if base.node_specs is None else [*base.node_specs, *new_nodes],
+        components=base.components.add_changes(before.components, after.components),
         clock=clock,
         pod_rules=tuple(rules),
         kubeconfig=after.kubeconfig if base.kubeconfig == before.kubeconfig else base.kubeconfig,

@@ -21,19 +21,22 @@ from typing import TYPE_CHECKING, Any, cast
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.config import PATIENCE_S
 from apiserver.explore.cluster_copy import Call, Intercept, Result
-from apiserver.nodes.simulated import Fleet
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.testing.aio import AsyncLocalCluster
-from apiserver.testing.handles import Node, Pods, Requests
+from apiserver.testing.handles import Requests
 from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
 from kvcluster.configuration.arguments import with_arguments_of
 from kvcluster.faults.handles import FacadeWithFaults, Fault
 from kvcluster.faults.rules import FaultRules
+from kvcluster.lazy import lazy_mixin
 from kvcluster.process.loop_thread import Effect, LoopThread, blocking, effect_of
 from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
 
 if TYPE_CHECKING:
     from apiserver.explore.results import Exploration, FaultKind
+    from apiserver.testing.node_handles import NodeMethods
+else:
+    NodeMethods = lazy_mixin("apiserver.testing.node_handles", "NodeMethods", ["node", "pods", "add_node"])
 
 
 async def _open_dashboard(cluster: AsyncLocalCluster) -> str:
@@ -44,7 +47,7 @@ async def _open_dashboard(cluster: AsyncLocalCluster) -> str:
     return url
 
 
-class FakeCluster(KubeCluster, FacadeWithFaults):
+class FakeCluster(NodeMethods, KubeCluster, FacadeWithFaults):
     """The methods that no real cluster has, for `LocalCluster`, its awaitable form and the scenarios of `explore`."""
 
     _inner: AsyncLocalCluster
@@ -78,11 +81,6 @@ class FakeCluster(KubeCluster, FacadeWithFaults):
         url: str = self._call(_open_dashboard, self._inner)
         return url
 
-    # -- nodes and pods -------------------------------------------------------------------------------------------------
-
-    node = blocking(Fleet.node, of="fleet", handle=Node)
-    pods = blocking(Fleet.pods, of="fleet", handle=Pods)
-    add_node = blocking(Fleet.add_node, of="fleet", handle=Node)
     service = blocking(AsyncLocalCluster.service)
 
     # -- requests and faults --------------------------------------------------------------------------------------------
@@ -97,17 +95,19 @@ class FakeCluster(KubeCluster, FacadeWithFaults):
         return self._inner.fault_rules
 
     history = blocking(AsyncLocalCluster.history)
-    fail = blocking(ApiFaults.fail, of="fault_injector.faults", handle=Fault)
-    delay = blocking(ApiFaults.delay, of="fault_injector.faults", handle=Fault)
-    hang = blocking(ApiFaults.hang, of="fault_injector.faults", handle=Fault)
-    cut = blocking(ApiFaults.cut, of="fault_injector.faults", handle=Fault)
-    lose_response = blocking(ApiFaults.lose_response, of="fault_injector.faults", handle=Fault)
-    fence = blocking(ApiFaults.fence, of="fault_injector.faults", handle=Fault)
-    drop_watches = blocking(ApiFaults.drop_watches, of="fault_injector.faults", handle=Fault)
-    expire_watches = blocking(ApiFaults.expire_watches, of="fault_injector.faults", handle=Fault)
-    delay_watches = blocking(ApiFaults.delay_watches, of="fault_injector.faults", handle=Fault)
-    hold_events = blocking(ApiFaults.hold_events, of="fault_injector.faults", handle=Fault)
-    lag = blocking(ApiFaults.lag, of="fault_injector.faults", handle=Fault)
+    fail = blocking(ApiFaults.fail, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
+    delay = blocking(ApiFaults.delay, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
+    hang = blocking(ApiFaults.hang, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
+    cut = blocking(ApiFaults.cut, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
+    lose_response = blocking(ApiFaults.lose_response, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
+    fence = blocking(ApiFaults.fence, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
+    drop_watches = blocking(ApiFaults.drop_watches, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
+    expire_watches = blocking(
+        ApiFaults.expire_watches, of="fault_injector.faults", handle=Fault, prepare="prepare_fault"
+    )
+    delay_watches = blocking(ApiFaults.delay_watches, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
+    hold_events = blocking(ApiFaults.hold_events, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
+    lag = blocking(ApiFaults.lag, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
     end_faults = blocking(ApiFaults.clear, of="fault_injector.faults")
 
     # -- time and state -------------------------------------------------------------------------------------------------

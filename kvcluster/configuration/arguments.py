@@ -12,6 +12,7 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence
+from types import SimpleNamespace
 from typing import Any, Concatenate, ParamSpec, TypeVar, get_args, get_type_hints
 
 P = ParamSpec("P")
@@ -42,7 +43,10 @@ def list_arguments(function: Callable[..., Any]) -> dict[str, Any]:
 
     Raises TypeError for a function that accepts any name, and for one without a signature.
     """
-    hints = get_type_hints(function)
+    # The type of the result is left out, because its module may be imported only for type checkers.
+    annotations = {name: hint for name, hint in getattr(function, "__annotations__", {}).items() if name != "return"}
+    namespace = getattr(inspect.unwrap(function), "__globals__", {})
+    hints = get_type_hints(SimpleNamespace(__annotations__=annotations), namespace)
     types: dict[str, Any] = {}
     for name, parameter in inspect.signature(function).parameters.items():
         if parameter.kind is parameter.VAR_KEYWORD:

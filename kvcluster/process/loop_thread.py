@@ -298,7 +298,9 @@ H = TypeVar("H", bound=Handle)
 
 
 @overload
-def blocking(method: Callable[Concatenate[Any, P], Any], of: str = "", *, handle: type[H]) -> BlockingMethod[P, H]: ...
+def blocking(
+    method: Callable[Concatenate[Any, P], Any], of: str = "", *, handle: type[H], prepare: str = ...
+) -> BlockingMethod[P, H]: ...
 @overload
 def blocking(
     method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]], of: str = "", *, effect: Effect = ...
@@ -308,7 +310,12 @@ def blocking(
     method: Callable[Concatenate[Any, P], R], of: str = "", *, effect: Effect = ...
 ) -> BlockingMethod[P, R]: ...
 def blocking(
-    method: Callable[..., Any], of: str = "", *, handle: type[Handle] | None = None, effect: Effect = Effect.NONE
+    method: Callable[..., Any],
+    of: str = "",
+    *,
+    handle: type[Handle] | None = None,
+    effect: Effect = Effect.NONE,
+    prepare: str = "",
 ) -> Any:
     """Creates a facade method that calls `method` of the inner object in its loop and waits for the result.
 
@@ -319,12 +326,21 @@ def blocking(
         of: The dotted path of the inner object's attribute that has the method.
         handle: The wrapper for a result whose own methods must be called in the loop too.
         effect: What the method does with the stored objects. `effect_of` returns it.
+        prepare: The name of a coroutine method of the inner object, which first gets the keyword arguments.
     """
     find = operator.attrgetter(of) if of else None
 
+    def invoke(inner: object, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
+        return _bind(method, find(inner) if find else inner)(*arguments, **options)
+
+    async def invoke_prepared(inner: object, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
+        await getattr(inner, prepare)(options)
+        result = invoke(inner, arguments, options)
+        return await result if inspect.isawaitable(result) else result
+
     @functools.wraps(method)
     def in_loop(inner: object, *arguments: Any, **options: Any) -> Any:
-        return _bind(method, find(inner) if find else inner)(*arguments, **options)
+        return (invoke_prepared if prepare else invoke)(inner, arguments, options)
 
     @functools.wraps(
         method, updated=()

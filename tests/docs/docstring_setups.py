@@ -39,14 +39,16 @@ url = f"{cluster.url}/apis/apps/v1/namespaces/default/deployments/blog?fieldMana
 async with aiohttp.request("PATCH", url, json=site, headers={"Content-Type": "application/apply-patch+yaml"}):
     pass
 """
+HANDLES = """
+import apiserver
+kube = stack.enter_context(apiserver.LocalCluster(time="manual", devices="h100"))
+"""
 TABLES = "from apiserver.objects.kinds.tables import AGE, NAME, table_of"
 
 SETUPS = {
     "apiserver.explore.end_state": CLUSTER,
-    "apiserver.testing.handles": """
-import apiserver
-kube = stack.enter_context(apiserver.LocalCluster(time="manual", devices="h100"))
-""",
+    "apiserver.testing.handles": HANDLES,
+    "apiserver.testing.node_handles": HANDLES,
     "apiserver.client.client": CLUSTER,
     "apiserver.client.discovery": CLUSTER,
     "apiserver.client.events": CLUSTER,

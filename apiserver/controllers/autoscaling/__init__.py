@@ -8,5 +8,3 @@ autoscaler      the controller
 
 Upstream: pkg/controller/podautoscaler.
 """
-
-from apiserver.controllers.autoscaling.autoscaler import HorizontalPodAutoscalerController

@@ -12,19 +12,19 @@ from ipaddress import IPv4Network
 
 from apiserver.client import Client, Object, key_of
 from apiserver.controllers import Controller, ControllerContext
+from apiserver.controllers.catalog import CLOUD_AGENT
 from apiserver.controllers.clouds.interface import Cloud, Instance
 from apiserver.controllers.clouds.load_balancers import LoadBalancerController
 
 ADDRESSES = IPv4Network("192.0.2.0/24")
 """The address pool. It is reserved for documentation (RFC 5737), so no real host uses it."""
-USER_AGENT = "cloud-controller-manager/kvcluster"
 
 
 def simulated_cloud() -> dict[str, Callable[[ControllerContext], Controller]]:
     """Returns the provider's controllers by name, for `ControllerManager`."""
 
     def build(context: ControllerContext) -> Controller:
-        own = context.with_user_agent(USER_AGENT)
+        own = context.with_user_agent(CLOUD_AGENT)
         return LoadBalancerController(own, SimulatedCloud(own.client))
 
     return {"service-lb-controller": build}

@@ -41,14 +41,14 @@ class NodeRegistration:
         name: The name of the node.
     """
 
-    __slots__ = ("_client", "_clock", "_lease", "_name", "_reported_s")
+    __slots__ = ("_client", "_clock", "_lease", "_name", "reported_s")
 
     def __init__(self, client: Client, clock: TimerClock, name: str) -> None:
         self._client = client
         self._clock = clock
         self._name = name
         self._lease: Object | None = None
-        self._reported_s = 0.0
+        self.reported_s = 0.0
 
     async def register(self, build: Callable[[], Awaitable[Object]], *, preserve_existing: bool = False) -> Object:
         """Creates or updates the Node and its Lease, and returns the Node. Retries while the API server is starting.
@@ -87,7 +87,7 @@ class NodeRegistration:
     @property
     def is_report_due(self) -> bool:
         """Whether a periodic status report is due, even if nothing has changed."""
-        return self._clock.monotonic_s() - self._reported_s >= REPORT_INTERVAL_S
+        return self._clock.monotonic_s() - self.reported_s >= REPORT_INTERVAL_S
 
     async def report(self, node: Object, status: Object) -> Object:
         """Writes fields of the Node's status, and returns the Node. Conditions keep their timestamps from `node`."""
@@ -95,14 +95,14 @@ class NodeRegistration:
         if "addresses" in status:  # A strategic merge would merge addresses of the same type.
             status = {**status, "addresses": [{"$patch": "replace"}, *status["addresses"]]}
         node = await self._client.patch_status(NODES, self._name, {"status": status})
-        self._reported_s = self._clock.monotonic_s()
+        self.reported_s = self._clock.monotonic_s()
         return node
 
     async def _write_lease(self, lease: Object | None, node: Object) -> Object:
         now = format_micro_time(self._clock.now_s())
         if lease is None:
             with ignoring("AlreadyExists"):
-                return await self._client.create(LEASES, _build_lease(node, now))
+                return await self._client.create(LEASES, build_lease(node, now))
             lease = await self._client.get(LEASES, self._name, LEASE_NAMESPACE)
         return await self._client.update(LEASES, {**lease, "spec": {**lease["spec"], "renewTime": now}})
 
@@ -119,12 +119,13 @@ class NodeRegistration:
                 node = await self._client.patch(NODES, self._name, {"metadata": wanted})
             if not preserve_existing or not is_ready(node) or "capacity" not in node["status"]:
                 node = await self.report(node, built["status"])
-        self._reported_s = self._clock.monotonic_s()
+        self.reported_s = self._clock.monotonic_s()
         await self.renew(node)
         return node
 
 
-def _build_lease(node: Object, now: str) -> Object:
+def build_lease(node: Object, now: str) -> Object:
+    """Builds the Lease of a stored Node. `now` is a MicroTime."""
     metadata = node["metadata"]
     owner = {"apiVersion": "v1", "kind": "Node", "name": metadata["name"], "uid": metadata["uid"]}
     return {

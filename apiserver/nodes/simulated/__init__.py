@@ -5,6 +5,7 @@ nodes             node registration, leases and conditions
 node_handle       fails, recovers or drains a node in tests
 draining          cordon and drain
 node_objects      builds Node objects
+node_specs        the configuration of a node, and what it writes at its start
 devices           the DRA devices of nodes, from presets (device_presets) or manifests
 device_driver     publishes ResourceSlices
 device_status     writes device conditions to ResourceClaims
@@ -23,10 +24,28 @@ addresses         IP address allocation for nodes and pods
 The closest counterpart elsewhere is kwok (sigs.k8s.io/kwok).
 """
 
-from apiserver.nodes.simulated.device_driver import dry_run_devices
-from apiserver.nodes.simulated.device_handle import DeviceHandle
-from apiserver.nodes.simulated.devices import Devices, DeviceSource
-from apiserver.nodes.simulated.fleet import Fleet
-from apiserver.nodes.simulated.node_handle import NodeHandle
-from apiserver.nodes.simulated.nodes import NodeSpec
-from apiserver.nodes.simulated.pod_rules import PodRule, PodSelection, add_rules
+from typing import TYPE_CHECKING
+
+from kvcluster.lazy import lazy_getattr
+
+if TYPE_CHECKING:
+    from apiserver.nodes.simulated.device_driver import dry_run_devices
+    from apiserver.nodes.simulated.device_handle import DeviceHandle
+    from apiserver.nodes.simulated.devices import Devices, DeviceSource
+    from apiserver.nodes.simulated.fleet import Fleet
+    from apiserver.nodes.simulated.node_handle import NodeHandle
+    from apiserver.nodes.simulated.node_specs import NodeSpec
+    from apiserver.nodes.simulated.pod_rules import PodRule, PodSelection, add_rules
+else:
+    __getattr__ = lazy_getattr(
+        __name__,
+        {
+            "apiserver.nodes.simulated.device_driver": ["dry_run_devices"],
+            "apiserver.nodes.simulated.device_handle": ["DeviceHandle"],
+            "apiserver.nodes.simulated.devices": ["Devices", "DeviceSource"],
+            "apiserver.nodes.simulated.fleet": ["Fleet"],
+            "apiserver.nodes.simulated.node_handle": ["NodeHandle"],
+            "apiserver.nodes.simulated.node_specs": ["NodeSpec"],
+            "apiserver.nodes.simulated.pod_rules": ["PodRule", "PodSelection", "add_rules"],
+        },
+    )

@@ -53,6 +53,9 @@ class DeviceSource:
         node_names = dict.fromkeys(map(_node_of, self._objects))
         self._real_nodes = [name for name in node_names if name and not _SIMULATED.fullmatch(name)]
 
+    def __bool__(self) -> bool:
+        return bool(self._presets or self._objects)
+
     def for_node(self, name: str, index: int) -> NodeDevices:
         """Returns the devices of the node with this name and index. The first node also gets the shared devices."""
         self._first = self._first or name

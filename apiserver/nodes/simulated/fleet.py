@@ -38,7 +38,8 @@ from apiserver.nodes.simulated.addresses import MAX_NODES
 from apiserver.nodes.simulated.container_logs import ContainerLogs
 from apiserver.nodes.simulated.devices import DeviceSource
 from apiserver.nodes.simulated.node_handle import NodeHandle
-from apiserver.nodes.simulated.nodes import NodeSpec, RenewLeases, SimulatedNodes, renew_none
+from apiserver.nodes.simulated.node_specs import NodeSpec
+from apiserver.nodes.simulated.nodes import RenewLeases, SimulatedNodes, renew_none
 from apiserver.nodes.simulated.pod_references import PodReferenceChecker
 from apiserver.nodes.simulated.pod_rules import PodRule, PodRules, PodSelection
 from apiserver.nodes.simulated.pod_run import RunContext
@@ -133,7 +134,17 @@ class Fleet:
         self._socket = socket or KubeletSocket()
         self._closes_socket = socket is None
         self.registered = asyncio.Event()  # Set when the nodes are registered, or `run` has exited.
+        self.is_watching = asyncio.Event()  # Set when `run` has listed the pods and nodes.
         self.is_over = False
+
+    def resume(self, uids: Mapping[str, str], since_s: float) -> None:
+        """Takes over nodes that were registered at the monotonic time `since_s`, so that `run` does not register them.
+
+        `uids` has the UID of each Node by its name.
+        """
+        self._nodes.resume(uids, since_s)
+        self._nodes.socket = str(self._socket.path)
+        self.registered.set()
 
     def _build_server(self) -> ConnectionServer:
         from apiserver.nodes.simulated.pod_access import SimulatedPods  # noqa: PLC0415 - aiohttp is slow to load
@@ -150,7 +161,8 @@ class Fleet:
     async def _run(self) -> None:
         try:
             self._nodes.socket = str(await self._socket.open(self._build_server))
-            await self._nodes.register()
+            if not self.registered.is_set():
+                await self._nodes.register()
             self.registered.set()
             self._pods.add_handler(
                 on_add=self._pod_added,
@@ -158,6 +170,8 @@ class Fleet:
                 on_delete=self._pod_deleted,
             )
             async with self._sources, self._informers:
+                await self._informers.synced()
+                self.is_watching.set()
                 await self._nodes.queue.run(HEARTBEAT_WORKERS, self._nodes.heartbeat, _log_error)
         finally:
             self.is_over = True

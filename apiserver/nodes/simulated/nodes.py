@@ -19,7 +19,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from copy import copy
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from random import Random
 
 from apiserver.client import (
@@ -38,9 +38,9 @@ from apiserver.nodes.reports import build_node_conditions, is_healthy
 from apiserver.nodes.simulated.addresses import PodAddresses, node_address, pod_network
 from apiserver.nodes.simulated.device_driver import DeviceDriver, dry_run_devices
 from apiserver.nodes.simulated.device_status import DeviceStatus
-from apiserver.nodes.simulated.devices import DeviceSource, Key, NodeDevices
-from apiserver.nodes.simulated.node_objects import build_addresses, build_node, build_status
-from apiserver.protocols.kubelet_socket import socket_annotations
+from apiserver.nodes.simulated.devices import DeviceSource, Key
+from apiserver.nodes.simulated.node_objects import build_addresses
+from apiserver.nodes.simulated.node_specs import GROUP_INTERVAL_S, NodeSpec, build_registered_node, draw_renewal_delay_s
 
 log = logging.getLogger(__name__)
 
@@ -52,11 +52,6 @@ Further ones wait, so that thousands of nodes do not exhaust the server's limit 
 INITIAL_BACKOFF_S = 0.2
 MAX_BACKOFF_S = 7.0
 """The backoff after a failed heartbeat, as in the kubelet's lease controller."""
-GROUP_INTERVAL_S = 1.0
-"""Renewals are rounded to this interval.
-
-A larger one makes fewer, larger groups, but must stay well below the 10 s between renewals.
-"""
 MAX_NAMED = 20
 """The maximum number of nodes that an error message lists.
 
@@ -70,17 +65,6 @@ RenewLeases = Callable[[str, Iterable[str]], Awaitable[set[str]]]
 async def renew_none(namespace: str, names: Iterable[str]) -> set[str]:
     """A no-op batch renewal, so that each node sends its own request."""
     return set()
-
-
-@dataclass(frozen=True)
-class NodeSpec:
-    """The configuration of a node, independent of its API objects. SimulatedNode describes the fields."""
-
-    name: str
-    index: int
-    labels: Mapping[str, str]
-    capacity: Mapping[str, str]
-    devices: NodeDevices
 
 
 class SimulatedNode:
@@ -155,7 +139,7 @@ class SimulatedNodes:
         self._overwritten: set[str] = set()  # The nodes that must restore their status.
         self._driver = DeviceDriver(client, informers, self._pool_changed)
         self.device_status = DeviceStatus(client, informers, clock, self._is_healthy)
-        self._random = Random(seed).random
+        self._random = Random(seed)
         self._nodes: dict[str, SimulatedNode] = {}
         for index in indexes:
             self._add(self._build_spec(f"node-{index}", index))
@@ -258,6 +242,14 @@ class SimulatedNodes:
             for node in self._nodes.values():
                 group.create_task(register(node))
 
+    def resume(self, uids: Mapping[str, str], since_s: float) -> None:
+        """Takes over nodes without devices in place of `register`. They registered at the monotonic time `since_s`."""
+        for name, node in self._nodes.items():
+            node.uid = node.published = uids[name]
+            node.present = True
+            node.registration.reported_s = since_s
+            self._renew_after(node, since_s + draw_renewal_delay_s(self._random) - self._clock.monotonic_s())
+
     async def heartbeat(self, key: str | int) -> None:
         """Renews the lease of a node or of a group, and reports the node's status if necessary. Raises if that fails."""
         if isinstance(key, int):
@@ -312,8 +304,7 @@ class SimulatedNodes:
             log.info("the devices of %s cannot be published: %s", node.name, error)
             self.queue.add(node.name)  # `heartbeat` tries again
             return
-        # The first renewal is at a random time, so that the nodes do not all renew together.
-        self._renew_after(node, RENEW_INTERVAL_S * self._random())
+        self._renew_after(node, draw_renewal_delay_s(self._random))
 
     def _renew_after(self, node: SimulatedNode, delay_s: float) -> None:
         """Schedules the node's next lease renewal in the group whose time is nearest to `delay_s` seconds from now."""
@@ -386,10 +377,6 @@ class SimulatedNodes:
 
     async def _build(self, node: SimulatedNode) -> Object:
         """Builds the Node with its status."""
-        labels = {**node.devices.labels, **node.labels}
-        built = build_node(node.name, node.index, labels, pod_network(node.index))
-        built["metadata"]["annotations"] |= socket_annotations(self.socket)
-        capacity = {**self._capacity, **node.devices.capacity, **node.capacity}
+        spec = NodeSpec(node.name, node.index, node.labels, node.capacity, node.devices)
         with using_features(self._features):  # a handle calls this in the task of a test
-            status = build_status(node.name, node.index, capacity, node.address, self._clock.now_s())
-        return {**built, "status": status}
+            return build_registered_node(spec, self._capacity, self.socket, self._clock.now_s())

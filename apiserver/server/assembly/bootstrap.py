@@ -86,21 +86,36 @@ async def _find_existing(kv: Client, keys: list[bytes]) -> set[bytes]:
 def _encode(resource: Resource, obj: Object, uid: str, now: str) -> bytes:
     """Encodes a new object for the store. It skips admission and validation, and keeps its status."""
     key = _templates.key_of(resource, obj)
-    template = _templates.find(key) or _templates.put(key, _build_template(resource, _decode(resource, obj)))
+    template = _templates.find(key) or _templates.put(key, _encode_new(resource, obj, _UID, _NOW, WriteOptions()))
     return template.replace(_UID.encode(), uid.encode()).replace(_NOW.encode(), now.encode())
 
 
-def _build_template(resource: Resource, obj: Object) -> bytes:
-    status = obj.pop("status", None)
-    fill_system_fields(resource, obj, obj["metadata"].get("namespace", ""), _UID, _NOW)
+def _encode_new(resource: Resource, obj: Object, uid: str, now: str, options: WriteOptions) -> bytes:
+    obj = _decode(resource, obj)
+    fill_system_fields(resource, obj, obj["metadata"].get("namespace", ""), uid, now)
     resource.defaults(obj)
-    track_create(resource, obj, WriteOptions(), _NOW)
+    track_create(resource, obj, options, now)
+    status = obj.pop("status", None)
     resource.prepare_create(obj)
     if resource.set_timestamps is not None:
-        resource.set_timestamps(obj, None, _NOW)
+        resource.set_timestamps(obj, None, now)
     if status is not None:
         obj["status"] = status
     return encode_value(obj)
+
+
+async def store_new(registry: Registry, objects: Iterable[tuple[Resource, str, Object]]) -> int:
+    """Stores objects with their field managers in one transaction, as `bootstrap` does, and sets their UIDs.
+
+    The objects must not exist. Returns their revision, or 0 if there are none. Propagates store errors.
+    """
+    now, puts = format_time(registry.clock.now_s()), []
+    for resource, manager, obj in objects:
+        store, names = registry.store(resource), _namespace_and_name(obj)
+        uid = obj["metadata"]["uid"] = registry.new_uid(resource, *names)
+        value = _encode_new(resource, obj, uid, now, WriteOptions(manager=manager))
+        puts.append(PutOp(store.key(*names), value, await registry.lease_for(resource)))
+    return (await store.kv.txn([], puts)).revision if puts else 0
 
 
 async def _update(registry: Registry, resource: Resource, initial: InitialObject) -> None:

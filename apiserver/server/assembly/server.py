@@ -158,6 +158,10 @@ class ApiServer:
                 self._audit_policy = load_policy(config.audit.policy_file)
 
     @property
+    def config(self) -> ApiServerConfig:
+        return self._config
+
+    @property
     def url(self) -> str:
         """The server's URL. It is empty before `start`."""
         return self._listener.url

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Protocol
 
@@ -33,7 +33,7 @@ class ApiFaultInjector:
         server: The API server whose requests are intercepted.
         clock: The clock for timestamps in the request log, and for delays.
         seed: The random seed for faults with a probability.
-        on_delete: Called before a DELETE request is served.
+        before_request: Awaited before each request.
 
     Attributes:
         requests: The request log.
@@ -45,18 +45,18 @@ class ApiFaultInjector:
         server: InterceptableServer,
         clock: TimerClock,
         seed: int = 0,
-        on_delete: Callable[[], object] = lambda: None,
+        before_request: Callable[[Request], Awaitable[None]] | None = None,
     ) -> None:
         self.requests = RequestLog(server.registry, clock)
         self.faults = ApiFaults(server.registry, clock, FaultRules(self.requests.buffer, seed))
         self._server = server
-        self._on_delete = on_delete
+        self._before_request = before_request
         self._tracked: dict[str, ClientActivity] = {}  # by user
         server.interceptor = self
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
-        if request.method == "DELETE":
-            self._on_delete()
+        if self._before_request is not None:
+            await self._before_request(request)
         serve = partial(self.faults, serve=serve)
         if request.is_from_component:
             return await self.requests(request, serve)

@@ -123,13 +123,7 @@ class RequestMatcher:
         self, info: RequestInfo, user: str, user_agent: str, read_name: Callable[[], str]
     ) -> Iterator[tuple[str, str]]:
         """Yields each field that does not match, with the request's value. `read_name` may decode a body, so it is last."""
-        if self._agent is None:
-            if self._user is None and is_builtin_component(user_agent):
-                yield "user_agent", user_agent
-        elif not self._agent(user_agent) and not self._agent(user_agent.partition("/")[0]):
-            yield "user_agent", user_agent
-        if self._user is not None and not self._user(user):
-            yield "user", user
+        yield from self._find_client_mismatches(user, user_agent)
         if self._verb is not None and not (info.version and self._verb(info.verb)):
             yield "verb", info.verb if info.version else "a request for no resource"
         if self._resource is not None and not (
@@ -143,6 +137,19 @@ class RequestMatcher:
             yield "namespace", info.namespace
         if self._name is not None and not self._name(name := read_name()):
             yield "name", name
+
+    def _find_client_mismatches(self, user: str, user_agent: str) -> Iterator[tuple[str, str]]:
+        if self._agent is None:
+            if self._user is None and is_builtin_component(user_agent):
+                yield "user_agent", user_agent
+        elif not self._agent(user_agent) and not self._agent(user_agent.partition("/")[0]):
+            yield "user_agent", user_agent
+        if self._user is not None and not self._user(user):
+            yield "user", user
+
+    def covers_client(self, user: str, user_agent: str) -> bool:
+        """Returns whether requests of this client can match."""
+        return not any(self._find_client_mismatches(user, user_agent))
 
     def covers_request(self, request: Request) -> bool:
         """Returns whether a request matches. If `needs_object_name` is true, the body of a create must have been read."""

@@ -254,6 +254,10 @@ class Registry(ServedResources):
         for validate in steps.validate:
             await validate(attributes)
 
+    async def lease_for(self, resource: Resource) -> int:
+        """Returns the lease of the store for an object that is written now; 0 if its resource has no TTL."""
+        return await self._leases.get(resource.lifetime_s) if resource.lifetime_s else 0
+
     # ---- update ----
 
     async def update(self, write: Write) -> Stored:

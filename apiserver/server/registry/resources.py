@@ -31,7 +31,7 @@ from apiserver.server.storage import (
     encode_value,
     find_prefix,
 )
-from kvcluster.client import Client
+from kvcluster.client import Client, Event
 from kvcluster.timing.clock import Clock
 
 Objects = list[Object]  # because in ServedResources, `list` is a method
@@ -303,6 +303,14 @@ class ServedResources:
         """Terminates all watches with 410."""
         for cache in self._caches.values():
             cache.reset()
+
+    def observe_changes(self, observer: Callable[[Sequence[Event]], None]) -> None:
+        """Sets the function that gets the changes of all keys, without a watch cache for their resources."""
+        self._store_watch.on_events = observer
+
+    def find_stored(self, key: bytes) -> Resource | None:
+        """Returns the resource to which a key of the store belongs."""
+        return self._stored.get(find_prefix(key, self._stored) or "")
 
     async def catch_up(self) -> None:
         """Waits until the watch caches have received every change that the store has now."""

@@ -207,13 +207,10 @@ async def test_resources_are_still_watched_after_a_failed_discovery(world):
     assert transport.watches == watches, "watches were ended, and begun again"
 
 
-async def test_a_delayed_start_still_finds_earlier_deletions(world):
-    manager = await world.run("garbage-collector-controller", collect_after_s=60.0)
+async def test_a_late_start_still_finds_earlier_deletions(world):
     owner = await world.client.create("configmaps", named("owner"))
     await world.client.create("configmaps", named("child", **owned_by(owner)))
     await world.client.delete("configmaps", "owner", "default")
-    await world.settle()
-    assert "child" in await world.names("configmaps")
-    manager.start_garbage_collector()
+    await world.run("garbage-collector-controller")
     await world.settle()
     assert "child" not in await world.names("configmaps")

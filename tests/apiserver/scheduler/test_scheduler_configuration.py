@@ -7,7 +7,7 @@ import pytest
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.objects.meta import Object, load_config_file
 from apiserver.scheduler import Placement, PluginError, check_config, parse_config, simulate, unresolvable
-from apiserver.scheduler.config import build_profiles
+from apiserver.scheduler.profile_builder import build_profiles
 from tests import builders
 from tests.apiserver.scheduler.configurations import PATH, Case, describe, load, shorten
 

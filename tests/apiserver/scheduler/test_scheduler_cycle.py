@@ -17,10 +17,10 @@ from apiserver.scheduler import (
 )
 from apiserver.scheduler.cache import MIN_CHANGES, Cache
 from apiserver.scheduler.candidates import Bucket
-from apiserver.scheduler.config import build_profiles
 from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.profile import SchedulingProfile
+from apiserver.scheduler.profile_builder import build_profiles
 from tests import builders
 from tests.apiserver.scheduler.configurations import HEADER
 from tests.call_counter import CountedCalls

@@ -14,7 +14,8 @@ from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
 from apiserver.pytest_plugin import mark_etcd, mark_kube
 from apiserver.server.fault_injection import RequestLog
-from apiserver.testing.handles import Device, Node, Pods, Requests, Rule
+from apiserver.testing.handles import Requests
+from apiserver.testing.node_handles import Device, Node, Pods, Rule
 from kvcluster import AsyncCluster, Cluster
 from kvcluster.faults.handles import Fault
 from kvcluster.faults.rules import FaultRule

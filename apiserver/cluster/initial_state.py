@@ -1,0 +1,101 @@
+"""Stores the objects that dormant components would have written at their start, without importing the components.
+
+They are built by the functions that the components use, and stored as the server's own initial objects are: in a few
+transactions, without admission. tests/apiserver/cluster/test_cluster_dormancy.py compares them with those of a cluster
+whose components all ran.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+import orjson
+
+from apiserver.client import Client, EventRecorder, Object, TimerClock, resource_name
+from apiserver.cluster.triggers import NODE_LIFECYCLE, ROOT_CA_PUBLISHER
+from apiserver.controllers import SIMULATED_VOLUMES
+from apiserver.controllers.initial_objects import (
+    CLASSES,
+    CLUSTER_ROLES,
+    NODE_CONTROLLER,
+    aggregate_role,
+    build_default_class,
+    build_root_ca,
+    describe_registration,
+)
+from apiserver.nodes.registration import LEASE_NAMESPACE, LEASES, NODES, build_lease
+from apiserver.nodes.simulated.node_specs import NodeSpec, build_registered_node
+from apiserver.objects.kinds import Resource
+from apiserver.objects.meta import format_micro_time, merge_patch
+from apiserver.protocols.kubelet_socket import socket_annotations
+from apiserver.server.assembly.bootstrap import store_new
+from apiserver.server.assembly.initial_objects import NAMESPACES
+from apiserver.server.registry import Registry
+from apiserver.server.storage import encode_value
+
+KUBELET, CONTROLLER_MANAGER = "kubelet", "kube-controller-manager"
+"""The field managers, which the server derives from the user agents of the components."""
+
+
+async def store_initial_objects(
+    registry: Registry,
+    client: Client,
+    clock: TimerClock,
+    dormant: Collection[str],
+    node_specs: Sequence[NodeSpec],
+    socket: str,
+    root_ca: str,
+) -> dict[str, str]:
+    """Stores the objects of the `dormant` controllers and of these nodes. Returns the UID of each Node by its name."""
+
+    async def store(objects: Iterable[tuple[str, str, Object]]) -> int:
+        served = ((registry.catalog.find(*resource_name(name)), manager, obj) for name, manager, obj in objects)
+        return await store_new(registry, [(kind, manager, obj) for kind, manager, obj in served if kind is not None])
+
+    now_s = registry.clock.now_s()
+    nodes = [build_registered_node(spec, {}, socket, now_s) for spec in node_specs]
+    revision = await store(("nodes", KUBELET, node) for node in nodes)
+    objects = [
+        ("coordination.k8s.io/v1/leases", KUBELET, build_lease(node, format_micro_time(now_s))) for node in nodes
+    ]
+    if NODE_LIFECYCLE in dormant:
+        recorder = EventRecorder(client, component=NODE_CONTROLLER, clock=clock)
+        for node in nodes:
+            node["metadata"]["resourceVersion"] = str(revision)
+            event = recorder.build_first(node, *describe_registration(node))
+            objects.append(("events", CONTROLLER_MANAGER, event))
+    if ROOT_CA_PUBLISHER in dormant:
+        objects += [("configmaps", CONTROLLER_MANAGER, build_root_ca(name, root_ca)) for name in NAMESPACES]
+    if SIMULATED_VOLUMES in dormant:
+        objects.append((CLASSES, CONTROLLER_MANAGER, build_default_class()))
+    await store(objects)
+    return {node["metadata"]["name"]: node["metadata"]["uid"] for node in nodes}
+
+
+async def aggregate_roles(client: Client) -> None:
+    """Fills in the aggregated ClusterRoles, some of which include others."""
+    listed, _ = await client.list_all(CLUSTER_ROLES)
+    roles = {role["metadata"]["name"]: role for role in listed}
+    is_complete = False
+    while not is_complete:
+        is_complete = True
+        for name in reversed(roles):  # view, edit, admin: each is written once
+            if written := await aggregate_role(client, roles[name], list(roles.values())):
+                roles[name], is_complete = written, False
+
+
+async def refresh_nodes(registry: Registry, uids: Mapping[str, str], socket: str) -> None:
+    """Does what a restarted kubelet does to the Nodes of a snapshot: it names its socket, and renews its Lease."""
+    nodes, leases = (registry.catalog.builtin(*name) for name in (NODES, LEASES))
+    renewal = {"spec": {"renewTime": format_micro_time(registry.clock.now_s())}}
+    for name in uids:
+        await _patch(registry, nodes, "", name, {"metadata": {"annotations": socket_annotations(socket)}})
+        await _patch(registry, leases, LEASE_NAMESPACE, name, renewal)
+
+
+async def _patch(registry: Registry, resource: Resource, namespace: str, name: str, patch: Object) -> None:
+    store = registry.store(resource)
+    if (stored := await store.find(namespace, name)) is not None:
+        obj = orjson.loads(stored.value)
+        if (patched := merge_patch(obj, patch)) != obj:
+            await store.replace(stored, encode_value(patched))

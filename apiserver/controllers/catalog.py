@@ -1,0 +1,120 @@
+"""The built-in controllers by name. The module of a controller is imported when the controller is built.
+
+Upstream: cmd/kube-controller-manager/names, and the descriptors in cmd/kube-controller-manager/app.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from importlib import import_module
+
+from apiserver.controllers.controller import Controller, ControllerContext
+
+Factory = Callable[[ControllerContext], Controller]
+CLOUD_AGENT = "cloud-controller-manager/kvcluster"
+"""The user agent of the simulated cloud provider (clouds/simulated.py)."""
+
+
+def _load(module: str, name: str) -> Factory:
+    """Returns a factory for the class `name` of a module of this package."""
+
+    def build(context: ControllerContext) -> Controller:
+        factory: Factory = getattr(import_module(f"apiserver.controllers.{module}"), name)
+        return factory(context)
+
+    return build
+
+
+SIMULATED_VOLUMES = "simulated-volume-controller"
+CONTROLLERS: dict[str, Factory] = {
+    "deployment-controller": _load("deployment", "DeploymentController"),
+    "replicaset-controller": _load("replica_set", "ReplicaSetController"),
+    "replicationcontroller-controller": _load("replica_set", "ReplicationControllerController"),
+    "statefulset-controller": _load("stateful_set", "StatefulSetController"),
+    "daemonset-controller": _load("daemon_set", "DaemonSetController"),
+    "job-controller": _load("job", "JobController"),
+    "cronjob-controller": _load("cron_job", "CronJobController"),
+    "ttl-after-finished-controller": _load("ttl_after_finished", "TtlAfterFinishedController"),
+    "horizontal-pod-autoscaler-controller": _load("autoscaling.autoscaler", "HorizontalPodAutoscalerController"),
+    "disruption-controller": _load("disruption", "DisruptionController"),
+    "resourcequota-controller": _load("resource_quota", "ResourceQuotaController"),
+    "namespace-controller": _load("namespace", "NamespaceController"),
+    "serviceaccount-controller": _load("namespace_defaults", "ServiceAccountController"),
+    "serviceaccount-token-controller": _load("token_secrets", "TokenSecretController"),
+    "root-ca-certificate-publisher-controller": _load("namespace_defaults", "RootCaController"),
+    "clusterrole-aggregation-controller": _load("cluster_role_aggregation", "ClusterRoleAggregationController"),
+    "certificatesigningrequest-approving-controller": _load("certificates", "CertificateApprover"),
+    "certificatesigningrequest-signing-controller": _load("certificates", "CertificateSigner"),
+    "certificatesigningrequest-cleaner-controller": _load("certificates", "CertificateCleaner"),
+    "validatingadmissionpolicy-status-controller": _load("policy_types", "PolicyTypesController"),
+    "endpointslice-controller": _load("endpoint_slice", "EndpointSliceController"),
+    "endpointslice-mirroring-controller": _load("endpoint_slice_mirroring", "EndpointSliceMirroringController"),
+    "endpoints-controller": _load("endpoints", "EndpointsController"),
+    "service-cidr-controller": _load("service_cidrs", "ServiceCidrController"),
+    "garbage-collector-controller": _load("garbage_collector", "GarbageCollector"),
+    "node-lifecycle-controller": _load("node_lifecycle", "NodeLifecycleController"),
+    "taint-eviction-controller": _load("taint_eviction", "TaintEvictionController"),
+    "device-taint-eviction-controller": _load("device_taint_eviction", "DeviceTaintEvictionController"),
+    "pod-garbage-collector-controller": _load("pod_garbage_collector", "PodGarbageCollector"),
+    "persistentvolume-binder-controller": _load("volume_binder", "VolumeBinder"),
+    "persistentvolume-expander-controller": _load("volume_expander", "VolumeExpander"),
+    "ephemeral-volume-controller": _load("ephemeral_volumes", "EphemeralVolumeController"),
+    "resourceclaim-controller": _load("resource_claims", "ResourceClaimController"),
+    "persistentvolumeclaim-protection-controller": _load("volume_protection", "PvcProtectionController"),
+    "persistentvolume-protection-controller": _load("volume_protection", "PvProtectionController"),
+    "volumeattributesclass-protection-controller": _load("volume_protection", "VacProtectionController"),
+}
+
+EXTERNAL_NODE_CONTROLLERS: dict[str, Factory] = {
+    "bootstrap-signer-controller": _load("bootstrap_tokens", "BootstrapSigner"),
+    "token-cleaner-controller": _load("bootstrap_tokens", "TokenCleaner"),
+    "node-ipam-controller": _load("node_ipam", "NodeIpamController"),
+    "persistentvolume-attach-detach-controller": _load("attachments", "AttachDetachController"),
+}
+"""The controllers that are needed only if external nodes can join the cluster."""
+DISABLED_BY_DEFAULT = {SIMULATED_VOLUMES: _load("local_volumes", "LocalVolumeController"), **EXTERNAL_NODE_CONTROLLERS}
+"""Controllers that run only if they are named: "*" does not include them."""
+NOT_IMPLEMENTED = frozenset((
+    "cloud-node-lifecycle-controller",
+    "kube-apiserver-serving-clustertrustbundle-publisher-controller", "legacy-serviceaccount-token-cleaner-controller",
+    "node-route-controller",
+    "selinux-warning-controller",
+    "service-lb-controller", "storageversion-garbage-collector-controller", "storage-version-migrator-controller",
+    "ttl-controller",
+))  # fmt: skip
+"""The controllers of kube-controller-manager that are not implemented. "-name" is accepted for them."""
+
+
+def choose_controllers(names: Iterable[str | type[Controller]]) -> dict[str, Factory]:
+    """Resolves a `--controllers` list. Use it to validate the list before a cluster starts.
+
+    Args:
+        names: Controller names, "*" for the default ones, "-name" to disable one, or subclasses of `Controller`.
+
+    Returns:
+        The factories by name: built-in controllers first, then the classes.
+
+    Raises:
+        ValueError: A controller name is unknown.
+        TypeError: An entry is neither a string nor a subclass of `Controller`.
+    """
+    wanted, classes = [], {}
+    for name in names:
+        if isinstance(name, type) and issubclass(name, Controller):
+            classes[name.__name__] = name
+            continue
+        if not isinstance(name, str):
+            raise TypeError(f"a controller must be a name or a subclass of Controller, not {name!r}")
+        wanted.append(name)
+        is_known = name == "*" or name.removeprefix("-") in (*CONTROLLERS, *DISABLED_BY_DEFAULT)
+        if not is_known and not (name.startswith("-") and name[1:] in NOT_IMPLEMENTED):
+            raise ValueError(f"{name!r} is not a controller; there are: {', '.join(CONTROLLERS)}")
+    chosen = {
+        name: build
+        for name, build in CONTROLLERS.items()
+        if name in wanted or ("*" in wanted and f"-{name}" not in wanted)
+    }
+    requested = {
+        name: build for name, build in DISABLED_BY_DEFAULT.items() if name in wanted and f"-{name}" not in wanted
+    }
+    return chosen | requested | classes

@@ -1,0 +1,84 @@
+"""The objects that controllers write when a cluster starts.
+
+The controllers call these functions. So does a fake cluster, whose controllers are dormant at its start
+(apiserver/cluster/initial_state.py). This module therefore imports no controller.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from apiserver.client import Client, Object, is_deleting
+from apiserver.errors import ignoring
+from apiserver.objects.meta import label_selector_of
+
+ROOT_CA = "kube-root-ca.crt"
+CLASSES = "storage.k8s.io/v1/storageclasses"
+IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"
+CLASS_NAME = "standard"
+PROVISIONER = "nodes.kvcluster/local-directory"
+CLUSTER_ROLES = "rbac.authorization.k8s.io/v1/clusterroles"
+AGGREGATION_MANAGER = "clusterrole-aggregation-controller"
+NODE_CONTROLLER = "node-controller"
+"""The component that reports the Events of the node lifecycle controller."""
+
+
+def build_root_ca(namespace: str, certificate: str) -> Object:
+    """Builds the ConfigMap with the CA certificate (PEM) for a namespace."""
+    description = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across distributions of Kubernetes clusters."  # noqa: E501
+    return {
+        "apiVersion": "v1",
+        "kind": "ConfigMap",
+        "metadata": {
+            "name": ROOT_CA,
+            "namespace": namespace,
+            "annotations": {"kubernetes.io/description": description},
+        },
+        "data": {"ca.crt": certificate},
+    }
+
+
+def build_default_class() -> Object:
+    """Builds the default StorageClass, whose volumes local_volumes.py provisions."""
+    return {
+        "metadata": {"name": CLASS_NAME, "annotations": {IS_DEFAULT: "true"}},
+        "provisioner": PROVISIONER,
+        "volumeBindingMode": "WaitForFirstConsumer",
+        "allowVolumeExpansion": True,
+    }
+
+
+def describe_registration(node: Object) -> tuple[str, str, str]:
+    """Returns the type, reason and message of the Event that the node lifecycle controller has seen a node."""
+    name = node["metadata"]["name"]
+    return "Normal", "RegisteredNode", f"Node {name} event: Registered Node {name} in Controller"
+
+
+async def aggregate_role(client: Client, role: Object, roles: list[Object]) -> Object | None:
+    """Writes the rules of a ClusterRole with an aggregationRule. Returns the new role, or None if nothing was written."""
+    if not role.get("aggregationRule") or is_deleting(role):
+        return None
+    rules = aggregate_rules(role, roles)
+    if rules == (role.get("rules") or []):
+        return None
+    wanted = {
+        "apiVersion": "rbac.authorization.k8s.io/v1",
+        "kind": "ClusterRole",
+        "metadata": {"name": role["metadata"]["name"]},
+        "rules": rules,
+    }
+    with ignoring("NotFound"):
+        return await client.apply(CLUSTER_ROLES, wanted, field_manager=AGGREGATION_MANAGER, force=True)
+    return None
+
+
+def aggregate_rules(role: Object, roles: list[Object]) -> list[Any]:
+    """Returns the aggregated rules of the role. An empty selector matches every role."""
+    others = [other for other in roles if other["metadata"]["name"] != role["metadata"]["name"]]
+    others.sort(key=lambda other: str(other["metadata"]["name"]))
+    rules: list[Any] = []
+    for selector in map(label_selector_of, role["aggregationRule"].get("clusterRoleSelectors") or ()):
+        for other in others:
+            if selector.matches(other["metadata"].get("labels")):
+                rules += [rule for rule in other.get("rules") or () if rule not in rules]
+    return rules

@@ -5,7 +5,7 @@ resources         requests and limits of pods, QoS classes
 resizing          effective requests during an in-place resize
 restarts          container restart policies and rules
 node_features     node declared features that pods require
-host_ports        host ports and their conflicts
+port_conflicts    host ports and their conflicts
 references        the fields that name another object, such as the Secrets of a pod
 volumes           matching of PersistentVolumes and PVCs
 resource_claims   the ResourceClaims of a pod
@@ -24,7 +24,6 @@ from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from apiserver.objects.placement.devices import MAX_SELECTOR_COST, device_selector, device_taints, rule_selects
-    from apiserver.objects.placement.host_ports import PORT_CONFLICT, have_conflict, host_ports
     from apiserver.objects.placement.node_features import (
         declared_features_status,
         features_to_resize,
@@ -45,6 +44,7 @@ if TYPE_CHECKING:
         toleration_matches,
         topology_labels,
     )
+    from apiserver.objects.placement.port_conflicts import PORT_CONFLICT, have_conflict, host_ports
     from apiserver.objects.placement.quotas import (
         QUOTAS_IGNORE,
         RESOURCE_CLAIMS,
@@ -145,7 +145,7 @@ else:  # most importers need one or two of the modules
                 "device_taints",
                 "rule_selects",
             ],
-            "apiserver.objects.placement.host_ports": ["PORT_CONFLICT", "have_conflict", "host_ports"],
+            "apiserver.objects.placement.port_conflicts": ["PORT_CONFLICT", "have_conflict", "host_ports"],
             "apiserver.objects.placement.node_features": [
                 "declared_features_status",
                 "features_to_resize",

@@ -45,7 +45,9 @@ def create_clusters() -> None:
 
 async def use_any_cluster(kube: KubeCluster) -> None:
     kube.wait("deployment/web", "Available")["status"]
-    await kube.aio.apply("web.yaml")
+    kube.get("deployment/web")["metadata"]
+    if kube.get("deployment/web") is None:
+        await kube.aio.apply("web.yaml")
 
     kube.fail(503)  # type: ignore[attr-defined]
     await kube.aio.advance(60)  # type: ignore[attr-defined]

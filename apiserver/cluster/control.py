@@ -8,7 +8,7 @@
     POST /kvcluster/NAME/kill|pause|start    NAME: "scheduler", "controllers", a store member, a node, or a device of
                                              a simulated node, such as "node-0/gpu-3". "leader" and "follower" are
                                              store members, and the response has the member's name
-    POST /kvcluster/advance {"seconds": 60}  advances the cluster's clock; also "minutes" and "hours"
+    POST /kvcluster/advance {"seconds": 60}  advances the cluster's clock; also "minutes", "hours" and "days"
 
 `kill` acts like a crash, and `pause` like SIGSTOP. Both last until `start`. With access control, only cluster
 administrators have access. Queries about past writes are served by the API server itself (records.py). The test API

@@ -55,6 +55,7 @@ SETTLE_S = 2.0
 
 They need milliseconds. The limit is for objects that never settle, such as a pod that keeps crashing.
 """
+MANUAL_TIME_HINT = 'with time="manual", no timer of the cluster fires until you call `advance`'
 
 
 class AsyncLocalCluster(InProcessCluster, Backend):
@@ -249,7 +250,7 @@ class AsyncLocalCluster(InProcessCluster, Backend):
             self._files = ClientFiles(self.url, self.credentials)
         return self._files.kubeconfig
 
-    def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
+    def _build_kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
         return self.issue_kubeconfig(user, groups) if user else build_kubeconfig(self.url, self.credentials)
 
     def now_s(self) -> float:
@@ -260,7 +261,9 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         """The kubectl-like commands for test setup and assertions, such as apply, patch, wait, logs and why."""
         plane = self._started_plane  # the commands cache the discovery documents of its server
         if plane not in self._commands:
-            self._commands[plane] = ObjectCommands(self.client(user_agent="test/kvcluster"), manager="test")
+            is_manual = self._virtual_clock is not None and self._virtual_clock.mode == "manual"
+            client = self.client(user_agent="test/kvcluster")
+            self._commands[plane] = ObjectCommands(client, "test", timeout_hint=MANUAL_TIME_HINT if is_manual else "")
         return self._commands[plane]
 
     def commands_as(self, manager: str, on_warning: Callable[[str], None]) -> ObjectCommands:

@@ -12,6 +12,7 @@ A new command is a method of `ObjectCommands`, and one line here. The awaitable 
 
 from __future__ import annotations
 
+import json
 import os
 import sys
 from abc import ABC, abstractmethod
@@ -77,6 +78,9 @@ def _override(names: MutableMapping[str, Any], name: str, value: str | None) -> 
 class Backend(ABC):
     """The side of a cluster that runs in the event loop."""
 
+    account_kubeconfig_path: Path | None = None
+    """The kubeconfig of the ServiceAccount that `KubeCluster.env` has selected, while its block runs."""
+
     @abstractmethod
     async def start(self) -> None: ...
 
@@ -100,6 +104,9 @@ class Backend(ABC):
     def objects(self) -> ObjectCommands: ...
 
     @abstractmethod
+    def _build_kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
+        """Builds the kubeconfig of a user; "" means the administrator."""
+
     def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
         """Builds a kubeconfig for the administrator or for another user. Use it to test RBAC rules.
 
@@ -107,12 +114,20 @@ class Backend(ABC):
         user instead (`as`), which Go clients support.
 
         Args:
-            user: The user name; "" means the administrator.
+            user: The user name; "" means the administrator, or the ServiceAccount inside `env(service_account=…)`.
             groups: The groups of that user.
 
         Returns:
             The kubeconfig as a dictionary.
+
+        Raises:
+            ValueError: There are groups, but no user.
         """
+        if groups and not user:
+            raise ValueError("groups need a user; without one, the kubeconfig would be the administrator's")
+        if not user and self.account_kubeconfig_path is not None:
+            return dict(json.loads(self.account_kubeconfig_path.read_bytes()))
+        return self._build_kubeconfig(user, groups)
 
     @abstractmethod
     def now_s(self) -> float:
@@ -158,9 +173,12 @@ class KubeCluster(SyncFacade[Backend], ABC):
 
     @property
     def kubeconfig_path(self) -> Path:
-        """The path of an administrator's kubeconfig, for kubectl and client libraries. It exists until `stop`."""
+        """The path of a kubeconfig, for kubectl and client libraries.
+
+        It is the administrator's, which exists until `stop`. Inside `env(service_account=…)`, it is that account's.
+        """
         self._check_started()
-        return self._inner.kubeconfig_path
+        return self._inner.account_kubeconfig_path or self._inner.kubeconfig_path
 
     @contextmanager
     def env(self, *, service_account: str | None = None) -> Iterator[Path]:
@@ -171,7 +189,8 @@ class KubeCluster(SyncFacade[Backend], ABC):
 
         Args:
             service_account: An existing ServiceAccount, as "NAMESPACE/NAME". Clients then use its token and its
-                namespace, so an operator runs with its own RBAC rules. The default is the administrator.
+                namespace, so an operator runs with its own RBAC rules. `kubeconfig_path`, `kubeconfig()`, `client()` and
+                a nested `env()` follow the block; commands such as `apply` do not. The default is the administrator.
 
         Yields:
             The path of the kubeconfig. That of a ServiceAccount exists only inside the block.
@@ -189,6 +208,8 @@ class KubeCluster(SyncFacade[Backend], ABC):
                 changes.callback(directory.cleanup)
                 file = Path(directory.name) / "kubeconfig"
                 write_private_file(file, content)
+                changes.callback(setattr, self._inner, "account_kubeconfig_path", self._inner.account_kubeconfig_path)
+                self._inner.account_kubeconfig_path = file
             path = str(file)
             # Some clients try the in-cluster configuration first, and would never read KUBECONFIG.
             for name in IN_CLUSTER_VARIABLES:
@@ -202,8 +223,10 @@ class KubeCluster(SyncFacade[Backend], ABC):
             yield file
 
     async def _build_account_kubeconfig(self, service_account: str) -> str:
-        async with self.client(user_agent="test/kvcluster") as client:
-            return await build_account_kubeconfig(client, self._inner.kubeconfig(), service_account, self._token_s)
+        async with self._connect(self._inner.kubeconfig_path, "test/kvcluster") as client:
+            return await build_account_kubeconfig(
+                client, self._inner._build_kubeconfig(), service_account, self._token_s
+            )
 
     def client(self, *, user_agent: str = "") -> Client:
         """Creates an asyncio client that connects over HTTP, for use in the caller's event loop.
@@ -214,9 +237,12 @@ class KubeCluster(SyncFacade[Backend], ABC):
         Returns:
             A client that the caller must close, usually with `async with kube.client() as client`.
         """
+        return self._connect(self.kubeconfig_path, user_agent)
+
+    def _connect(self, kubeconfig: Path, user_agent: str) -> Client:
         from apiserver.client import HttpTransport, load_kubeconfig  # noqa: PLC0415 - aiohttp is slow to load
 
-        transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path))
+        transport = HttpTransport.from_kubeconfig(load_kubeconfig(kubeconfig))
         return Client(transport, user_agent=user_agent)
 
     kubeconfig = blocking(Backend.kubeconfig)

@@ -6,46 +6,41 @@ as soon as their CRD is established.
 
 from __future__ import annotations
 
-import asyncio
 import builtins
 import inspect
-from collections.abc import Callable, Collection, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple, overload
+from typing import Any, NamedTuple, TypeVar, overload
 
 from apiserver.client import (
     Client,
-    Discovery,
-    ManifestError,
     Manifests,
     Object,
     PatchType,
     ResourceName,
     ServedResource,
-    discover,
     is_deleting,
     load_manifests,
     split_reference,
-    wait_for,
 )
-from apiserver.diagnosis.conditions import describe_state
-from apiserver.diagnosis.health import fetch_health, find_outage, outage_timeout
+from apiserver.diagnosis.health import fetch_health, outage_timeout
 from apiserver.diagnosis.known_objects import time_of_event
 from apiserver.diagnosis.report import report_cluster, report_object
-from apiserver.diagnosis.unserved_kinds import explain_unserved_kind
-from apiserver.diagnosis.verdicts import Verdict
-from apiserver.errors import ServerUnreachableError, StatusError, ignoring
+from apiserver.errors import StatusError, ignoring
 from apiserver.objects.meta import encode_yaml
+from apiserver.testing.object_waits import ObjectWait
 from apiserver.testing.pod_logs import find_newest_pod, read_log
-from apiserver.testing.states import Until, format_wait_target, is_in_state
+from apiserver.testing.served_resources import ServedResources, ignoring_absence
+from apiserver.testing.states import Until
 from apiserver.testing.webhooks import WebhookEndpoint, prepare_webhooks
-from kvcluster.terminal import sanitize
 
 WAIT_S = 30.0
 """The default timeout of waits, which is that of `kubectl wait`. Then they raise TimeoutError."""
 Patch = Object | list[Object]
+MaybeNone = Any
+"""In `Object | MaybeNone`, type checkers accept both `is None` and a subscript without that test. Typeshed does the same."""
+Result = TypeVar("Result")
 SERVER_SET_METADATA = ("managedFields", "uid", "resourceVersion", "generation", "creationTimestamp")
 """Server-set metadata. `dump` omits it, so that its output can be applied again."""
 PREREQUISITES = (
@@ -71,6 +66,7 @@ class ObjectCommands:
     Args:
         client: The client that sends the requests.
         manager: The field manager of the writes.
+        timeout_hint: A sentence to append to the message of a wait that has timed out.
 
     Example:
 
@@ -79,30 +75,14 @@ class ObjectCommands:
         await commands.wait("namespace/shop", "Active")
     """
 
-    def __init__(self, client: Client, manager: str = "kvcluster") -> None:
+    _default_namespace = "default"
+    """The namespace that "default" stands for."""
+
+    def __init__(self, client: Client, manager: str = "kvcluster", *, timeout_hint: str = "") -> None:
         self._client = client
         self._manager = manager
-        self._discovery = Discovery([], [])
-
-    async def _find(self, find: Callable[[Discovery], ServedResource | None]) -> ServedResource | None:
-        """Looks up a resource in the discovery cache, refreshing it on a miss."""
-        if find(self._discovery) is None:
-            self._discovery = await discover(self._client)
-        return find(self._discovery)
-
-    async def _resource(self, name: str) -> ServedResource:
-        return await self._find(lambda discovery: discovery.find(name)) or self._discovery.resolve(name)
-
-    async def _resource_of(self, obj: Object) -> ServedResource:
-        """Returns the resource of an object. Raises ManifestError unless its kind is served in its version."""
-        api_version, kind = str(obj["apiVersion"]), str(obj["kind"])
-        group = api_version.rpartition("/")[0]
-        resource = await self._find(
-            lambda discovery: discovery.find_kind(group, kind) if discovery.serves(api_version, kind) else None
-        )
-        if resource is None:
-            raise ManifestError(await explain_unserved_kind(self._client, self._discovery, api_version, kind))
-        return resource
+        self._timeout_hint = f"; {timeout_hint}" if timeout_hint else ""
+        self._resources = ServedResources(client)
 
     def _all_namespaces(self) -> Sequence[str | None]:
         """Returns the namespaces to read if the caller names none. On a real cluster, these are the test's namespaces."""
@@ -129,8 +109,19 @@ class ObjectCommands:
             ValueError: The string is malformed, or the resource is unknown.
         """
         resource, name = split_reference(text)
-        served = await self._resource(resource)
+        served = await self._resources.resolve(resource)
         return Reference(served, name, namespace if served.namespaced else None)
+
+    async def _run_on(
+        self, reference: str, namespace: str, command: Callable[[Reference], Awaitable[Result]]
+    ) -> Result:
+        async def run() -> Result:
+            return await command(await self.reference(reference, namespace))
+
+        return await self._resources.retry_if_stale(run)
+
+    async def _read(self, target: Reference) -> Object:
+        return await self._client.get(target.resource.name, target.name, target.namespace)
 
     async def apply(self, manifests: Manifests, *, namespace: str = "default") -> list[Object]:
         """Creates or updates objects with server-side apply, like `kubectl apply --server-side --force-conflicts`.
@@ -149,7 +140,7 @@ class ObjectCommands:
             ManifestError: A manifest is unreadable, or its kind is not served in its API version.
             StatusError: The server has rejected an object. The objects before it stay applied.
         """
-        return [await self._write(obj, namespace, may_update=True) for obj in load_manifests(manifests)]
+        return await self._write_all(manifests, namespace, may_update=True)
 
     async def create(self, manifests: Manifests, *, namespace: str = "default") -> list[Object]:
         """Creates objects, like `kubectl create`. Unlike `apply`, it fails if an object exists.
@@ -165,11 +156,17 @@ class ObjectCommands:
             ManifestError: A manifest is unreadable, or its kind is not served in its API version.
             StatusError: The server has rejected an object, for example with AlreadyExists. Those before it remain.
         """
-        return [await self._write(obj, namespace, may_update=False) for obj in load_manifests(manifests)]
+        return await self._write_all(manifests, namespace, may_update=False)
+
+    async def _write_all(self, manifests: Manifests, namespace: str, *, may_update: bool) -> list[Object]:
+        return [
+            await self._resources.retry_if_stale(partial(self._write, obj, namespace, may_update=may_update))
+            for obj in load_manifests(manifests)
+        ]
 
     async def _write(self, obj: Object, namespace: str, *, may_update: bool) -> Object:
         group, _, version = str(obj["apiVersion"]).rpartition("/")
-        served = await self._resource_of(obj)
+        served = await self._resources.resolve_kind(obj)
         metadata = dict(obj.get("metadata") or {})
         if served.namespaced:
             metadata.setdefault("namespace", namespace)
@@ -244,29 +241,33 @@ class ObjectCommands:
     ) -> Object:
         if not isinstance(patch, dict | list):
             raise ValueError(f"patch {patch!r}: expected a dict, or a list of JSON Patch operations")
-        resource, name, scope = await self.reference(reference, namespace)
-        send = partial(
-            self._client.patch,
-            resource.name,
-            name,
-            patch,
-            scope,
-            subresource=subresource,
-            field_manager=self._manager,
-            strict=True,
-        )
-        try:
+
+        async def send(target: Reference) -> Object:
+            send_as = partial(
+                self._client.patch,
+                target.resource.name,
+                target.name,
+                patch,
+                target.namespace,
+                subresource=subresource,
+                field_manager=self._manager,
+                strict=True,
+            )
             if patch_type or isinstance(patch, list):
-                return await send(patch_type=patch_type or "json")
+                return await send_as(patch_type=patch_type or "json")
             with ignoring("UnsupportedMediaType"):  # custom resources have no strategic merge patch
-                return await send(patch_type="strategic")
-            return await send(patch_type="merge")
+                return await send_as(patch_type="strategic")
+            return await send_as(patch_type="merge")
+
+        try:
+            return await self._run_on(reference, namespace, send)
         except StatusError as error:
             if subresource and error.code == 404 and await self.get(reference, namespace=namespace):
+                resource = (await self.reference(reference, namespace)).resource
                 raise ValueError(f"{resource.name.plural} have no {subresource} subresource") from None
             raise
 
-    async def get(self, reference: str, *, namespace: str = "default") -> Object | None:
+    async def get(self, reference: str, *, namespace: str = "default") -> Object | MaybeNone:
         """Reads one object, like `kubectl get`.
 
         Args:
@@ -279,9 +280,8 @@ class ObjectCommands:
         Raises:
             ValueError: The reference is malformed, or the resource is unknown.
         """
-        resource, name, scope = await self.reference(reference, namespace)
-        with ignoring("NotFound"):
-            return await self._client.get(resource.name, name, scope)
+        with ignoring_absence():
+            return await self._run_on(reference, namespace, self._read)
         return None
 
     async def list(self, resource: str, *, namespace: str | None = None, label_selector: str = "") -> list[Object]:
@@ -298,7 +298,11 @@ class ObjectCommands:
         Raises:
             ValueError: The resource is unknown.
         """
-        return await self._list(await self._resource(resource), namespace, label_selector)
+
+        async def read() -> builtins.list[Object]:
+            return await self._list(await self._resources.resolve(resource), namespace, label_selector)
+
+        return await self._resources.retry_if_stale(read)
 
     async def logs(
         self, reference: str, *, container: str = "", previous: bool = False, namespace: str = "default"
@@ -319,9 +323,8 @@ class ObjectCommands:
             StatusError: The object or the container does not exist, or the container has not started.
             ValueError: The reference is malformed, or names neither a pod nor a workload.
         """
-        resource, name, scope = await self.reference(reference if "/" in reference else f"pod/{reference}", namespace)
-        obj = await self._client.get(resource.name, name, scope)
-        pod = obj if resource.kind == "Pod" else await find_newest_pod(self._client, obj)
+        obj = await self._run_on(reference if "/" in reference else f"pod/{reference}", namespace, self._read)
+        pod = obj if obj["kind"] == "Pod" else await find_newest_pod(self._client, obj)
         return await read_log(self._client, pod, container, previous=previous)
 
     async def events(self, reference: str = "", *, namespace: str | None = None) -> builtins.list[Object]:
@@ -362,12 +365,16 @@ class ObjectCommands:
             TimeoutError: The object still exists, for example because of a finalizer.
             ValueError: The reference is malformed, or the resource is unknown.
         """
-        target = await self.reference(reference, namespace)
-        resource, name, scope = target
-        with ignoring("NotFound"):
-            result = await self._client.delete(resource.name, name, scope, propagation_policy="Background")
+
+        async def send(target: Reference) -> Object:
+            resource, name, scope = target
+            return await self._client.delete(resource.name, name, scope, propagation_policy="Background")
+
+        with ignoring_absence():
+            result = await self._run_on(reference, namespace, send)
             if wait and is_deleting(result):  # otherwise it is already deleted
-                await self._watch_until(reference, target, result, "deleted", timeout_s)
+                resource, name = split_reference(reference)
+                await self._begin_wait(resource, namespace, "deleted", timeout_s).for_name(name, result)
 
     @overload
     async def wait(
@@ -393,6 +400,9 @@ class ObjectCommands:
         As in kubectl, a condition does not count while its `observedGeneration`, or else that of the status, is older
         than the object's generation. An object also counts as deleted if a new object has taken its name.
 
+        If the resource is not served, it waits for its CRD too, which an operator may install. A wait for "deleted"
+        raises an error instead. That wait warns if the object is not in the namespace "default", but in another one.
+
         Args:
             reference: The object as kubectl names it, such as "deployment/blog". With `label_selector`, a resource,
                 such as "pods".
@@ -412,7 +422,7 @@ class ObjectCommands:
         Raises:
             TimeoutError: The state was not reached. The message describes the object and what blocks it.
             TypeError: `until` is a coroutine function.
-            ValueError: The reference or `count` is invalid, or the resource is unknown.
+            ValueError: The reference or `count` is invalid, or `until` is "deleted" and the resource is unknown.
         """
         if inspect.iscoroutinefunction(until):
             raise TypeError("until must not be a coroutine function: its result would always be true")
@@ -421,71 +431,28 @@ class ObjectCommands:
                 f'count {count}: expected at least 1, with label_selector and a state other than "deleted"'
             )
         async with outage_timeout(self._client, reference, timeout_s):
-            if label_selector is not None:
-                return await self._wait_selected(reference, until, label_selector, count, namespace, timeout_s)
-            target = await self.reference(reference, namespace)
-            obj = await self.get(reference, namespace=namespace)
-            if is_in_state(target.resource.kind, obj, until):
-                return obj or {}
-            return await self._watch_until(reference, target, obj, until, timeout_s)
+            if label_selector is None:
+                resource, name = split_reference(reference)
+                return await self._begin_wait(resource, namespace, until, timeout_s).for_name(name)
+            if "/" in reference:
+                raise ValueError(
+                    f'{reference!r}: with label_selector, expected a resource without a name, such as "pods"'
+                )
+            return await self._begin_wait(reference, namespace, until, timeout_s).for_labels(label_selector, count)
 
-    async def _watch_until(
-        self, reference: str, target: Reference, first: Object | None, until: Until, timeout_s: float
-    ) -> Object:
-        """Runs the watch for `wait` and `delete`. `first` is the object's state before the watch."""
-        (resource, name, scope), last = target, first
-
-        def is_done(matches: Collection[Object]) -> bool:
-            nonlocal last
-            last = next(iter(matches), None)
-            if until == "deleted" and first and last and last["metadata"].get("uid") != first["metadata"].get("uid"):
-                last = None
-            return is_in_state(resource.kind, last, until)
-
-        try:
-            async with asyncio.timeout(timeout_s):
-                await wait_for(self._client, resource.name, is_done, scope, field_selector=f"metadata.name={name}")
-        except TimeoutError:
-            raise await self._timeout_error(reference, resource.kind, last, until, timeout_s) from None
-        return last or {}
-
-    async def _wait_selected(
-        self, resource_name: str, until: Until, label_selector: str, count: int, namespace: str, timeout_s: float
-    ) -> builtins.list[Object]:
-        """Runs `wait` for the objects that match a label selector."""
-        if "/" in resource_name:
-            raise ValueError(
-                f'{resource_name!r}: with label_selector, expected a resource without a name, such as "pods"'
-            )
-        resource = await self._resource(resource_name)
-        scope = namespace if resource.namespaced else None
-        last = await self._list(resource, scope, label_selector)
-
-        def find_pending() -> Object | None:
-            return next((obj for obj in last if not is_in_state(resource.kind, obj, until)), None)
-
-        def is_done(matches: Collection[Object]) -> bool:
-            nonlocal last
-            last = [*matches]
-            return (until == "deleted" or len(last) >= count) and find_pending() is None
-
-        if is_done(last):
-            return last
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                return await wait_for(self._client, resource.name, is_done, scope, label_selector=label_selector)
-        if pending := find_pending():
-            reference = f"{resource_name}/{pending['metadata']['name']}"
-            raise await self._timeout_error(reference, resource.kind, pending, until, timeout_s)
-        matching = f"{len(last)} {resource.name.plural} match {label_selector!r}"
-        raise TimeoutError(f"{matching} after {timeout_s:g} s: expected at least {count}")
-
-    async def _timeout_error(
-        self, reference: str, kind: str, obj: Object | None, until: Until, timeout_s: float
-    ) -> TimeoutError:
-        why = await find_outage(self._client) or await self._explain(kind, obj, until)
-        failure = "does not exist" if until == "exists" else f"is not {format_wait_target(until)}"
-        return TimeoutError(sanitize(f"{reference} {failure} after {timeout_s:g} s: {why}"))
+    def _begin_wait(self, resource: str, namespace: str, until: Until, timeout_s: float) -> ObjectWait:
+        is_default = namespace == "default"
+        return ObjectWait(
+            self._client,
+            self._resources,
+            resource,
+            self._default_namespace if is_default else namespace,
+            is_default,
+            self._all_namespaces(),
+            until,
+            timeout_s,
+            self._timeout_hint,
+        )
 
     async def install_webhooks(
         self, manifests: Manifests, cert_dir: str | Path, *, host: str = "127.0.0.1", port: int = 0
@@ -536,18 +503,8 @@ class ObjectCommands:
         if not reference:
             namespaces = [namespace] if namespace else self._all_namespaces()
             return "\n".join((await report_cluster(self._client, namespaces, health.problems)).lines)
-        resource, name, scope = await self.reference(reference, namespace or "default")
-        obj = await self._client.get(resource.name, name, scope)
-        return "\n".join((await report_object(self._client, resource.kind, obj)).lines)
-
-    async def _explain(self, kind: str, obj: Object | None, until: Until) -> str:
-        """Returns why an object is not ready. If it is ready, or the caller awaits another state, describes its status."""
-        if obj is None or (until == "deleted" and not is_deleting(obj)) or (isinstance(until, str) and "=" in until):
-            return describe_state(obj)
-        with suppress(StatusError, ServerUnreachableError):
-            verdict, lines, _ = await report_object(self._client, kind, obj)
-            return "; ".join([describe_state(obj), *lines] if verdict is Verdict.READY else lines)
-        return describe_state(obj)
+        obj = await self._run_on(reference, namespace or "default", self._read)
+        return "\n".join((await report_object(self._client, obj["kind"], obj)).lines)
 
     async def dump(self, *resources: str, namespace: str | None = None) -> str:
         """Exports objects as YAML that `apply` accepts. Server-set metadata, such as UIDs, is omitted.
@@ -563,12 +520,12 @@ class ObjectCommands:
         Raises:
             ValueError: A resource is unknown.
         """
+        discovery = await self._resources.refresh()
         if resources:
-            selected = [await self._resource(name) for name in resources]
+            selected = [await self._resources.resolve(name) for name in resources]
         else:
-            self._discovery = await discover(self._client)
             selected = [
-                resource for resource in self._discovery.resources
+                resource for resource in discovery.resources
                 if {"list", "create"} <= resource.verbs and resource.name.plural not in ("nodes", "events", "leases")
             ]  # fmt: skip
         objects = []

@@ -57,7 +57,8 @@ def prepare_webhooks(
     if not cert_dir:
         raise ValueError("cert_dir is empty: expected a directory")
     cert_dir = Path(cert_dir).absolute()
-    selected = [copy.deepcopy(obj) for obj in objects if obj["kind"] in KINDS]
+    # CRDs come first: on a real cluster, a webhook is confined according to the scope of its resources.
+    selected = [copy.deepcopy(obj) for kind in KINDS for obj in objects if obj["kind"] == kind]
     webhooks = [webhook for obj in selected for webhook in list_webhooks(obj)]
     if not webhooks:
         raise ManifestError("the manifests have no admission webhook, and no CRD with a conversion webhook")

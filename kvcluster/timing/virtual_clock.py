@@ -290,7 +290,7 @@ class VirtualClock(_Timers):
 
     # -- advancing ------------------------------------------------------------------------------------------------------
 
-    async def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0) -> None:
+    async def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:
         """Advances the clock by the sum of the arguments.
 
         Every timer on the way runs at its own time, and the next one runs when the loop is idle. The loop keeps serving
@@ -300,12 +300,13 @@ class VirtualClock(_Timers):
             seconds: The seconds to add.
             minutes: The minutes to add.
             hours: The hours to add.
+            days: The days to add, of 24 hours each.
 
         Raises:
             ValueError: The sum is negative, or the result would be after the year 9999.
             RuntimeError: Another `advance` is running, or `stop_advancing` was called.
         """
-        seconds += 60 * minutes + 3600 * hours
+        seconds += 60 * minutes + 3600 * hours + 86_400 * days
         if seconds < 0:
             raise ValueError(f"the clock cannot be advanced by {seconds} s: the duration must not be negative")
         if not self.now_s() + seconds <= MAX_TIMESTAMP_S:  # also true for NaN

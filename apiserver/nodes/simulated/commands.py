@@ -30,6 +30,7 @@ STDIN_IDLE_S = 1.0
 
 Such a command takes this much longer; a client that pauses for longer loses the rest.
 """
+REAL_PODS_HINT = 'pods really run with `apiserver up --runtime process`, or with runtime="process" in Python'
 
 
 async def run_command(
@@ -37,8 +38,8 @@ async def run_command(
 ) -> web.StreamResponse:
     """Serves an exec request. `callback` is None if the container has none. Raises RejectedError."""
     if callback is None:
-        message = "simulated pods cannot run commands without a callback: PodSelection.on_exec"
-        raise RejectedError(400, message)
+        message = "simulated pods cannot run commands without a callback (PodSelection.on_exec)"
+        raise RejectedError(400, f"{message}; {REAL_PODS_HINT}")
     if not _is_running(pod, container):
         raise RejectedError(500, f'container not found ("{container}")')
     command, has_stdin = request.query.getall("command", []), request.query.get("input") == "1"

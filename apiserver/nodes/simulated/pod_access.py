@@ -12,7 +12,7 @@ from apiserver.client import Object
 from apiserver.nodes.reports import RejectedError, read_log_query
 from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annotation_of
 from apiserver.nodes.simulated.callbacks import callback_log
-from apiserver.nodes.simulated.commands import run_command
+from apiserver.nodes.simulated.commands import REAL_PODS_HINT, run_command
 from apiserver.nodes.simulated.container_logs import ContainerLogs, check_started
 from apiserver.nodes.streaming import send_text
 from apiserver.objects.meta import int_value, milli_value
@@ -55,7 +55,7 @@ class SimulatedPods:
         return await run_command(request, pod, container, self._find_callback("on_exec", pod, container))
 
     async def attach(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
-        raise RejectedError(400, "simulated pods have no containers to attach to")
+        raise RejectedError(400, f"simulated pods have no containers to attach to; {REAL_PODS_HINT}")
 
     async def read_usage(self) -> PodUsage:
         """Returns the usage of each container: from a rule, from the pod's annotations, or else from its requests."""
@@ -82,7 +82,7 @@ class SimulatedPods:
         }
 
     async def forward_ports(self, request: web.BaseRequest, pod: Object) -> web.StreamResponse:
-        raise RejectedError(400, "simulated pods have no ports")
+        raise RejectedError(400, f"simulated pods have no ports; {REAL_PODS_HINT}")
 
 
 def _usage(pod: Object, container: Object) -> ContainerUsage:

@@ -97,6 +97,23 @@ async def test_an_operator_has_only_the_permissions_of_its_service_account(kube:
     assert not path.exists()
 
 
+async def test_every_way_to_get_credentials_follows_the_service_account(kube: LocalCluster):
+    kube.apply(RBAC)
+    administrator = kube.kubeconfig_path
+    with kube.env(service_account="default/operator") as path, kube.env() as nested:
+        assert kube.kubeconfig_path == kube.aio.kubeconfig_path == nested == path != administrator
+        assert kube.kubeconfig()["users"] == [{"name": "operator", "user": {"token": load_kubeconfig(path).token}}]
+        async with kube.client() as client:
+            with pytest.raises(StatusError, match=':operator" cannot list resource "secrets"'):
+                await client.list("secrets", "default")
+        with kube.env(service_account="default/default") as other:  # its token is requested by the administrator
+            assert kube.kubeconfig_path == other
+        assert kube.kubeconfig_path == path
+    assert kube.kubeconfig_path == administrator
+    with pytest.raises(ValueError, match="groups need a user"):
+        kube.kubeconfig(groups=["viewers"])
+
+
 @pytest.mark.parametrize("tls", [False, True])
 def test_a_service_account_is_rejected_if_the_cluster_would_allow_everything(tls: bool):
     with LocalCluster(nodes=0, controllers=None, scheduler=None, tls=tls) as kube:

@@ -123,7 +123,8 @@ def test_large_and_binary_data_pass_unchanged(kube):
 
 @pytest.mark.process
 def test_a_command_without_a_callback_is_rejected(kube, kubectl):
-    assert "without a callback: PodSelection.on_exec" in kubectl("exec", "db", "--", "ls").stderr
+    error = kubectl("exec", "db", "--", "ls").stderr
+    assert "without a callback (PodSelection.on_exec)" in error and "--runtime process" in error
     kube.pods().on_exec(lambda *_: None)
     assert (
         "it must return a string or (exit code, stdout, stderr), not None" in kubectl("exec", "db", "--", "ls").stderr

@@ -1,0 +1,198 @@
+"""Waits until objects reach a state, and explains why they have not. `ObjectCommands.wait` documents the rules."""
+
+# ruff: noqa: PLC0415 - only a timeout needs the diagnosis, which is slow to load
+
+from __future__ import annotations
+
+import asyncio
+import warnings
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+from apiserver.client import Client, Object, ServedResource, is_deleting, wait_for
+from apiserver.diagnosis.conditions import describe_state
+from apiserver.diagnosis.health import find_outage
+from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.testing.served_resources import POLL_S, ServedResources, ignoring_absence, is_unserved
+from apiserver.testing.states import Until, format_wait_target, is_in_state
+from kvcluster.terminal import sanitize
+
+MAX_NAMESPACES = 3
+"""The number of other namespaces that a message names. More would not help to notice a forgotten `namespace=`."""
+
+Result = TypeVar("Result")
+
+
+@dataclass
+class ObjectWait:
+    """One call of `wait` or `delete`. Its timeout begins when it is created.
+
+    Attributes:
+        resource_name: The resource as the caller has named it.
+        namespace: The namespace of the objects. It is ignored for a cluster-scoped resource.
+        is_default_namespace: Whether the caller may have named no namespace.
+        all_namespaces: Where to look for objects that are missing there; None is the whole cluster.
+        hint: The end of every message about a timeout.
+    """
+
+    client: Client
+    resources: ServedResources
+    resource_name: str
+    namespace: str
+    is_default_namespace: bool
+    all_namespaces: Sequence[str | None]
+    until: Until
+    timeout_s: float
+    hint: str
+    _deadline_s: float = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._deadline_s = asyncio.get_running_loop().time() + self.timeout_s
+
+    async def for_name(self, name: str, first: Object | None = None) -> Object:
+        """Waits for one object. `first` is its present state, if the caller has just received it."""
+
+        async def wait(resource: ServedResource) -> Object:
+            nonlocal first
+            scope, selector = self._scope_of(resource), f"metadata.name={name}"
+            last = None
+            with ignoring_absence():
+                last = await self.client.get(resource.name, name, scope)
+            first = first or last
+            if first is None and self.until == "deleted":
+                await self._warn_if_elsewhere(resource, field_selector=selector)
+
+            def is_done(matches: Collection[Object]) -> bool:
+                nonlocal last
+                last = next(iter(matches), None)
+                if self.until == "deleted" and first and last and _uid_of(last) != _uid_of(first):
+                    last = None
+                return is_in_state(resource.kind, last, self.until)
+
+            if is_done([last] if last else []) or await self._watch(resource, is_done, field_selector=selector):
+                return last or {}
+            raise self._timeout_error(subject, await self._explain(resource, name, last))
+
+        subject = f"{self.resource_name}/{name}"
+        return await self._while_served(subject, wait)
+
+    async def for_labels(self, selector: str, count: int) -> list[Object]:
+        """Waits for all objects that match a label selector, and for at least `count` unless they are to be deleted."""
+
+        async def wait(resource: ServedResource) -> list[Object]:
+            last, _ = await self.client.list_all(resource.name, self._scope_of(resource), label_selector=selector)
+            if not last and self.until == "deleted" and selector:
+                await self._warn_if_elsewhere(resource, label_selector=selector)
+
+            def find_pending() -> Object | None:
+                return next((obj for obj in last if not is_in_state(resource.kind, obj, self.until)), None)
+
+            def is_done(matches: Collection[Object]) -> bool:
+                nonlocal last
+                last = [*matches]
+                return (self.until == "deleted" or len(last) >= count) and find_pending() is None
+
+            if is_done(last) or await self._watch(resource, is_done, label_selector=selector):
+                return sorted(last, key=lambda obj: obj["metadata"]["name"])
+            if pending := find_pending():
+                name = pending["metadata"]["name"]
+                raise self._timeout_error(f"{self.resource_name}/{name}", await self._explain(resource, name, pending))
+            message = f"{len(last)} {resource.name.plural} match {selector!r} after {self.timeout_s:g} s"
+            elsewhere = await self._find_elsewhere(resource, label_selector=selector)
+            others = f"; some are not in the namespace {self.namespace}, but in {elsewhere}" if elsewhere else ""
+            raise TimeoutError(f"{message}: expected at least {count}{others}{self.hint}")
+
+        return await self._while_served(self.resource_name, wait)
+
+    async def _while_served(self, subject: str, wait: Callable[[ServedResource], Awaitable[Result]]) -> Result:
+        """Runs a wait as soon as its resource is served, and again if the CRD is replaced meanwhile.
+
+        An operator may install its own CRD. But an unknown resource is no evidence that an object has been deleted.
+        """
+
+        async def wait_now() -> Result:
+            return await wait(await self.resources.resolve(self.resource_name))
+
+        if self.until == "deleted":
+            return await self.resources.retry_if_stale(wait_now)
+        while True:
+            try:
+                if resource := await self.resources.find(self.resource_name):
+                    return await wait(resource)
+            except StatusError as error:
+                if not is_unserved(error):
+                    raise
+                self.resources.forget()
+            if asyncio.get_running_loop().time() >= self._deadline_s:
+                reason = f'the server has no resource "{self.resource_name}"; is its CRD installed?'
+                raise self._timeout_error(subject, reason)
+            await asyncio.sleep(POLL_S)
+
+    def _scope_of(self, resource: ServedResource) -> str | None:
+        return self.namespace if resource.namespaced else None
+
+    async def _watch(
+        self, resource: ServedResource, is_done: Callable[[Collection[Object]], bool], **selector: str
+    ) -> bool:
+        """Returns whether `is_done` has become true before the deadline."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(self._deadline_s):
+                await wait_for(self.client, resource.name, is_done, self._scope_of(resource), **selector)
+            return True
+        return False
+
+    async def _find_elsewhere(
+        self, resource: ServedResource, label_selector: str = "", field_selector: str = ""
+    ) -> str:
+        """Returns the other namespaces that have matching objects, separated by commas."""
+        if not resource.namespaced:
+            return ""
+        namespaces: set[str] = set()
+        with suppress(StatusError, ServerUnreachableError):  # the user may not be allowed to look there
+            for scope in self.all_namespaces:
+                matches, _ = await self.client.list_all(
+                    resource.name, scope, label_selector=label_selector, field_selector=field_selector
+                )
+                namespaces.update(obj["metadata"]["namespace"] for obj in matches)
+        return ", ".join(sorted(namespaces - {self.namespace})[:MAX_NAMESPACES])
+
+    async def _warn_if_elsewhere(self, resource: ServedResource, **selector: str) -> None:
+        """Warns if a wait for a deletion may pass only because the caller has forgotten `namespace=`.
+
+        It is no error: an operator that copies objects to other namespaces leaves the same state.
+        """
+        if self.is_default_namespace and (elsewhere := await self._find_elsewhere(resource, **selector)):
+            (text,) = selector.values()
+            warnings.warn(
+                f"the wait for the deletion of {resource.name.plural} with {text} has passed at once, because they are "
+                f"not in the namespace {self.namespace}; but they exist in {elsewhere}. Is namespace= missing?",
+                stacklevel=1,
+            )
+
+    def _timeout_error(self, subject: str, reason: str) -> TimeoutError:
+        failure = "does not exist" if self.until == "exists" else f"is not {format_wait_target(self.until)}"
+        return TimeoutError(sanitize(f"{subject} {failure} after {self.timeout_s:g} s: {reason}{self.hint}"))
+
+    async def _explain(self, resource: ServedResource, name: str, obj: Object | None) -> str:
+        """Returns why an object is not ready. If it is ready, or the caller awaits another state, describes its status."""
+        from apiserver.diagnosis.report import report_object
+        from apiserver.diagnosis.verdicts import Verdict
+
+        if outage := await find_outage(self.client):
+            return outage
+        if obj is None and (elsewhere := await self._find_elsewhere(resource, field_selector=f"metadata.name={name}")):
+            return f"it is not in the namespace {self.namespace}, but in {elsewhere}"
+        until = self.until
+        if obj is None or (until == "deleted" and not is_deleting(obj)) or (isinstance(until, str) and "=" in until):
+            return describe_state(obj)
+        with suppress(StatusError, ServerUnreachableError):
+            verdict, lines, _ = await report_object(self.client, resource.kind, obj)
+            return "; ".join([describe_state(obj), *lines] if verdict is Verdict.READY else lines)
+        return describe_state(obj)
+
+
+def _uid_of(obj: Object) -> str | None:
+    uid: str | None = obj["metadata"].get("uid")
+    return uid

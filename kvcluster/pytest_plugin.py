@@ -46,16 +46,17 @@ __all__ = [
 
 if TYPE_CHECKING:
     from apiserver import LocalCluster
-    from apiserver.testing.real import RealSession
+    from apiserver.testing.real import RealSession, RunHooks
     from apiserver.testing.session import SessionScopes
     from kvcluster import Cluster
-    from kvcluster.kubeconfig import ContextDocument
     from kvcluster.testing.cache import ClusterCache
 
-KUBECONFIG, CONTEXT, VERSION = OPTIONS = "--kvcluster-kubeconfig", "--kvcluster-context", "--kvcluster-version"
+KUBECONFIG, CONTEXT, VERSION = "--kvcluster-kubeconfig", "--kvcluster-context", "--kvcluster-version"
+ALLOW_NAMESPACE = "--kvcluster-allow-namespace"
+OPTIONS = KUBECONFIG, CONTEXT, VERSION, ALLOW_NAMESPACE
 """The options have our name, because pytest fails if a project defines one of them too, as many do with --kubeconfig."""
-REAL_KUBECONFIG: pytest.StashKey[ContextDocument] = pytest.StashKey()
-"""The stash key for the kubeconfig of the real cluster. It is read once, so `kubectl config use-context` affects no run."""
+REAL_RUN: pytest.StashKey[RunHooks] = pytest.StashKey()
+"""The stash key for the run on a real cluster. Its kubeconfig is read once, so `kubectl config use-context` affects no run."""
 SESSION_SCOPES: pytest.StashKey[SessionScopes | None] = pytest.StashKey()
 """The stash key for the object that restores the cluster of `kube_session`, while there is one."""
 RUNNING_TEST: pytest.StashKey[pytest.Item | None] = pytest.StashKey()
@@ -73,6 +74,12 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
         (VERSION, "VERSION", "The Kubernetes version of the fake cluster, such as 1.34."),
     ):
         group.addoption(name, metavar=metavar, help=description)
+    group.addoption(
+        ALLOW_NAMESPACE,
+        action="append",
+        metavar="NAME",
+        help="Let tests create objects in this existing namespace of the real cluster. It can be repeated.",
+    )
     _disable_rewriting(pluginmanager)
 
 
@@ -109,25 +116,30 @@ def _reject_values_that_are_paths(config: pytest.Config) -> None:
 
 def _read_options(config: pytest.Config) -> None:
     """Checks our options, and reads the kubeconfig of the real cluster. Raises UsageError."""
-    file, context, version = values = [config.getoption(name) for name in OPTIONS]
+    file, context, version, namespaces = values = [config.getoption(name) for name in OPTIONS]
     for name, value in zip(OPTIONS, values, strict=True):
-        if value == "":  # for example, an unset shell variable
+        if value in ("", [""]):  # for example, an unset shell variable
             raise pytest.UsageError(f"{name} is empty")
+    if "default" in (namespaces or ()):
+        raise pytest.UsageError(f"{ALLOW_NAMESPACE}: in a test, default always means its own namespace")
     if file or context:
         from kvcluster.kubeconfig import KubeconfigError, extract_context, find_context  # noqa: PLC0415 - rarely needed
 
         try:
             path = config.invocation_params.dir / os.path.expanduser(file) if file else find_context(context)
-            config.stash[REAL_KUBECONFIG] = extract_context(path, context or "")
+            kubeconfig = extract_context(path, context or "")
         except KubeconfigError as error:
             raise pytest.UsageError(str(error)) from None
+        hooks = _import_apiserver("testing.real").RunHooks(config, kubeconfig, str(path), namespaces or ())
+        config.stash[REAL_RUN] = hooks
+        config.pluginmanager.register(hooks, "kvcluster-real-cluster")
     elif version and version not in (served := _import_apiserver("features").RELEASES):
         raise pytest.UsageError(f"{VERSION}: {version!r} is not served; choose one of {', '.join(served)}")
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
-    if REAL_KUBECONFIG in config.stash:
-        return [f"kube: the real cluster of the context {config.stash[REAL_KUBECONFIG]['current-context']}"]
+    if hooks := config.stash.get(REAL_RUN, None):
+        return [f"kube: the real cluster of the context {hooks.kubeconfig['current-context']}, run {hooks.run.id}"]
     version = config.getoption(VERSION)
     return [f"kube: a fake cluster of Kubernetes {version}"] if version else []
 
@@ -218,11 +230,11 @@ def _clusters() -> Iterator[ClusterCache]:
 @pytest.fixture(scope="session")
 def _real_session(pytestconfig: pytest.Config) -> Iterator[RealSession | None]:
     """The session on a real cluster, or None if no option selects one."""
-    if REAL_KUBECONFIG not in pytestconfig.stash:
+    if REAL_RUN not in pytestconfig.stash:
         yield None
         return
     fixture = _import_apiserver("testing.fixture")
-    with fixture.open_real_session(pytestconfig.stash[REAL_KUBECONFIG], pytestconfig.getoption(VERSION)) as real:
+    with fixture.open_real_session(pytestconfig.stash[REAL_RUN], pytestconfig.getoption(VERSION)) as real:
         yield real
 
 

@@ -22,8 +22,7 @@ from kvcluster.testing.reports import add_section
 from kvcluster.testing.unused_faults import check_faults_of
 
 if TYPE_CHECKING:
-    from apiserver.testing.real import RealSession
-    from kvcluster.kubeconfig import ContextDocument
+    from apiserver.testing.real import RealSession, RunHooks
 
 MAX_CHANGES, MAX_UNREADY, MAX_REQUESTS = 28, 5, 8
 """The maximum numbers of history lines, unready objects and requests in a failure report. Together they fill one screen."""
@@ -74,11 +73,11 @@ class KubeFixtures:
 
 
 @contextmanager
-def open_real_session(kubeconfig: ContextDocument, version: str | None) -> Iterator[RealSession]:
+def open_real_session(hooks: RunHooks, version: str | None) -> Iterator[RealSession]:
     """Yields the session on a real cluster. Fails the test unless the cluster has `version`, if that is given."""
     from apiserver.testing.real import RealSession  # noqa: PLC0415 - aiohttp is slow to load
 
-    with RealSession(kubeconfig, pytest.skip) as real:
+    with RealSession(hooks.kubeconfig, hooks.run, pytest.skip) as real:
         if version and version != (actual := real.cluster.version()):
             pytest.fail(f"--kvcluster-version is {version}, but the real cluster has {actual}", pytrace=False)
         yield real

@@ -1,15 +1,21 @@
-"""Deletes the objects that tests have created in a real cluster. Each deletion has the object's UID as a precondition."""
+"""Deletes the objects that tests have created in a real cluster, and finds those that other runs have left.
+
+Each deletion has the object's UID as a precondition. The run's label is not enough: an operator may copy it to objects
+of other users.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections import defaultdict
 from collections.abc import Collection
 from contextlib import suppress
+from typing import NamedTuple
 
-from apiserver.client import Client, ResourceName, is_deleting
+from apiserver.client import Client, Object, ResourceName, ServedResource, discover, is_deleting
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
-from apiserver.testing.real.transport import NAMESPACES, Created
+from apiserver.testing.real.run import NAMESPACES, RUN_LABEL, Created, Inventory, Scope
 
 CLEANUP_S = 120.0
 """How long to wait until the objects are gone. Those that remain are named in an error.
@@ -32,8 +38,24 @@ MAX_POLL_S = 1.0
 CRDS = ResourceName("apiextensions.k8s.io", "v1", "customresourcedefinitions")
 
 
+async def release_scope(client: Client, scope: Scope) -> None:
+    """Deletes the objects of a test or a session, except for those that another one still uses.
+
+    It does not wait for the scope's own namespace, which stays in the inventory until the end of the run.
+
+    Raises:
+        TimeoutError: Objects remain after CLEANUP_S.
+    """
+    inventory, owner = scope.run.inventory, scope.namespace
+    async with inventory.locked():
+        for obj in inventory.list_objects(owner):
+            if inventory.list_owners(obj.uid) != [owner]:
+                inventory.release(obj, owner)
+        await delete_created(client, inventory, inventory.list_objects(owner), in_background=owner)
+
+
 async def delete_created(
-    client: Client, inventory: dict[str, Created], objects: Collection[Created], *, in_background: str = ""
+    client: Client, inventory: Inventory, objects: Collection[Created], *, in_background: str = ""
 ) -> None:
     """Deletes objects, the newest first, and removes them from the inventory when they are gone.
 
@@ -41,7 +63,7 @@ async def delete_created(
 
     Args:
         client: A client that may delete them.
-        inventory: All objects that the session and its tests have created, by UID.
+        inventory: All objects that the run has created.
         objects: The objects to delete. Those in one of these namespaces are left to the namespace controller.
         in_background: A namespace not to wait for. It stays in the inventory.
 
@@ -51,13 +73,14 @@ async def delete_created(
     namespaces = {obj.name for obj in objects if obj.resource == NAMESPACES}
     remaining = {obj: "" for obj in reversed(list(objects)) if obj.namespace not in namespaces}
     for obj in set(objects) - set(remaining):
-        del inventory[obj.uid]
+        inventory.remove(obj)
     start_s, delay_s = time.monotonic(), POLL_S
     while remaining:
         for obj in list(remaining):
             try:
                 if await _delete(client, obj):
-                    del remaining[obj], inventory[obj.uid]
+                    del remaining[obj]
+                    inventory.remove(obj)
                 elif (obj.resource, obj.name) == (NAMESPACES, in_background):
                     del remaining[obj]
                 else:
@@ -70,7 +93,7 @@ async def delete_created(
             raise TimeoutError(f"these objects remain in the real cluster after {CLEANUP_S:g} s:{reasons}")
         if remaining:
             if elapsed_s > FINALIZER_GRACE_S:
-                await _remove_finalizers(client, list(inventory.values()))
+                await _remove_finalizers(client, inventory.list_objects())
             await asyncio.sleep(delay_s)
             delay_s = min(2 * delay_s, MAX_POLL_S)
 
@@ -109,3 +132,50 @@ async def _remove_finalizers(client: Client, created: Collection[Created]) -> No
                 if metadata["uid"] in uids or metadata.get("namespace") in namespaces:
                     patch = {"metadata": {"uid": metadata["uid"], "finalizers": None}}
                     await client.patch(resource, metadata["name"], patch, metadata.get("namespace"))
+
+
+class Leftovers(NamedTuple):
+    """The objects that have the label of one run.
+
+    Attributes:
+        run_id: The value of the label.
+        started: When the oldest one was created, in RFC 3339.
+        names: The objects, without those in the run's own namespaces.
+        resources: Their resources, as kubectl names them.
+    """
+
+    run_id: str
+    started: str
+    names: list[str]
+    resources: list[str]
+
+
+async def find_leftovers(client: Client) -> list[Leftovers]:
+    """Returns the objects of all runs, as far as the user may list them."""
+    resources = [resource for resource in (await discover(client)).resources if {"list", "delete"} <= resource.verbs]
+    labelled = await _list_labelled(client, [resource for resource in resources if not resource.namespaced])
+    if labelled:  # lists across all namespaces are expensive, and a killed run also leaves its own namespace
+        namespaces = {obj["metadata"]["name"] for resource, obj in labelled if resource == NAMESPACES}
+        namespaced = await _list_labelled(client, [resource for resource in resources if resource.namespaced])
+        labelled += [(resource, obj) for resource, obj in namespaced if obj["metadata"]["namespace"] not in namespaces]
+    by_run: defaultdict[str, list[tuple[ResourceName, Object]]] = defaultdict(list)
+    for resource, obj in labelled:
+        by_run[obj["metadata"]["labels"][RUN_LABEL]].append((resource, obj["metadata"]))
+    return [
+        Leftovers(
+            run_id,
+            min(metadata["creationTimestamp"] for _, metadata in entries),
+            [str(Created(resource, metadata["name"], metadata.get("namespace"), "")) for resource, metadata in entries],
+            list(dict.fromkeys(f"{resource.plural}.{resource.group}".rstrip(".") for resource, _ in entries)),
+        )
+        for run_id, entries in by_run.items()
+    ]
+
+
+async def _list_labelled(client: Client, resources: list[ServedResource]) -> list[tuple[ResourceName, Object]]:
+    labelled = []
+    for resource in resources:
+        with suppress(StatusError):  # forbidden, or its conversion webhook is down
+            objects, _ = await client.list_all(resource.name, label_selector=RUN_LABEL)
+            labelled += [(resource.name, obj) for obj in objects]
+    return labelled

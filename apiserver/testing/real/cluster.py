@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import json
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -12,17 +11,17 @@ from typing import Any, NoReturn
 
 from apiserver.client import Client
 from apiserver.testing.kube import AwaitableKubeCluster, Backend, KubeCluster
-from apiserver.testing.real.cleanup import delete_created
+from apiserver.testing.real.cleanup import release_scope
 from apiserver.testing.real.commands import ScopedCommands
-from apiserver.testing.real.transport import NAMESPACES, KubeconfigTransport, Scope, ScopedTransport
+from apiserver.testing.real.run import NAMESPACES, Scope
+from apiserver.testing.real.transport import USER_AGENT, KubeconfigTransport, ScopedTransport, save_kubeconfig
 from apiserver.testing.sync import LocalCluster
 from kvcluster.kubeconfig import ContextDocument
 from kvcluster.process.loop_thread import LoopThread, blocking
-from kvcluster.process.private_dir import PrivateDir, write_private_file
+from kvcluster.process.private_dir import PrivateDir
 
-USER_AGENT = "kvcluster-pytest"
 LABELS = {"app.kubernetes.io/managed-by": "kvcluster"}
-"""The labels of a test's namespace, which let users find namespaces left over from a killed run."""
+"""The labels of a test's namespace, in addition to that of the run."""
 SERVICE_ACCOUNT_S = 10.0
 """How long to wait for the ServiceAccount "default" of a new namespace, without which pods are rejected.
 
@@ -37,14 +36,13 @@ def format_skip_reason(need: str) -> str:
 class AsyncRealCluster(Backend):
     """The namespace of a test or session in a real cluster. `stop` deletes it, and everything else that was created."""
 
-    def __init__(self, kubeconfig: ContextDocument, scope: Scope, is_session: bool) -> None:
+    def __init__(self, kubeconfig: ContextDocument, scope: Scope) -> None:
         self.scope = scope
-        self._is_session = is_session
         self._kubeconfig = copy.deepcopy(kubeconfig)
         self._kubeconfig["contexts"][0]["context"]["namespace"] = scope.namespace
         self._directory = PrivateDir()
-        write_private_file(self.kubeconfig_path, json.dumps(self._kubeconfig, default=str))
-        self._transport = ScopedTransport(self.kubeconfig_path, scope)
+        self._kubeconfig_path = save_kubeconfig(self._kubeconfig, self._directory.name)
+        self._transport = self.connect(self._kubeconfig_path)
         self._client = Client(self._transport, user_agent=USER_AGENT)
         self._objects = ScopedCommands(self._client, scope)
 
@@ -58,7 +56,10 @@ class AsyncRealCluster(Backend):
 
     @property
     def kubeconfig_path(self) -> Path:
-        return Path(self._directory.name) / "kubeconfig"
+        return self._kubeconfig_path
+
+    def connect(self, kubeconfig: Path) -> ScopedTransport:
+        return ScopedTransport(kubeconfig, self._kubeconfig_path, self.scope)
 
     @property
     def objects(self) -> ScopedCommands:
@@ -70,14 +71,11 @@ class AsyncRealCluster(Backend):
             await self.objects.wait("serviceaccount/default", timeout_s=SERVICE_ACCOUNT_S)
 
     async def stop(self) -> None:
-        """Deletes the created objects. A test does not wait for its namespace; the session waits for all of them."""
-        inventory = self.scope.inventory
+        """Deletes the created objects. It does not wait for the namespace; the end of the run waits for all of them."""
         try:
             await self._transport.close()
-            objects = list(inventory.values()) if self._is_session else self.scope.list_created()
-            in_background = "" if self._is_session else self.scope.namespace
             async with Client(KubeconfigTransport(self.kubeconfig_path), user_agent=USER_AGENT) as client:
-                await delete_created(client, inventory, objects, in_background=in_background)
+                await release_scope(client, self.scope)
         finally:
             self._directory.cleanup()
 
@@ -86,7 +84,7 @@ class AsyncRealCluster(Backend):
         info = await self._client.raw("/version")
         return f"{info['major']}.{info['minor'].rstrip('+')}"
 
-    def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
+    def _build_kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
         if user:
             self.scope.skip(format_skip_reason("certificates for other users"))
         return copy.deepcopy(dict(self._kubeconfig))
@@ -105,8 +103,8 @@ class RealCluster(KubeCluster):
     _token_s = 6 * 3600
     """A real credential should expire soon after the tests. Six hours is the limit of a job on GitHub's runners."""
 
-    def client(self, *, user_agent: str = "") -> Client:
-        return Client(ScopedTransport(self.kubeconfig_path, self._inner.scope), user_agent=user_agent)
+    def _connect(self, kubeconfig: Path, user_agent: str) -> Client:
+        return Client(self._inner.connect(kubeconfig), user_agent=user_agent)
 
     version = blocking(AsyncRealCluster.version)
     apply_outside_default = blocking(ScopedCommands.apply_outside_default, of="objects")
@@ -131,12 +129,11 @@ class AwaitableRealCluster(RealCluster, AwaitableKubeCluster):
     """A view of a `RealCluster` whose methods are coroutines."""
 
 
-def build_real_cluster(kubeconfig: ContextDocument, scope: Scope, *, is_session: bool = False) -> RealCluster:
+def build_real_cluster(kubeconfig: ContextDocument, scope: Scope) -> RealCluster:
     """Returns a cluster that is not yet started.
 
     Args:
         kubeconfig: A kubeconfig with one context.
         scope: The namespace to create, and where to record the objects that are created.
-        is_session: Whether `stop` also deletes the objects that the session's tests left behind.
     """
-    return RealCluster(LoopThread("the cluster"), AsyncRealCluster(kubeconfig, scope, is_session))
+    return RealCluster(LoopThread("the cluster"), AsyncRealCluster(kubeconfig, scope))

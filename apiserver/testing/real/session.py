@@ -1,4 +1,4 @@
-"""A pytest run on a real cluster: it decides which tests can run, and applies the objects of `apply=` once."""
+"""A pytest process on a real cluster: it decides which tests can run, and applies the objects of `apply=` once."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 from apiserver.client import Object, load_manifests
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.real.cluster import RealCluster, build_real_cluster, format_skip_reason
-from apiserver.testing.real.transport import Created, Scope, Skip
+from apiserver.testing.real.run import Run, Scope, Skip
 from kvcluster.configuration.arguments import check_call
 from kvcluster.kubeconfig import ContextDocument
 from kvcluster.timing.virtual_clock import build_clock
@@ -25,15 +25,16 @@ class RealSession:
 
     Args:
         kubeconfig: A kubeconfig with one context.
+        run: The run that this process belongs to.
         skip: Skips the running test, with a reason.
     """
 
-    def __init__(self, kubeconfig: ContextDocument, skip: Skip) -> None:
+    def __init__(self, kubeconfig: ContextDocument, run: Run, skip: Skip) -> None:
         self._kubeconfig = kubeconfig
         self._skip = skip
-        self._inventory: dict[str, Created] = {}
+        self._run = run
         self._applied: list[Object] = []
-        self.cluster = build_real_cluster(kubeconfig, self._new_scope(), is_session=True)
+        self.cluster = build_real_cluster(kubeconfig, self._new_scope())
 
     def __enter__(self) -> RealSession:
         self.cluster.start()
@@ -43,7 +44,7 @@ class RealSession:
         self.cluster.stop()
 
     def _new_scope(self) -> Scope:
-        return Scope(NAMESPACE_PREFIX + secrets.token_hex(5), self._inventory, self._skip)
+        return Scope(NAMESPACE_PREFIX + secrets.token_hex(5), self._run, self._skip)
 
     def check_marker(self, arguments: Mapping[str, Any]) -> None:
         """Skips the test if the real cluster does not match these arguments of its markers.

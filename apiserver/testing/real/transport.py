@@ -1,74 +1,52 @@
-"""A transport that confines a test to its namespace, and records the objects that it creates.
+"""A transport that lets a test write only what belongs to its run, and records the objects that it creates.
 
-The rules are enforced here, below the client, so that they hold for every command of `kube`.
+The rules are enforced here, below the client, so that they hold for every command of `kube`, and for `raw` requests.
+A request that no rule allows skips the test:
+
+    in the test's namespace                    everything
+    in another namespace of the run            everything; what it creates is recorded
+    cluster-scoped, or in an allowed namespace creates, and changes of what the run has created
+    elsewhere                                  reads, reviews, tokens, and writes that would change nothing
 """
 
 from __future__ import annotations
 
 import asyncio
-import re
-from collections.abc import Callable, Iterator
+import json
+from collections.abc import Iterator
 from contextlib import contextmanager
 from http import HTTPStatus
 from pathlib import Path
 from typing import NamedTuple, NoReturn
+from urllib.parse import parse_qsl
 
 import orjson
 
-from apiserver.client import HttpTransport, LineStream, Object, ResourceName, TransportResponse, load_kubeconfig
+from apiserver.client import Client, HttpTransport, LineStream, Object, TransportResponse, load_kubeconfig
 from apiserver.client.transport import Pairs
 from apiserver.errors import ServerUnreachableError
-from kvcluster.kubeconfig import KubeconfigError
-
-Skip = Callable[[str], NoReturn]
-"""Skips the running test, with a reason."""
-NAMESPACES = ResourceName("", "v1", "namespaces")
-
-_DEFAULT_NAMESPACE = re.compile(r"^(/api/v1|/apis/[^/]+/[^/]+)/namespaces/default(?=/|$)")
-_OBJECT_OR_COLLECTION = re.compile(
-    r"/(?:api|apis/(?P<group>[^/]+))/(?P<version>[^/]+)(?:/namespaces/(?P<namespace>[^/]+))?/(?P<plural>[^/]+)(?:/[^/]+)?"
+from apiserver.testing.real.isolation import (
+    add_run_label,
+    confine_admission,
+    reject_cluster_wide_effects,
 )
-"""Matches no subresource: a TokenRequest, for example, has status 201 although it creates no object."""
-_OBJECT_OR_SUBRESOURCE = re.compile(
-    r"(?P<object>/(?:api|apis/[^/]+)/[^/]+(?:/namespaces/(?P<namespace>[^/]+))?/[^/]+/[^/]+)(?:/(?P<subresource>.+))?"
-)
-"""A collection in a namespace matches as a subresource of that namespace."""
-_CHANGING_POSTS = ("binding", "eviction")
-"""The subresources for which a POST changes the object."""
+from apiserver.testing.real.run import NAMESPACES, RUN_LABEL, Created, Scope
+from apiserver.testing.real.targets import Target, parse_target
+from kvcluster.kubeconfig import ContextDocument, KubeconfigError
+from kvcluster.process.private_dir import write_private_file
+
+USER_AGENT = "kvcluster-pytest"
+_READS = ("GET", "HEAD", "OPTIONS")
+_CONNECTIONS = ("exec", "attach", "portforward", "proxy")
+"""The subresources through which even a GET reaches into a pod, a Service or a node."""
+_REVIEW_GROUPS = ("authentication.k8s.io", "authorization.k8s.io")
+"""The API groups whose resources are never stored."""
 
 
-class Created(NamedTuple):
-    """An object that a request has created. `owner` is the namespace of the test or session that sent it."""
-
-    resource: ResourceName
-    name: str
-    namespace: str | None
-    uid: str
-    owner: str
-
-    def __str__(self) -> str:
-        return f"{self.resource.plural}/{self.name}" + (f" in {self.namespace}" if self.namespace else "")
-
-
-class Scope(NamedTuple):
-    """The namespace and objects that a test or a session may change in a real cluster.
-
-    Attributes:
-        namespace: Its own namespace, which takes the place of "default".
-        inventory: The objects that the session and its tests have created, by UID and in order. All scopes share it.
-        skip: Skips a test that cannot run on a real cluster.
-    """
-
-    namespace: str
-    inventory: dict[str, Created]
-    skip: Skip
-
-    def list_created(self) -> list[Created]:
-        return [created for created in list(self.inventory.values()) if created.owner == self.namespace]
-
-    def list_namespaces(self) -> list[str]:
-        """Returns its own namespace, and the others that it has created."""
-        return [created.name for created in self.list_created() if created.resource == NAMESPACES]
+def save_kubeconfig(kubeconfig: ContextDocument, directory: str) -> Path:
+    path = Path(directory) / "kubeconfig"
+    write_private_file(path, json.dumps(kubeconfig, default=str))
+    return path
 
 
 @contextmanager
@@ -81,9 +59,10 @@ def _hiding_credentials() -> Iterator[None]:
 
 
 def _read_content(response: TransportResponse) -> Object:
-    """Returns the object of a response, without the metadata that an apply of the same values changes."""
+    """Returns the object of a response, without what an apply of the same values changes, such as the run's label."""
     obj = orjson.loads(response.body)
     metadata = {k: v for k, v in obj["metadata"].items() if k not in ("managedFields", "resourceVersion")}
+    metadata["labels"] = {k: v for k, v in (metadata.get("labels") or {}).items() if k != RUN_LABEL}
     return {**obj, "metadata": metadata}
 
 
@@ -117,43 +96,90 @@ class KubeconfigTransport:
             await connection.close()
 
 
-class ScopedTransport(KubeconfigTransport):
-    """Replaces the namespace "default", records created objects, and changes nothing that the tests do not own."""
+class _Write(NamedTuple):
+    """A request that may change something. `body` is decoded, and None if there is none."""
 
-    def __init__(self, kubeconfig: Path, scope: Scope) -> None:
+    method: str
+    target: Target
+    query: Pairs
+    headers: Pairs
+    body: Object | list[Object] | None
+
+    @property
+    def whole_object(self) -> Object | None:
+        """The object of a create, an update or an apply, if it has a name. None for all other requests."""
+        content_type = next((value for name, value in self.headers if name.lower() == "content-type"), "")
+        is_whole = self.method in ("POST", "PUT") or (self.method == "PATCH" and "apply-patch" in content_type)
+        if not is_whole or self.target.subresource or not isinstance(self.body, dict):
+            return None
+        metadata = self.body.get("metadata")
+        return self.body if isinstance(metadata, dict) and metadata.keys() & {"name", "generateName"} else None
+
+    @property
+    def is_dry_run(self) -> bool:
+        """A DELETE with a body, and some subresources, ignore the parameter."""
+        return ("dryRun", "All") in self.query and self.method != "DELETE" and not self.target.subresource
+
+
+class ScopedTransport(KubeconfigTransport):
+    """Replaces the namespace "default", records created objects, and changes nothing that the run does not own.
+
+    Args:
+        kubeconfig: The credentials for the requests, which may be those of a ServiceAccount.
+        admin_kubeconfig: The credentials with which it reads what it needs for its decisions.
+        scope: The test or session that sends the requests.
+    """
+
+    def __init__(self, kubeconfig: Path, admin_kubeconfig: Path, scope: Scope) -> None:
         super().__init__(kubeconfig)
+        self._admin = Client(KubeconfigTransport(admin_kubeconfig), user_agent=USER_AGENT)
         self._scope = scope
+        self._run = scope.run
         self._writes: set[asyncio.Task[TransportResponse]] = set()
 
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
     ) -> TransportResponse:
-        if _DEFAULT_NAMESPACE.match(path):
-            path, body = self._rewrite_path(path), self._rewrite_body(body)
-        if method == "DELETE":
-            return await self._delete(path, query, headers, body)
-        if method not in ("POST", "PUT", "PATCH"):
+        method = method.upper()
+        path, target, query = self._resolve(method, path, query)
+        if target is None or _is_harmless(method, target) or _is_connection(target):
+            body = self._replace_default(body) if target and not _is_connection(target) else body
             return await super().request(method, path, query=query, headers=headers, body=body)
-        if response := await self._guard_unowned(method, path, query, headers, body):
-            return response
-        write = asyncio.create_task(self._write(method, path, query, headers, body))
+        body = self._replace_default(body)
+        write = asyncio.create_task(self._write(_Write(method, target, query, headers, _decode(body))))
         self._writes.add(write)
         write.add_done_callback(self._writes.discard)
         return await asyncio.shield(write)  # after Ctrl-C, the response must still be recorded
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
-        return await super().stream(method, self._rewrite_path(path), query=query, headers=headers)
+        method = method.upper()
+        path, target, query = self._resolve(method, path, query)
+        if method not in _READS and not (target and _is_connection(target)):
+            raise ValueError(f"{method} {path}: on a real cluster, a write cannot be sent as a stream")
+        return await super().stream(method, path, query=query, headers=headers)
 
     async def close(self) -> None:
         """Waits for the responses to writes whose callers were cancelled, and closes the connections."""
         await asyncio.gather(*self._writes, return_exceptions=True)
         await super().close()
+        await self._admin.transport.close()
 
-    def _rewrite_path(self, path: str) -> str:
-        return _DEFAULT_NAMESPACE.sub(rf"\1/namespaces/{self._scope.namespace}", path)
+    def _resolve(self, method: str, path: str, query: Pairs) -> tuple[str, Target | None, Pairs]:
+        """Returns the path to send, its target and the whole query. The path is built from the target that is checked."""
+        path, _, in_path = path.partition("?")
+        query = [*parse_qsl(in_path, keep_blank_values=True), *query]
+        target = parse_target(path)
+        if target is None:
+            if method not in _READS:
+                self._skip(f"sends {method} {path}")
+            return path, None, query
+        target = target.replace_namespace("default", self._scope.namespace)
+        if _is_connection(target) and not self._is_in_run(target.namespace):
+            self._skip(f"connects to {target.object_path}, outside its namespaces")
+        return target.path, target, query
 
-    def _rewrite_body(self, body: bytes) -> bytes:
-        obj = orjson.loads(body) if body else None
+    def _replace_default(self, body: bytes) -> bytes:
+        obj = _decode(body)
         if not isinstance(obj, dict) or not isinstance(obj.get("metadata"), dict):
             return body
         field = "name" if obj.get("kind") == "Namespace" else "namespace"
@@ -161,62 +187,121 @@ class ScopedTransport(KubeconfigTransport):
             obj["metadata"][field] = self._scope.namespace
         return orjson.dumps(obj)
 
-    async def _guard_unowned(
-        self, method: str, path: str, query: Pairs, headers: Pairs, body: bytes
-    ) -> TransportResponse | None:
-        """Skips the test if a write would change an object of other users. Returns None if the write may be sent.
+    def _is_in_run(self, namespace: str | None) -> bool:
+        return any((obj.resource, obj.name) == (NAMESPACES, namespace) for obj in self._run.inventory.list_objects())
 
-        A write that would fail or change nothing, such as an apply of a CRD that is installed, gets its response here.
-        """
-        target = _OBJECT_OR_SUBRESOURCE.fullmatch(path)
-        if target is None or "dryRun" in dict(query):
-            return None
-        if method == "POST" and target["subresource"] not in _CHANGING_POSTS:
-            return None
-        inventory = self._scope.inventory.copy()
-        if any(
-            created.resource == NAMESPACES and created.name == target["namespace"] for created in inventory.values()
-        ):
-            return None
-        current = await super().request("GET", target["object"])
-        if current.status != HTTPStatus.OK:
-            return None if current.status == HTTPStatus.NOT_FOUND else current
-        if orjson.loads(current.body)["metadata"].get("uid") in inventory:
-            return None
-        if not target["subresource"]:
-            check = await super().request(method, path, query=[*query, ("dryRun", "All")], headers=headers, body=body)
+    def _skip(self, action: str, remedy: str = "this needs the fake cluster") -> NoReturn:
+        self._scope.skip(f"the test {action}; {remedy}")
+
+    async def _send(self, write: _Write, *query: tuple[str, str]) -> TransportResponse:
+        body = b"" if write.body is None else orjson.dumps(write.body)
+        return await super().request(
+            write.method, write.target.path, query=[*write.query, *query], headers=write.headers, body=body
+        )
+
+    def _label(self, write: _Write) -> _Write:
+        obj = write.whole_object
+        return write._replace(body=add_run_label(write.target.resource, obj, self._run.id)) if obj else write
+
+    async def _write(self, write: _Write) -> TransportResponse:
+        if write.is_dry_run or write.target.namespace == self._scope.namespace:  # nothing needs to be recorded
+            return await self._send(self._label(write))
+        async with self._run.inventory.locked():
+            return await (self._delete(write) if write.method == "DELETE" else self._write_outside(write))
+
+    async def _write_outside(self, write: _Write) -> TransportResponse:
+        """Sends a POST, PUT or PATCH outside the test's namespace, and claims the object if the run has created it."""
+        target = write.target
+        if obj := write.whole_object:
+            write = write._replace(body=await confine_admission(self._admin, target.resource, obj, self._scope))
+        current = None if target.name is None else await self._admin.transport.request("GET", target.object_path)
+        if current is not None and current.status not in (HTTPStatus.OK, HTTPStatus.NOT_FOUND):
+            return current
+        is_new = current is None or current.status == HTTPStatus.NOT_FOUND
+        if not self._is_in_run(target.namespace):
+            if current is not None and not is_new and not self._run.has_created(orjson.loads(current.body)):
+                return await self._change_nothing(write, current)
+            if current is not None and is_new and not write.whole_object:
+                return current  # if another user created it now, the write would change it
+            if is_new and target.namespace and target.namespace not in self._run.allowed_namespaces:
+                return await self._reject_create(write)
+        if target.namespace is None and not target.subresource and (error := await self._check_effects(write)):
+            return error
+        response = await self._send(self._label(write))
+        if response.status in (HTTPStatus.OK, HTTPStatus.CREATED) and write.whole_object:
+            stored = orjson.loads(response.body)
+            # Only status 201 proves that the write has created the object; an apply over an existing one has 200.
+            if (response.status == HTTPStatus.CREATED or self._run.has_created(stored)) and "uid" in stored["metadata"]:
+                name, uid = stored["metadata"]["name"], stored["metadata"]["uid"]
+                self._run.inventory.claim(Created(target.resource, name, target.namespace, uid), self._scope.namespace)
+        return response
+
+    async def _change_nothing(self, write: _Write, current: TransportResponse) -> TransportResponse:
+        """Responds to a write of another user's object that would fail or change nothing, as for an installed CRD."""
+        if not write.target.subresource:
+            check = await self._send(write, ("dryRun", "All"))
             if check.status >= HTTPStatus.BAD_REQUEST:
                 return check
             if _read_content(check) == _read_content(current):
                 return current
-        reason = f"the test changes {target['object']}, which it has not created; this needs the fake cluster"
-        return self._scope.skip(reason)
+        return self._skip(f"changes {write.target.object_path}, which it has not created")
 
-    async def _write(self, method: str, path: str, query: Pairs, headers: Pairs, body: bytes) -> TransportResponse:
-        """Sends a write. Only status 201 proves that it has created the object; an apply over an existing one has 200."""
-        response = await super().request(method, path, query=query, headers=headers, body=body)
-        target = _OBJECT_OR_COLLECTION.fullmatch(path)
-        if response.status == HTTPStatus.CREATED and target and "dryRun" not in dict(query):
-            metadata = orjson.loads(response.body).get("metadata") or {}
-            if uid := metadata.get("uid"):  # a review has no UID
-                resource = ResourceName(target["group"] or "", target["version"], target["plural"])
-                self._scope.inventory[uid] = Created(
-                    resource, metadata["name"], metadata.get("namespace"), uid, self._scope.namespace
-                )
-        return response
+    async def _reject_create(self, write: _Write) -> TransportResponse:
+        """Skips the test, unless the create would fail. A ReplicaSet in another user's namespace would adopt their pods."""
+        check = await self._send(write, ("dryRun", "All"))
+        if check.status >= HTTPStatus.BAD_REQUEST:
+            return check
+        namespace = write.target.namespace
+        return self._skip(
+            f"creates {write.target.resource.plural} in the namespace {namespace}, which it has not created",
+            f"--kvcluster-allow-namespace={namespace} allows that",
+        )
 
-    async def _delete(self, path: str, query: Pairs, headers: Pairs, body: bytes) -> TransportResponse:
-        """Deletes anything in the scope's namespaces; elsewhere, only an object with a UID that it has created."""
-        target = _OBJECT_OR_COLLECTION.fullmatch(path)
-        if target is None or target["namespace"] not in self._scope.list_namespaces():
-            current = await super().request("GET", path)
-            if current.status != HTTPStatus.OK:
-                return current
-            uid = orjson.loads(current.body)["metadata"].get("uid")
-            if not any(created.uid == uid for created in self._scope.list_created()):
-                self._scope.skip(f"the test deletes {path}, which it has not created; this needs the fake cluster")
-            options = orjson.loads(body or b"{}")
-            options.setdefault("preconditions", {}).setdefault("uid", uid)
-            body = orjson.dumps(options)
-            headers = list({**dict(headers), "Content-Type": "application/json"}.items())
-        return await super().request("DELETE", path, query=query, headers=headers, body=body)
+    async def _check_effects(self, write: _Write) -> TransportResponse | None:
+        """Skips the test if a cluster-scoped object would affect other users. Returns the error of an invalid patch."""
+        resource, obj = write.target.resource, write.whole_object
+        if obj is None:  # only the server knows the result of a patch
+            check = await self._send(write, ("dryRun", "All"))
+            if check.status >= HTTPStatus.BAD_REQUEST:
+                return check
+            obj = orjson.loads(check.body)
+            if await confine_admission(self._admin, resource, obj, self._scope) != obj:
+                self._skip(f"patches {write.target.path} so that it matches the objects of other users", "apply it")
+        reject_cluster_wide_effects(resource, obj, self._scope)
+        return None
+
+    async def _delete(self, write: _Write) -> TransportResponse:
+        """Deletes anything in the scope's namespaces; elsewhere, only an object with a UID that only the scope claims."""
+        target = write.target
+        if target.namespace in self._scope.list_namespaces():
+            return await self._send(write)
+        current = await self._admin.transport.request("GET", target.object_path)
+        if current.status != HTTPStatus.OK:
+            return current
+        uid = orjson.loads(current.body)["metadata"].get("uid") or ""
+        owners = self._run.inventory.list_owners(uid)
+        if owners != [self._scope.namespace]:
+            reason = "another test or the session uses" if owners else "it has not created"
+            self._skip(f"deletes {target.path}, which {reason}")
+        options = write.body if isinstance(write.body, dict) else {}
+        options["preconditions"] = {"uid": uid, **(options.get("preconditions") or {})}
+        headers = list({**dict(write.headers), "Content-Type": "application/json"}.items())
+        return await self._send(write._replace(headers=headers, body=options))
+
+
+def _is_harmless(method: str, target: Target) -> bool:
+    """Returns whether a request stores nothing: a read, a review or a TokenRequest."""
+    is_token = (target.resource.group, target.resource.plural, target.subresource) == ("", "serviceaccounts", "token")
+    return method in _READS or (method == "POST" and (is_token or target.resource.group in _REVIEW_GROUPS))
+
+
+def _is_connection(target: Target) -> bool:
+    return target.subresource.partition("/")[0] in _CONNECTIONS
+
+
+def _decode(body: bytes) -> Object | list[Object] | None:
+    try:
+        decoded: Object | list[Object] | None = orjson.loads(body) if body else None
+    except orjson.JSONDecodeError:
+        raise ValueError("on a real cluster, the body of a request must be JSON, so that it can be checked") from None
+    return decoded

@@ -30,6 +30,8 @@ def test_version(kube, minor):
     [
         ("--kvcluster-version=1.20", "'1.20' is not served; choose one of 1.34, "),
         ("--kvcluster-kubeconfig=", "--kvcluster-kubeconfig is empty"),
+        ("--kvcluster-allow-namespace=", "--kvcluster-allow-namespace is empty"),
+        ("--kvcluster-allow-namespace=default", "default always means its own namespace"),
         ("--kvcluster-kubeconfig={}/missing", "missing: No such file or directory"),
         ("--kvcluster-kubeconfig={}/broken", "broken: not YAML: see line 2"),
     ],

@@ -11,41 +11,10 @@ import pytest
 
 from apiserver import KubeCluster, LocalCluster
 from apiserver.testing.real import cleanup
+from tests.apiserver.pytest_plugin.real_runs import THEIRS, list_objects, run_on
 from tests.apiserver.pytest_plugin.runs import run_pytest
 
 pytestmark = pytest.mark.kube(authorization="RBAC")
-
-BUILDERS = """
-def build(kind, name, api_version="v1", **metadata):
-    return {"apiVersion": api_version, "kind": kind, "metadata": {"name": name, **metadata}}
-
-def role(name):
-    return build("ClusterRole", name, "rbac.authorization.k8s.io/v1")
-
-CRD = build("CustomResourceDefinition", "sites.example.com", "apiextensions.k8s.io/v1") | {"spec": {
-    "group": "example.com", "scope": "Namespaced", "names": {"kind": "Site", "plural": "sites"},
-    "versions": [{"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}],
-}}
-"""
-THEIRS = """
-{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: theirs}}
----
-{apiVersion: v1, kind: Namespace, metadata: {name: theirs}}
----
-{apiVersion: v1, kind: ConfigMap, metadata: {name: settings, namespace: theirs}}
----
-{apiVersion: v1, kind: ConfigMap, metadata: {name: settings, namespace: default}, data: {owner: them}}
-"""
-
-
-def run_on(cluster: LocalCluster, directory: Path, suite: str, *options: str) -> str:
-    return run_pytest(directory, BUILDERS + suite, f"--kvcluster-kubeconfig={cluster.kubeconfig_path}", "-rs", *options)
-
-
-def list_objects(cluster: LocalCluster) -> dict[str, str]:
-    """Returns the names of the objects that these tests create and must not delete, by UID."""
-    resources = ("namespaces", "clusterroles", "configmaps", "crds", "serviceaccounts", "pods")
-    return {each["metadata"]["uid"]: each["metadata"]["name"] for name in resources for each in cluster.list(name)}
 
 
 @pytest.fixture
@@ -93,7 +62,7 @@ def test_create(kube):
     kube.apply(build("ClusterRole", "", "rbac.authorization.k8s.io/v1", generateName="ours-"))
     {ending}
 """
-    report = run_on(kube, tmp_path, suite)
+    report = run_on(kube, tmp_path, suite, "--kvcluster-allow-namespace=theirs")
     assert result in report and "error" not in report, report
     assert list_objects(kube) == theirs
 
@@ -213,8 +182,8 @@ def test_theirs(kube, tmp_path):
     before = kube.apply(
         "{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration, metadata: {name: theirs}}"
     )
-    report = run_on(kube, tmp_path, suite, f"--basetemp={tmp_path}/temp")
-    assert "1 passed, 1 skipped" in report and "would overwrite the webhooks" in report, report
+    report = run_on(kube, tmp_path, suite, f"--basetemp={tmp_path}/temp", "--kvcluster-allow-namespace=kube-public")
+    assert "1 passed, 1 skipped" in report and "configurations/theirs, which it has not created" in report, report
     assert kube.list("validatingwebhookconfigurations") == before
 
 

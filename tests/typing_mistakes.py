@@ -64,7 +64,6 @@ def use_a_fake_cluster(kube: LocalCluster) -> None:
     kube.fail(503, verb="post")  # type: ignore[arg-type]
     kube.requests.count(verb="GET")  # type: ignore[arg-type]
     kube.wait("pod/web", timeout=3)  # type: ignore[call-overload]
-    kube.get("pod/web")["status"]  # type: ignore[index]
     kube.node("node-0").crash()  # type: ignore[attr-defined]
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import os
+import pkgutil
 import subprocess
 import sys
 import zipfile
@@ -47,3 +48,13 @@ def test_a_cluster_runs_from_a_zip_file(tmp_path: Path):
                     archive.write(path, path.relative_to(ROOT))
     environment = {**os.environ, "PYTHONPATH": archive.filename}
     subprocess.run([sys.executable, "-c", USE_BOTH_PACKAGES], cwd=tmp_path, env=environment, check=True, timeout=WAIT_S)
+
+
+@pytest.mark.parametrize("path", LAZY, ids=lambda path: str(path.parent.relative_to(ROOT)))
+def test_no_submodule_hides_a_lazy_export(path: Path):
+    """Importing a submodule sets an attribute of its package, and `__getattr__` is then no longer asked for that name."""
+    (branch,) = (node for node in ast.parse(path.read_text()).body if isinstance(node, ast.If))
+    exports = ast.literal_eval(branch.orelse[0].value.args[1])
+    package = ".".join(path.parent.relative_to(ROOT).parts)
+    names = {name for module, names in exports.items() if module != package for name in names}
+    assert not names & {module.name for module in pkgutil.iter_modules([str(path.parent)])}

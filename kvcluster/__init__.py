@@ -68,9 +68,12 @@ if TYPE_CHECKING:  # declares the lazy exports for type checkers and editors
         run_stm,
     )
     from kvcluster.cluster import AsyncCluster, Cluster, ClusterError, MemberProcess, MemberStatus, ProcessCluster
-    from kvcluster.cluster.sync import AwaitableCluster
+    from kvcluster.cluster.request_log import LoggedRequest
+    from kvcluster.cluster.request_matching import FaultMatch, Match, WatchMatch
+    from kvcluster.cluster.sync import AwaitableCluster, Requests
     from kvcluster.configuration.config import TlsFiles
     from kvcluster.embedded import EmbeddedClient
+    from kvcluster.faults.handles import Fault
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -130,15 +133,24 @@ else:
                 "MemberStatus",
                 "ProcessCluster",
             ],
-            "kvcluster.cluster.sync": ["AwaitableCluster"],
+            "kvcluster.cluster.request_log": ["LoggedRequest"],
+            "kvcluster.cluster.request_matching": ["FaultMatch", "Match", "WatchMatch"],
+            "kvcluster.cluster.sync": ["AwaitableCluster", "Requests"],
             "kvcluster.configuration.config": ["TlsFiles"],
             "kvcluster.embedded": ["EmbeddedClient"],
+            "kvcluster.faults.handles": ["Fault"],
         },
     )
 
 __version__ = "0.1.0"
 
 __all__ = [
+    "LoggedRequest",
+    "FaultMatch",
+    "Match",
+    "WatchMatch",
+    "Requests",
+    "Fault",
     "READ",
     "READWRITE",
     "WRITE",

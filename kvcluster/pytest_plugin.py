@@ -49,7 +49,6 @@ if TYPE_CHECKING:
     from apiserver.testing.real import RealSession, RunHooks
     from apiserver.testing.session import SessionScopes
     from kvcluster import Cluster
-    from kvcluster.testing.cache import ClusterCache
 
 KUBECONFIG, CONTEXT, VERSION = "--kvcluster-kubeconfig", "--kvcluster-context", "--kvcluster-version"
 ALLOW_NAMESPACE = "--kvcluster-allow-namespace"
@@ -219,15 +218,6 @@ def etcd_arguments() -> dict[str, Any]:
 
 
 @pytest.fixture(scope="session")
-def _clusters() -> Iterator[ClusterCache]:
-    from kvcluster.testing.cache import ClusterCache  # noqa: PLC0415 - runs without our fixtures load nothing more
-
-    clusters = ClusterCache()
-    yield clusters
-    clusters.stop()
-
-
-@pytest.fixture(scope="session")
 def _real_session(pytestconfig: pytest.Config) -> Iterator[RealSession | None]:
     """The session on a real cluster, or None if no option selects one."""
     if REAL_RUN not in pytestconfig.stash:
@@ -279,15 +269,16 @@ def kube(request: pytest.FixtureRequest, kube_arguments: dict[str, Any]) -> Iter
 
 
 @pytest.fixture
-def etcd(request: pytest.FixtureRequest, etcd_arguments: dict[str, Any]) -> Cluster:
-    """An empty etcd with one member, reset for each test.
+def etcd(request: pytest.FixtureRequest, etcd_arguments: dict[str, Any]) -> Iterator[Cluster]:
+    """A new etcd with one member, for each test.
 
     The marker `@pytest.mark.etcd(members=3)` passes other arguments to `kvcluster.Cluster`.
     `apiserver.pytest_plugin.mark_etcd` is the same marker with type hints.
 
-    Returns:
+    Yields:
         A running `Cluster`.
     """
     from kvcluster.testing.fixture import open_etcd  # noqa: PLC0415 - runs without our fixtures load nothing more
 
-    return open_etcd(request, etcd_arguments, request.getfixturevalue("_clusters"))
+    with open_etcd(request, etcd_arguments) as cluster:
+        yield cluster

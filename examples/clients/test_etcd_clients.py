@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from urllib.parse import urlsplit
-
 import pytest
 
 
 async def test_aetcd(etcd):
     import aetcd
 
-    url = urlsplit(etcd.url)
-    async with aetcd.Client(url.hostname, url.port) as client:
+    async with aetcd.Client(etcd.host, etcd.port) as client:
         watch = await client.watch(b"greeting")
         await client.put(b"greeting", b"hello")
         event = await anext(aiter(watch))
@@ -21,8 +18,7 @@ async def test_aetcd(etcd):
 def test_etcd3gw(etcd):
     import etcd3gw
 
-    url = urlsplit(etcd.url)
-    client = etcd3gw.client(url.hostname, url.port)
+    client = etcd3gw.client(etcd.host, etcd.port)
     events, cancel = client.watch("greeting")
     client.put("greeting", "hello")
     assert next(events)["kv"]["value"] == b"hello"
@@ -33,8 +29,7 @@ def test_etcd3gw(etcd):
 def test_etcd_sdk_python(etcd):
     import pyetcd
 
-    url = urlsplit(etcd.url)
-    with pyetcd.client(url.hostname, url.port) as client:
+    with pyetcd.client(etcd.host, etcd.port) as client:
         events, cancel = client.watch("greeting")
         client.put("greeting", "hello")
         assert next(events).value == b"hello"

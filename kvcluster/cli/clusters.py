@@ -437,7 +437,7 @@ def _parse_percentage(argument: str) -> float:
 async def delay(cluster: ProcessCluster, name: str, time: float) -> Done:
     """Delay all messages from and to a member."""
     (name,) = await cluster.resolve(name)
-    await cluster.faults.delay(name, time)
+    await cluster.faults.delay_member(name, time)
     message = f"messages from and to {name} arrive {time * 1000:g} ms later"
     return message, {"member": name, "delay_ms": time * 1000}
 

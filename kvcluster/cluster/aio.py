@@ -25,33 +25,42 @@ from __future__ import annotations
 import asyncio
 import os
 import weakref
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from random import Random
+from typing import TYPE_CHECKING
 
 from kvcluster import pb
-from kvcluster.cluster.faults import ClusterFaults
-from kvcluster.cluster.local_members import LocalMember, LocalMembers, MemberRef
+from kvcluster.cluster.local_faults import LocalFaults
+from kvcluster.cluster.local_members import LocalMember, LocalMembers
 from kvcluster.cluster.replacement import promote
+from kvcluster.cluster.roles import MemberRef
 from kvcluster.cluster.snapshots import Snapshots
 from kvcluster.cluster.status import MemberStatus, fill_in_lags, query_status
 from kvcluster.configuration.config import TlsFiles
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, StoppedError
-from kvcluster.links import Links
 from kvcluster.member import Applied, Member, MemberConfig, MemberRecord, member_id, ops
 from kvcluster.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
 from kvcluster.raft import MemoryStorage
 from kvcluster.server import Driver
+from kvcluster.timing.timers import LoopClock
 from kvcluster.timing.virtual_clock import Time, find_clock
+
+if TYPE_CHECKING:
+    from kvcluster.cluster.request_faults import RequestFaults
+    from kvcluster.cluster.request_log import RequestLog
+    from kvcluster.faults.rules import FaultRules
 
 MAX_MEMBERS = 9
 """etcd recommends at most seven; two more leave room for replacements. A larger cluster is rejected."""
 READY_TIMEOUT_S = 10.0
 """Several default election timeouts, even on a busy host. After it, the call fails instead of hanging."""
+LEADER_TIMEOUT_S = 30.0
+"""The default timeout of `wait_leader`: that of `kubectl wait`, which the waits of a fake Kubernetes cluster have too."""
 LEADERLESS_ELECTIONS = 3
 """Election timeouts without a leader after which watchers move, as etcd's maxNoLeaderCnt.
 
@@ -86,6 +95,7 @@ class AsyncCluster:
         watch_progress_notify_interval_s: float = 600.0,
         snapshot_entries: int = 10_000,
         tune_gc: bool = False,
+        intercept_requests: bool = False,
     ) -> None:
         """Configures the cluster without starting it.
 
@@ -106,6 +116,8 @@ class AsyncCluster:
             tune_gc: Tune the garbage collector of the whole process until the cluster stops, for large stores.
                 Long-lived objects, including the caller's, are frozen (gc.freeze), so their reference cycles are not
                 freed meanwhile.
+            intercept_requests: Whether requests to the client ports are logged, and can have faults. Only `Cluster` has
+                methods for these, and only there the default is True.
 
         Raises:
             ConfigError: A setting is out of range.
@@ -124,6 +136,11 @@ class AsyncCluster:
         self._timeout_s = request_timeout_s + 2 * election_ticks * tick_ms / 1000
         self._progress_interval_s = watch_progress_notify_interval_s
         self._members = LocalMembers(rng, clock, watch_progress_notify_interval_s, self._tick)
+        self._request_faults: RequestFaults | None = None
+        if intercept_requests:
+            from kvcluster.cluster.request_faults import RequestFaults  # noqa: PLC0415 - the API server's store needs none
+
+            self._request_faults = RequestFaults(self._members, clock or LoopClock(), seed or 0)
         for id in ids:
             try:
                 config = MemberConfig(
@@ -142,7 +159,7 @@ class AsyncCluster:
         self._was_started = False
         self._gc_tuner = GcTuner(max_young=MAX_YOUNG_EMBEDDED) if tune_gc else None
         self.faults = LocalFaults(self, self._members)
-        self.snapshots = Snapshots(self, self._members, self._clients, self._gc_tuner)
+        self.snapshots = Snapshots(self, self._members, self._clients, self._gc_tuner, self._restoring)
 
     async def __aenter__(self) -> AsyncCluster:
         await self.start()
@@ -184,6 +201,8 @@ class AsyncCluster:
         """Stops all members permanently. Calls in flight and watches fail with StoppedError. Idempotent."""
         self._members.check_loop()
         self._members.is_stopped = True
+        if self._request_faults is not None:
+            self._request_faults.reject_all()
         for member in self._members.all:
             if member.driver is not None:
                 await self._stop(member)
@@ -192,6 +211,13 @@ class AsyncCluster:
             client.fail_watches(StoppedError())
         if self._gc_tuner is not None:
             self._gc_tuner.stop()
+
+    @contextmanager
+    def _restoring(self) -> Iterator[None]:
+        if self.clock is not None:
+            self.clock.stop_advancing("the cluster was restored while the clock was being advanced")
+        with nullcontext() if self._request_faults is None else self._request_faults.restoring():
+            yield
 
     async def stop_member(self, member: MemberRef) -> None:
         """Stops one member and keeps its storage. Its pending calls fail with "server stopped".
@@ -271,6 +297,23 @@ class AsyncCluster:
         """The first client URL of each member, by number. An entry is empty until `listen` opens a port."""
         return [member.ports.opened[0][0] if member.ports.opened else "" for member in self._members.all]
 
+    @property
+    def request_faults(self) -> RequestFaults:
+        """The faults of single requests. Raises RuntimeError without `intercept_requests`."""
+        if self._request_faults is None:
+            raise RuntimeError("this cluster neither logs requests nor fails them; pass intercept_requests=True")
+        return self._request_faults
+
+    @property
+    def fault_rules(self) -> FaultRules | None:
+        """The rules of `request_faults`, or None."""
+        return None if self._request_faults is None else self._request_faults.rules
+
+    @property
+    def requests(self) -> RequestLog:
+        """The request log since the start or the last restore. Raises RuntimeError without `intercept_requests`."""
+        return self.request_faults.log
+
     def is_running(self, member: MemberRef) -> bool:
         """Returns whether a member is running, paused or not.
 
@@ -314,44 +357,36 @@ class AsyncCluster:
 
     def leader(self) -> int | None:
         """Returns the number of the leader with the highest term, or None. A paused leader does not count."""
-        leading = [
-            (member.driver.member.term, number)
-            for number, member in enumerate(self._members.all)
-            if member.driver is not None and member.driver.member.is_leader and not member.driver.is_paused
-        ]
-        return max(leading)[1] if leading else None
+        return self._members.leader()
 
-    async def wait_leader(self, *, other_than: int | None = None) -> int:
-        """Waits until a quorum follows a leader. Use asyncio.timeout to limit the wait.
+    async def wait_leader(self, *, other_than: MemberRef | None = None, timeout_s: float = LEADER_TIMEOUT_S) -> int:
+        """Waits until a quorum follows a leader.
 
         Args:
-            other_than: The number of a former leader to ignore.
+            other_than: The number or name of a former leader to ignore.
+            timeout_s: The timeout, in seconds of real time.
 
         Returns:
             The leader's number.
 
         Raises:
             StoppedError: No member is running.
+            TimeoutError: No such leader was elected. The message has the state of each member.
         """
-        self._members.check_loop()
-        number = self._find_followed_leader()
-        while number is None or number == other_than:
-            if self._ticked is None or self._ticked.done():
-                self._ticked = asyncio.get_running_loop().create_future()
-            await asyncio.shield(self._ticked)
-            number = self._find_followed_leader()
+        members = self._members
+        members.check_loop()
+        ignored = None if other_than is None else members.index_of(other_than, may_be_removed=True)
+        try:
+            async with asyncio.timeout(timeout_s):
+                while (number := members.followed_leader()) is None or number == ignored:
+                    if self._ticked is None or self._ticked.done():
+                        self._ticked = asyncio.get_running_loop().create_future()
+                    await asyncio.shield(self._ticked)
+        except TimeoutError:
+            wanted = "leader" if ignored is None else f"leader other than m{ignored}"
+            raise TimeoutError(f"no {wanted} with a quorum after {timeout_s:g} s ({members.describe()})") from None
         self._last_leader = self._members[number]  # a partitioned old leader may still claim leadership
         return number
-
-    def _find_followed_leader(self) -> int | None:
-        running = [member.driver.member for member in self._members if member.driver is not None]
-        if not running:
-            raise StoppedError("no member is running")
-        number = self.leader()
-        if number is None:
-            return None
-        id = self._members[number].config.id
-        return number if sum(member.leader == id for member in running) > len(self) // 2 else None
 
     def _wake_waiters(self) -> None:
         """Wakes the callers of `wait_leader` after a member has ticked or stopped."""
@@ -372,6 +407,10 @@ class AsyncCluster:
         client = EmbeddedClient(find, timeout_s=self._timeout_s, progress_interval_s=self._progress_interval_s)
         self._clients.add(client)
         return client
+
+    def explaining_timeouts(self) -> AbstractContextManager[None]:
+        """Returns a block that explains the timeouts of requests for which there was no leader."""
+        return self._members.explaining_timeouts()
 
     def _find_leader(self) -> Driver:
         driver = self._last_leader.driver
@@ -528,52 +567,6 @@ class AsyncCluster:
         number = self._members.index_of(member)
         await self.client(old_leader.name).move_leader(self._members[number].config.id)
         return number
-
-
-class LocalFaults(ClusterFaults[int]):
-    _cluster: AsyncCluster
-
-    def __init__(self, cluster: AsyncCluster, members: LocalMembers) -> None:
-        super().__init__(cluster)
-        self._members = members
-
-    async def kill(self, member: MemberRef) -> None:
-        """Crashes a member, without a leadership transfer. It is the same as `stop_member`.
-
-        Args:
-            member: The member's number or name.
-        """
-        await self._cluster.stop_member(member)
-
-    async def pause(self, member: MemberRef) -> None:
-        """Freezes a member. Its connections stay open, but it does not respond until `resume`.
-
-        Args:
-            member: The member's number or name.
-        """
-        self._members[member].running.pause()
-
-    async def resume(self, member: MemberRef) -> None:
-        """Resumes a paused member, which then receives the queued messages.
-
-        Args:
-            member: The member's number or name.
-        """
-        (name,) = self._members.resolve(member, down_state="paused")
-        self._members[name].running.resume()
-
-    def _names(self) -> list[str]:
-        return [member.name for member in self._members]
-
-    async def _resolve(self, *members: MemberRef) -> list[str]:
-        return self._members.resolve(*members)
-
-    @asynccontextmanager
-    async def _edit_links(self) -> AsyncIterator[Links]:
-        yield self._members.network.links
-
-    def _client(self) -> EmbeddedClient:
-        return self._cluster.client()
 
 
 def _can_lead(member: LocalMember) -> bool:

@@ -4,8 +4,8 @@
     await cluster.faults.lose_leader()
     await cluster.faults.heal()
 
-An AsyncCluster also accepts member numbers: partition([0], [1, 2]). `Cluster` has the same methods as blocking calls.
-All clusters accept "leader" and "follower" for a name (roles.py).
+A member is a name, a number as in partition([0], [1, 2]), "leader" or "follower" (roles.py). `Cluster` has the same methods
+as blocking calls. request_faults.py has the faults of single requests.
 
 Upstream: the failure cases of etcd's tests/functional.
 """
@@ -17,17 +17,18 @@ from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Generic, Protocol, TypeVar
 
-from kvcluster.client import Alarm, UnaryCalls
+from kvcluster.client import Alarm, UnaryCalls, prefix_end
+from kvcluster.cluster.roles import MemberRef
 from kvcluster.links import Links, find_partition_sides
 
-Id = TypeVar("Id", bound=int | str)
-"""The type of a member's identifier in results. As arguments, all clusters accept names."""
+Id = TypeVar("Id", bound=int | str, covariant=True)
+"""The type of a member's identifier in results. As arguments, all clusters accept names and numbers."""
 
 
 class HasLeader(Protocol[Id]):
     """The subset of a cluster's interface that fault injection needs."""
 
-    async def wait_leader(self, *, other_than: Id | None = None) -> Id: ...
+    async def wait_leader(self, *, other_than: MemberRef | None = None) -> Id: ...
 
 
 class ClusterFaults(ABC, Generic[Id]):
@@ -42,15 +43,15 @@ class ClusterFaults(ABC, Generic[Id]):
     # -- members ------------------------------------------------------------------------------------------------------
 
     @abstractmethod
-    async def kill(self, member: Id | str) -> None:
+    async def kill(self, member: MemberRef) -> None:
         """Crashes a member, without a leadership transfer."""
 
     @abstractmethod
-    async def pause(self, member: Id | str) -> None:
+    async def pause(self, member: MemberRef) -> None:
         """Freezes a member, as SIGSTOP does. It keeps its connections, and receives its messages once it is resumed."""
 
     @abstractmethod
-    async def resume(self, member: Id | str) -> None:
+    async def resume(self, member: MemberRef) -> None:
         """Resumes a paused member."""
 
     async def lose_leader(self) -> Id:
@@ -73,7 +74,7 @@ class ClusterFaults(ABC, Generic[Id]):
 
     # -- the links between members ------------------------------------------------------------------------------------
 
-    async def partition(self, *groups: Id | str | Sequence[Id | str]) -> None:
+    async def partition(self, *groups: MemberRef | Sequence[MemberRef]) -> None:
         """Partitions the network between groups of members, until `heal`.
 
         Args:
@@ -84,7 +85,11 @@ class ClusterFaults(ABC, Generic[Id]):
             ValueError: A member is in two groups.
         """
         split = [
-            group.split(",") if isinstance(group, str) else group if isinstance(group, Sequence) else [group]
+            group.split(",")
+            if isinstance(group, str)
+            else group
+            if isinstance(group, list | tuple | range)
+            else [group]
             for group in groups
         ]
         names = iter(await self._resolve(*(member for group in split for member in group)))
@@ -93,11 +98,11 @@ class ClusterFaults(ABC, Generic[Id]):
             links.groups = sides
 
     async def heal(self) -> None:
-        """Heals the network: reverts `partition`, `delay` and `drop`."""
+        """Heals the network: reverts `partition`, `delay_member` and `drop`."""
         async with self._edit_links() as links:
             links.heal()
 
-    async def delay(self, member: Id | str, delay_s: float) -> None:
+    async def delay_member(self, member: MemberRef, delay_s: float) -> None:
         """Adds latency to all messages between a member and its peers.
 
         Args:
@@ -113,7 +118,7 @@ class ClusterFaults(ABC, Generic[Id]):
         async with self._edit_links() as links:
             links.delays_s[name] = delay_s
 
-    async def drop(self, member: Id | str, share: float) -> None:
+    async def drop(self, member: MemberRef, share: float) -> None:
         """Drops random messages between a member and its peers.
 
         Args:
@@ -152,16 +157,20 @@ class ClusterFaults(ABC, Generic[Id]):
         async with self._client() as client:
             await client.compact(revision or (await client.get(b"\0")).revision)
 
-    async def expire(self, lease: int) -> None:
+    async def expire(self, lease: int | str | bytes) -> None:
         """Expires a lease now, as if its owner had stopped renewing it. Its keys are deleted.
 
         Args:
-            lease: The lease ID.
+            lease: The lease ID, or a key that is attached to the lease.
 
         Raises:
             LeaseNotFoundError: The lease does not exist.
+            KeyError: The key does not exist.
+            ValueError: The key has no lease.
         """
         async with self._client() as client:
+            if isinstance(lease, str | bytes):
+                lease = await _find_lease(client, lease.encode() if isinstance(lease, str) else lease)
             await client.revoke(lease)
 
     # -- implemented by each cluster class ----------------------------------------------------------------------------
@@ -171,7 +180,7 @@ class ClusterFaults(ABC, Generic[Id]):
         """Returns the names of all members."""
 
     @abstractmethod
-    async def _resolve(self, *members: Id | str) -> list[str]:
+    async def _resolve(self, *members: MemberRef) -> list[str]:
         """Returns the members' names. Raises ValueError or ClusterError if there is no such member."""
 
     @abstractmethod
@@ -181,3 +190,15 @@ class ClusterFaults(ABC, Generic[Id]):
     @abstractmethod
     def _client(self) -> AbstractAsyncContextManager[UnaryCalls]:
         """Returns a client of the responsive members."""
+
+
+async def _find_lease(client: UnaryCalls, key: bytes) -> int:
+    """Returns the ID of a key's lease. Raises KeyError or ValueError."""
+    name = key.decode(errors="backslashreplace")
+    first = (await client.range(key, prefix_end(key), limit=1)).kvs
+    if not first or first[0].key != key:  # lock recipes append the lease to the name that their user knows
+        hint = f"; there is {first[0].key.decode(errors='backslashreplace')}" if first else ""
+        raise KeyError(f"there is no key {name}{hint}")
+    if not first[0].lease:
+        raise ValueError(f"the key {name} has no lease")
+    return first[0].lease

@@ -7,18 +7,18 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable, Iterator
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from kvcluster.cluster.roles import ROLES, resolve_roles
+from kvcluster.cluster.roles import ROLES, MemberRef, name_of, resolve_roles
 from kvcluster.cluster.status import MemberStatus, describe_state
 from kvcluster.configuration.config import TlsFiles
-from kvcluster.errors import WrongLoopError
+from kvcluster.errors import NoLeaderError, RequestTimeoutError, StoppedError, WrongLoopError
 from kvcluster.member import Member, MemberConfig
 from kvcluster.peer import MemoryNetwork
 from kvcluster.raft import MemoryStorage
@@ -29,12 +29,10 @@ from kvcluster.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
     from kvcluster.server import ClientListener
+    from kvcluster.wire import RpcMethod
 
 ROUNDING_TICKS = 1e-6
 """The tolerance for float error: a clock that was advanced to a tick may be slightly before it."""
-
-MemberRef = int | str
-"""A member's number, its name (m0, m1, …), or its role ("leader", "follower")."""
 
 
 class ClientPorts:
@@ -93,11 +91,12 @@ class LeaseTicker:
         self._clock = clock
         self._driver = driver
         self._tick_s = driver.tick_s
-        self._passed_ticks = self._now_ticks()
+        self._began_s = clock.monotonic_s()
+        self._passed_ticks = 0
         driver.lease_ticks = self._take_ticks
 
     def _now_ticks(self) -> int:
-        return int(self._clock.monotonic_s() / self._tick_s + ROUNDING_TICKS)
+        return int((self._clock.monotonic_s() - self._began_s) / self._tick_s + ROUNDING_TICKS)
 
     def _take_ticks(self) -> int:
         """Returns the number of ticks since the last call."""
@@ -108,7 +107,7 @@ class LeaseTicker:
         ticks = self._driver.member.lessor.next_due_ticks()
         if ticks is None or not self._driver.is_running:
             return None
-        return (self._passed_ticks + ticks) * self._tick_s - self._clock.monotonic_s()
+        return self._began_s + (self._passed_ticks + ticks) * self._tick_s - self._clock.monotonic_s()
 
     def catch_up(self) -> None:
         if self._driver.is_running:
@@ -181,6 +180,10 @@ class LocalMembers:
         self._clock = clock
         self._progress_interval_s = progress_interval_s
         self._on_tick = on_tick
+        self.intercept: Callable[[str, Driver, bytes, RpcMethod], RpcMethod] | None = None
+        """Wraps each method of the members that start from now on (interceptor.py)."""
+        self._histories: dict[int, tuple[LocalMember, ...]] = {}
+        """By the ID of each member that ever was added: `all` at that moment, which a restore may need again."""
 
     def __iter__(self) -> Iterator[LocalMember]:
         return iter([member for member in self.all if not member.is_removed])
@@ -192,22 +195,61 @@ class LocalMembers:
         """Returns a member by number, name or role. Raises ValueError if there is none."""
         return self.all[self.index_of(member)]
 
-    def index_of(self, member: MemberRef) -> int:
-        """Returns a member's number. Raises ValueError if there is no such member."""
-        if member in ROLES:
-            (member,) = self.resolve(member)
-        numbers = {
-            local_member.name: number for number, local_member in enumerate(self.all) if not local_member.is_removed
-        }
-        number = member if isinstance(member, int) else numbers.get(member.strip(), -1)
-        if number not in numbers.values():
-            raise ValueError(f"there is no member {member}; there are: {', '.join(numbers)}, numbered from 0")
-        return number
+    def index_of(self, member: MemberRef, *, may_be_removed: bool = False) -> int:
+        """Returns a member's number. Raises TypeError, or ValueError if there is no such member."""
+        name = name_of(member)
+        if name in ROLES:
+            (name,) = self.resolve(name)
+        for number, local_member in enumerate(self.all):
+            if local_member.name == name and (may_be_removed or not local_member.is_removed):
+                return number
+        names = ", ".join(local_member.name for local_member in self)
+        raise ValueError(f"there is no member {member}; there are: {names}, numbered from 0")
 
     def resolve(self, *members: MemberRef, down_state: str = "") -> list[str]:
         """Returns the names of members. See `resolve_roles` for roles and `down_state`. Raises ValueError."""
-        names = [str(member) if member in ROLES else self[member].name for member in members]
+        names = [name if (name := name_of(member)) in ROLES else self[member].name for member in members]
         return resolve_roles(names, [member.describe_role() for member in self], down_state=down_state)
+
+    def leader(self) -> int | None:
+        """Returns the number of the leader with the highest term, or None. A paused leader does not count."""
+        leading = [
+            (member.driver.member.term, number)
+            for number, member in enumerate(self.all)
+            if member.driver is not None and member.driver.member.is_leader and not member.driver.is_paused
+        ]
+        return max(leading)[1] if leading else None
+
+    def followed_leader(self) -> int | None:
+        """Returns the number of the leader if a quorum follows it. Raises StoppedError if no member is running."""
+        running = [member.driver.member for member in self if member.driver is not None]
+        if not running:
+            raise StoppedError("no member is running")
+        number = self.leader()
+        if number is None:
+            return None
+        id = self[number].config.id
+        return number if sum(member.leader == id for member in running) > len(self) // 2 else None
+
+    @contextmanager
+    def explaining_timeouts(self) -> Iterator[None]:
+        """Adds the state of the members to the error of a request that has failed for lack of a leader."""
+        before = self.leader()
+        try:
+            yield
+        except (TimeoutError, RequestTimeoutError, NoLeaderError) as error:
+            leader = self.followed_leader()
+            if leader is not None and leader == before:
+                raise
+            lack = "the cluster has no leader with a quorum" if leader is None else "the leader has changed meanwhile"
+            raise type(error)(f"{str(error) or 'the request timed out'}: {lack} ({self.describe()})") from None
+
+    def describe(self) -> str:
+        """Says what each member is doing, and how the network is broken."""
+        links = self.network.links
+        faults = {"is partitioned": links.groups, "loses messages": links.losses, "delays messages": links.delays_s}
+        states = [f"{row.name}: {row.state}" for row in (member.describe_role() for member in self)]
+        return "; ".join([", ".join(states), *(f"the network {fault}" for fault, where in faults.items() if where)])
 
     def check_loop(self) -> None:
         """Raises WrongLoopError if it is called outside the members' event loop, where a call would hang."""
@@ -218,7 +260,14 @@ class LocalMembers:
         """Adds a member without starting it."""
         member = LocalMember(config, storage)
         self.all.append(member)
+        self._histories[config.id] = tuple(self.all)
         return member
+
+    def find_history(self, ids: Collection[int]) -> list[LocalMember]:
+        """Returns `all` as it was when the last of these members was added. Raises ValueError for an unknown ID."""
+        if any(id not in self._histories for id in ids):
+            raise ValueError("the snapshot is from a cluster with other members")
+        return list(max((self._histories[id] for id in ids), key=len))
 
     def start(self, member: LocalMember) -> Driver:
         """Starts a member from its storage. Raises ValueError if the cluster was stopped."""
@@ -228,7 +277,8 @@ class LocalMembers:
         config = member.config = replace(member.config, incarnation=member.starts, seed=self._rng.getrandbits(32))
         driver = Driver(Member(config, member.storage), member.storage, tick_s=config.tick_ms / 1000)
         driver.peers = self.network.register(config.id, driver.deliver, member.name)
-        member.services = RpcServices(driver.member, progress_interval_s=self._progress_interval_s)
+        intercept = None if self.intercept is None else partial(self.intercept, member.name, driver)
+        member.services = RpcServices(driver.member, progress_interval_s=self._progress_interval_s, intercept=intercept)
         driver.on_tick += [member.services.tick, partial(self._on_tick, member)]
         if self._clock is not None:
             member.lease_ticker = LeaseTicker(self._clock, driver)

@@ -10,6 +10,7 @@ from typing import Protocol
 from kvcluster.client import RemoteClient
 from kvcluster.cluster.faults import ClusterFaults, HasLeader
 from kvcluster.cluster.links import edit_links
+from kvcluster.cluster.roles import MemberRef
 from kvcluster.cluster.signals import is_running, kill_processes, send
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir
 from kvcluster.links import Links
@@ -21,9 +22,9 @@ class HasProcesses(HasLeader[str], Protocol):
     @property
     def members(self) -> list[MemberProcess]: ...
 
-    def member(self, name: str) -> MemberProcess: ...
+    def member(self, name: MemberRef) -> MemberProcess: ...
 
-    async def resolve(self, *names: str, down_state: str = "") -> list[str]: ...
+    async def resolve(self, *members: MemberRef, down_state: str = "") -> list[str]: ...
 
 
 class ProcessFaults(ClusterFaults[str]):
@@ -43,26 +44,26 @@ class ProcessFaults(ClusterFaults[str]):
         """The current network faults: partitions, delays and losses. None if there is no peer proxy."""
         return None if self._directory.proxy() is None else Links.from_json(self._directory.links_file.read_text())
 
-    async def kill(self, member: str) -> None:
+    async def kill(self, member: MemberRef) -> None:
         """Kills a member with SIGKILL."""
         await kill_processes([await self._find_running(member)])
 
-    async def pause(self, member: str) -> None:
+    async def pause(self, member: MemberRef) -> None:
         """Freezes a member with SIGSTOP. It keeps its connections but does not respond."""
         send(await self._find_running(member), signal.SIGSTOP)
 
-    async def resume(self, member: str) -> None:
+    async def resume(self, member: MemberRef) -> None:
         """Resumes a paused member with SIGCONT."""
         send(await self._find_running(member, down_state="paused"), signal.SIGCONT)
 
-    async def _find_running(self, member: str, down_state: str = "") -> MemberProcess:
+    async def _find_running(self, member: MemberRef, down_state: str = "") -> MemberProcess:
         (name,) = await self._cluster.resolve(member, down_state=down_state)
         return check_running(self._cluster.member(name))
 
     def _names(self) -> list[str]:
         return [member.name for member in self._cluster.members]
 
-    async def _resolve(self, *members: str) -> list[str]:
+    async def _resolve(self, *members: MemberRef) -> list[str]:
         return await self._cluster.resolve(*members)
 
     def _edit_links(self) -> AbstractAsyncContextManager[Links]:

@@ -29,7 +29,7 @@ from kvcluster.cluster.member_specs import MemberPlanner, check_layout, parse_fl
 from kvcluster.cluster.process_faults import ProcessFaults, check_running
 from kvcluster.cluster.readiness import PortInUseError, build_process_error, wait_for_known_leader, wait_ready
 from kvcluster.cluster.replacement import add_learner, find_member, promote, remove_member_at
-from kvcluster.cluster.roles import find_roles, resolve_roles
+from kvcluster.cluster.roles import MemberRef, find_roles, name_of, resolve_roles
 from kvcluster.cluster.signals import POLL_S, is_running, kill_processes, terminate_processes
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, default_state_dir
 from kvcluster.cluster.status import MemberStatus, cluster_status, etcdctl_environment
@@ -48,9 +48,9 @@ class ProcessCluster:
     """An etcd cluster whose members are local processes, named m0, m1, …
 
     Use it for real crashes, signals and data on disk. `async with` starts and stops it, and the members exit even if
-    this process is killed. After a plain `start` they outlive this process, as with `kvcluster up`. Methods that take a
-    member name raise ClusterError if there is no such member, or if they time out. Coroutines also accept "leader" and
-    "follower" for a name: see `resolve`.
+    this process is killed. After a plain `start` they outlive this process, as with `kvcluster up`. Methods take a
+    member as its name or number, and raise ClusterError if there is no such member, or if they time out.
+    Coroutines also accept "leader" and "follower": see `resolve`.
 
     Args:
         members: The number of members, from 1 to 5.
@@ -151,7 +151,7 @@ class ProcessCluster:
         """The processes of all members, including exited ones. Empty before `start` and after `stop`."""
         return self._directory.members() if self._owns_state_dir else []
 
-    def is_running(self, name: str) -> bool:
+    def is_running(self, name: MemberRef) -> bool:
         """Returns whether the process of the member `name` is running."""
         return is_running(self.member(name))
 
@@ -170,28 +170,29 @@ class ProcessCluster:
         """The file that a joining member needs for `kvcluster serve --peer-secret-file`."""
         return self._directory.secret_file
 
-    def member(self, name: str) -> MemberProcess:
+    def member(self, name: MemberRef) -> MemberProcess:
         """Returns the process of the member `name`."""
         for member in self.members:
-            if member.name == name:
+            if member.name == name_of(name):
                 return member
         raise ClusterError(f"there is no member {name}; there are: {', '.join(member.name for member in self.members)}")
 
-    async def resolve(self, *names: str, down_state: str = "") -> list[str]:
+    async def resolve(self, *members: MemberRef, down_state: str = "") -> list[str]:
         """Replaces "leader" and "follower" by names of members. During an election it waits for the new leader.
 
         Args:
-            *names: Names and roles. Each "follower" is a different member, which is not among the names.
+            *members: Names, numbers and roles. Each "follower" is a different member, which is not among the names.
             down_state: "exited" or "paused": both roles then stand for members in that state.
 
         Raises:
             ClusterError: No member matches.
         """
+        names = [name_of(member) for member in members]
         if find_roles(names, [member.name for member in self.members]):
             if not down_state:
                 await self.wait_leader()
             try:
-                names = tuple(resolve_roles(names, await self.status(), down_state=down_state))
+                names = resolve_roles(names, await self.status(), down_state=down_state)
             except ValueError as error:
                 raise ClusterError(str(error)) from None
         return [self.member(name).name for name in names]
@@ -298,23 +299,23 @@ class ProcessCluster:
 
     # -- one member ---------------------------------------------------------------------------------------------------
 
-    async def stop_member(self, name: str) -> None:
+    async def stop_member(self, name: MemberRef) -> None:
         """Stops a member gracefully with SIGTERM. A leader first transfers leadership.
 
         Args:
-            name: The member's name.
+            name: The member's name or number.
         """
         (name,) = await self.resolve(name)
         await terminate_processes([check_running(self.member(name))])
 
-    async def start_member(self, name: str) -> bool:
+    async def start_member(self, name: MemberRef) -> bool:
         """Starts a member that has exited.
 
         With its data on disk, or as the only member, it keeps its identity. Otherwise a new member with the same name
         and addresses replaces it, and catches up from its peers.
 
         Args:
-            name: The member's name.
+            name: The member's name or number.
 
         Returns:
             Whether the member was replaced.
@@ -333,17 +334,18 @@ class ProcessCluster:
             await wait_ready([started], self._ready_s, self.wait_exited)
         return False
 
-    async def start_exited(self, *, exclude: Collection[str] = ()) -> dict[str, bool]:
+    async def start_exited(self, *, exclude: Collection[MemberRef] = ()) -> dict[str, bool]:
         """Starts all members that have exited.
 
         Args:
-            exclude: The names of members to skip.
+            exclude: The members to skip.
 
         Returns:
             For each started member, by name, whether it was replaced.
         """
-        exited = [member.name for member in self.members if not is_running(member)]
-        return {name: await self.start_member(name) for name in exited if name not in exclude}
+        skipped = [name_of(member) for member in exclude]
+        exited = [member.name for member in self.members if not is_running(member) and member.name not in skipped]
+        return {name: await self.start_member(name) for name in exited}
 
     def _must_replace(self, name: str) -> bool:
         """Whether an exited member must be replaced: its data is lost, and its peers still have its old identity."""
@@ -413,11 +415,11 @@ class ProcessCluster:
         else:
             await promote(client, id)
 
-    async def restart_member(self, name: str) -> bool:
+    async def restart_member(self, name: MemberRef) -> bool:
         """Stops a member if it is running, and starts it again. A member that could not rejoin is not stopped.
 
         Args:
-            name: The member's name.
+            name: The member's name or number.
 
         Returns:
             Whether the member was replaced, as for `start_member`.
@@ -431,11 +433,11 @@ class ProcessCluster:
             await self.stop_member(name)
         return await self.start_member(name)
 
-    async def wait_exited(self, name: str) -> int:
+    async def wait_exited(self, name: MemberRef) -> int:
         """Waits until a member that this process started has exited.
 
         Args:
-            name: The member's name.
+            name: The member's name or number.
 
         Returns:
             The exit code, or the negative signal number.
@@ -448,19 +450,19 @@ class ProcessCluster:
         """Returns the status of each member, as `kvcluster status` shows it."""
         return await cluster_status(self._directory)
 
-    def environment(self, name: str = "") -> dict[str, str]:
+    def environment(self, name: MemberRef = "") -> dict[str, str]:
         """Returns the environment variables that point etcdctl at this cluster.
 
         Args:
             name: A single member to connect to. By default, all members.
         """
-        return etcdctl_environment([self.member(name)] if name else self.members)
+        return etcdctl_environment(self.members if name == "" else [self.member(name)])
 
-    async def wait_leader(self, *, other_than: str | None = None) -> str:
+    async def wait_leader(self, *, other_than: MemberRef | None = None) -> str:
         """Waits until a quorum follows a leader.
 
         Args:
-            other_than: The name of a former leader to ignore.
+            other_than: The name or number of a former leader to ignore.
 
         Returns:
             The leader's name.
@@ -468,6 +470,7 @@ class ProcessCluster:
         Raises:
             ClusterError: No leader was elected in time, or too few members are running for a quorum.
         """
+        ignored = [] if other_than is None else await self.resolve(other_than)
         try:
             async with asyncio.timeout(self._ready_s):
                 while True:
@@ -480,17 +483,14 @@ class ProcessCluster:
                         )
                     rows = [row for row in await self.status() if row.name not in learners]
                     for row in rows:
-                        if (
-                            row.is_leader
-                            and row.name != other_than
-                            and sum(other.leader == row.id for other in rows) >= needed
-                        ):
+                        followers = sum(other.leader == row.id for other in rows)
+                        if row.is_leader and row.name not in ignored and followers >= needed:
                             return row.name
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
             raise ClusterError(f"no leader with a quorum after {self._ready_s:g} s: see kvcluster status") from None
 
-    async def move_leader(self, name: str = "") -> str:
+    async def move_leader(self, name: MemberRef = "") -> str:
         """Transfers leadership.
 
         Args:
@@ -499,7 +499,7 @@ class ProcessCluster:
         Returns:
             The new leader's name.
         """
-        if name:
+        if name != "":
             (name,) = await self.resolve(name)
         leader = await self.wait_leader()
         if leader == name:
@@ -539,11 +539,11 @@ class ProcessCluster:
             raise build_process_error(member, f"did not join within {self._ready_s:g} s") from None
         return spec.name
 
-    async def promote(self, name: str) -> None:
+    async def promote(self, name: MemberRef) -> None:
         """Promotes a learner to a voter once it has caught up.
 
         Args:
-            name: The learner's name.
+            name: The learner's name or number.
         """
         (name,) = await self.resolve(name)
         member = self.member(name)
@@ -559,11 +559,11 @@ class ProcessCluster:
         except TimeoutError:
             raise build_process_error(member, f"did not catch up within {self._ready_s:g} s") from None
 
-    async def remove_member(self, name: str) -> None:
+    async def remove_member(self, name: MemberRef) -> None:
         """Removes a member from the cluster and terminates its process. A leader first transfers leadership.
 
         Args:
-            name: The member's name.
+            name: The member's name or number.
         """
         (name,) = await self.resolve(name)
         member = self.member(name)

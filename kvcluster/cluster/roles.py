@@ -1,4 +1,4 @@
-"""Resolves `leader` and `follower`, which can be given instead of a member's name."""
+"""Resolves the arguments that mean a member, for every kind of cluster: a number, a name, `leader` or `follower`."""
 
 from __future__ import annotations
 
@@ -7,6 +7,18 @@ from collections.abc import Sequence
 from kvcluster.cluster.status import MemberStatus
 
 ROLES = ("leader", "follower")
+
+MemberRef = int | str
+"""A member's number, its name (m0, m1, …), or its role ("leader", "follower")."""
+
+
+def name_of(member: MemberRef) -> str:
+    """Returns the name of the member with this number; a name or a role stays. Raises TypeError for anything else."""
+    if isinstance(member, str):
+        return member.strip()
+    if isinstance(member, int) and not isinstance(member, bool):
+        return f"m{member}"
+    raise TypeError(f'member {member!r}: expected a number such as 0, a name such as "m0", "leader" or "follower"')
 
 
 def find_roles(names: Sequence[str], members: Sequence[str]) -> list[str]:

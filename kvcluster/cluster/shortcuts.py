@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from kvcluster.client import prefix_end
 from kvcluster.cluster.aio import AsyncCluster
+from kvcluster.cluster.request_matching import to_bytes, to_string
 
 
 async def put(cluster: AsyncCluster, key: str | bytes, value: str | bytes) -> int:
@@ -16,7 +17,8 @@ async def put(cluster: AsyncCluster, key: str | bytes, value: str | bytes) -> in
     Returns:
         The revision of the write.
     """
-    return (await cluster.client().put(_encode(key), _encode(value))).revision
+    with cluster.explaining_timeouts():
+        return (await cluster.client().put(to_bytes(key), to_bytes(value))).revision
 
 
 async def get(cluster: AsyncCluster, key: str | bytes) -> str | None:
@@ -28,8 +30,9 @@ async def get(cluster: AsyncCluster, key: str | bytes) -> str | None:
     Returns:
         The value as a string, with invalid UTF-8 escaped by backslashes, or None if the key does not exist.
     """
-    kv = (await cluster.client().get(_encode(key))).kv
-    return None if kv is None else kv.value.decode(errors="backslashreplace")
+    with cluster.explaining_timeouts():
+        kv = (await cluster.client().get(to_bytes(key))).kv
+    return None if kv is None else to_string(kv.value)
 
 
 async def keys(cluster: AsyncCluster, prefix: str | bytes = b"") -> list[str]:
@@ -41,10 +44,7 @@ async def keys(cluster: AsyncCluster, prefix: str | bytes = b"") -> list[str]:
     Returns:
         The keys as strings, sorted.
     """
-    start = _encode(prefix)
-    response = await cluster.client().range(start or b"\0", prefix_end(start), keys_only=True)
-    return [kv.key.decode(errors="backslashreplace") for kv in response.kvs]
-
-
-def _encode(text: str | bytes) -> bytes:
-    return text.encode() if isinstance(text, str) else text
+    start = to_bytes(prefix)
+    with cluster.explaining_timeouts():
+        response = await cluster.client().range(start or b"\0", prefix_end(start), keys_only=True)
+    return [to_string(kv.key) for kv in response.kvs]

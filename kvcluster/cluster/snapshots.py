@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import asyncio
+from collections.abc import Callable, Collection
+from contextlib import AbstractContextManager
 
 from kvcluster.cluster.faults import HasLeader
-from kvcluster.cluster.local_members import LocalMembers
+from kvcluster.cluster.local_members import LocalMember, LocalMembers
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import CompactedError
 from kvcluster.member import Keyspace, convert_backup, read_keyspace, replace_keyspace
@@ -28,6 +30,7 @@ class Snapshots:
     Args:
         clients: The embedded clients, whose watches fail on `restore`.
         gc_tuner: The GC tuner, or None if no objects are frozen.
+        restoring: Encloses each restore, to end what belongs to the state before it.
     """
 
     def __init__(
@@ -36,11 +39,14 @@ class Snapshots:
         members: LocalMembers,
         clients: Collection[EmbeddedClient],
         gc_tuner: GcTuner | None,
+        restoring: Callable[[], AbstractContextManager[None]],
     ) -> None:
         self._cluster = cluster
         self._members = members
         self._clients = clients
         self._gc_tuner = gc_tuner
+        self._restoring = restoring
+        self._lock = asyncio.Lock()
         self._frozen_bytes = 0
         self._baseline: Snapshot | None = None
 
@@ -51,28 +57,39 @@ class Snapshots:
         return leader.storage.snapshot()
 
     async def restore(self, snapshot: Snapshot) -> None:
-        """Restores a snapshot on all members, starts stopped members, and reverts all faults.
+        """Restores a snapshot on all members, starts stopped members, ends all faults, and clears the request log.
 
         Watches of embedded clients fail with CompactedError. Other clients lose their connection. They must open new
-        watches, because the old ones would resume at a future revision.
+        watches, because the old ones would resume at a future revision. An `advance` in progress is aborted.
 
         Args:
             snapshot: An earlier snapshot of this cluster.
 
         Raises:
             WrongLoopError: It was called from another event loop.
-            ValueError: The cluster was stopped.
+            ValueError: The cluster was stopped, or the snapshot is from another one.
+            UnusedFaultError: A fault has had no effect, and is not optional. The snapshot is restored nevertheless.
         """
         self._members.check_loop()
+        member_ids = {*snapshot.conf_state.voters, *snapshot.conf_state.learners}
+        history = self._members.find_history(member_ids)
+        async with self._lock:
+            with self._restoring():
+                await self._restore(snapshot, history, member_ids)
+
+    async def _restore(self, snapshot: Snapshot, history: list[LocalMember], member_ids: Collection[int]) -> None:
         for member in self._members.all:
             if member.driver is not None:
                 await self._members.stop(member)
         self._members.network.links.heal()
         for client in list(self._clients):
             client.fail_watches(CompactedError())
-        member_ids = {*snapshot.conf_state.voters, *snapshot.conf_state.learners}
-        for member in self._members.all:
+        for member in (*self._members.all, *history):
             member.is_removed = member.config.id not in member_ids
+            if member.is_removed:
+                member.storage = MemoryStorage()
+                member.ports.release()
+        self._members.all = history  # the next new member gets the number that it would have got then
         for member in self._members:
             member.storage = MemoryStorage.from_snapshot(snapshot)
             self._members.start(member)

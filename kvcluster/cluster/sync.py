@@ -4,6 +4,7 @@
         etcd.url                                 # http://127.0.0.1:PORT, for any etcd client
         etcd.put("greeting", "hello")            # shortcuts for a test's setup and assertions
         etcd.partition("m0", "m1,m2")
+        etcd.lose_response(method="Txn", probability=0.1)
         etcd.advance(seconds=10)                 # leases expire
 
 Calls block until they are done; `await etcd.aio.lose_leader()` is the same for coroutines.
@@ -12,17 +13,44 @@ Calls block until they are done; `await etcd.aio.lose_leader()` is the same for 
 from __future__ import annotations
 
 from typing import Any
+from urllib.parse import urlsplit
 
 from kvcluster.cluster import shortcuts
-from kvcluster.cluster.aio import AsyncCluster, LocalFaults
+from kvcluster.cluster.aio import AsyncCluster
+from kvcluster.cluster.local_faults import LocalFaults
+from kvcluster.cluster.request_faults import RequestFaults
+from kvcluster.cluster.request_log import LoggedRequest, RequestLog
 from kvcluster.cluster.snapshots import Snapshots
 from kvcluster.configuration.arguments import with_arguments_of
-from kvcluster.process.loop_thread import AsyncFacade, LoopThread, SyncFacade, blocking
+from kvcluster.faults.handles import FacadeWithFaults, Fault, LogHandle
+from kvcluster.faults.rules import FaultRules
+from kvcluster.process.loop_thread import AsyncFacade, LoopThread, blocking
 from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
 
 
-class ClusterFacade(SyncFacade[AsyncCluster]):
+class Requests(LogHandle[LoggedRequest]):
+    """The request log of the store, as returned by `etcd.requests`.
+
+    Use it to assert which requests the code under test has sent. Iterating yields the requests, oldest first. Printing
+    shows the most recent ones as a table.
+
+    Example:
+
+        with Cluster() as etcd:
+            assert etcd.requests.count(method="Put", prefix="locks/") == 0
+    """
+
+    count = blocking(RequestLog.count)
+    filter = blocking(RequestLog.filter)
+    wait = blocking(RequestLog.wait)
+    tail = blocking(RequestLog.tail)
+    clear = blocking(RequestLog.clear)
+
+
+class ClusterFacade(FacadeWithFaults):
     """The methods of `Cluster` and of its awaitable form."""
+
+    _inner: AsyncCluster
 
     @property
     def urls(self) -> list[str]:
@@ -34,6 +62,16 @@ class ClusterFacade(SyncFacade[AsyncCluster]):
         """The client URL of the first member."""
         self._check_started()
         return self.urls[0]
+
+    @property
+    def host(self) -> str:
+        """The host of `url`, for clients that take no URL."""
+        return str(urlsplit(self.url).hostname)
+
+    @property
+    def port(self) -> int:
+        """The port of `url`."""
+        return int(self.url.rpartition(":")[2])
 
     # -- members ------------------------------------------------------------------------------------------------------
 
@@ -48,7 +86,7 @@ class ClusterFacade(SyncFacade[AsyncCluster]):
     promote = blocking(AsyncCluster.promote)
     remove_member = blocking(AsyncCluster.remove_member)
 
-    # -- faults -------------------------------------------------------------------------------------------------------
+    # -- faults of members and the store --------------------------------------------------------------------------------
 
     kill = blocking(LocalFaults.kill, of="faults")
     pause = blocking(LocalFaults.pause, of="faults")
@@ -56,12 +94,30 @@ class ClusterFacade(SyncFacade[AsyncCluster]):
     lose_leader = blocking(LocalFaults.lose_leader, of="faults")
     partition = blocking(LocalFaults.partition, of="faults")
     heal = blocking(LocalFaults.heal, of="faults")
-    delay = blocking(LocalFaults.delay, of="faults")
+    delay_member = blocking(LocalFaults.delay_member, of="faults")
     drop = blocking(LocalFaults.drop, of="faults")
     fill_quota = blocking(LocalFaults.fill_quota, of="faults")
     free_quota = blocking(LocalFaults.free_quota, of="faults")
     compact = blocking(LocalFaults.compact, of="faults")
     expire = blocking(LocalFaults.expire, of="faults")
+
+    # -- requests and their faults ------------------------------------------------------------------------------------
+
+    @property
+    def requests(self) -> Requests:
+        """The requests to the client ports since the start or the last `reset`. `put`, `get` and `keys` send none."""
+        self._check_started()
+        return Requests(self._thread, self._inner.requests)
+
+    def _find_fault_rules(self) -> FaultRules | None:
+        return self._inner.fault_rules
+
+    fail = blocking(RequestFaults.fail, of="request_faults", handle=Fault)
+    delay = blocking(RequestFaults.delay, of="request_faults", handle=Fault)
+    hang = blocking(RequestFaults.hang, of="request_faults", handle=Fault)
+    lose_response = blocking(RequestFaults.lose_response, of="request_faults", handle=Fault)
+    drop_watches = blocking(RequestFaults.drop_watches, of="request_faults", handle=Fault)
+    end_faults = blocking(RequestFaults.clear, of="request_faults")
 
     # -- state and time -----------------------------------------------------------------------------------------------
 
@@ -97,11 +153,12 @@ class Cluster(ClusterFacade):
     """
 
     @with_arguments_of(AsyncCluster)
-    def __init__(self, *, time: Time = "real", port: int | None = None, **options: Any) -> None:
+    def __init__(
+        self, *, time: Time = "real", port: int | None = None, intercept_requests: bool = True, **options: Any
+    ) -> None:
         clock = build_clock(time)
-        super().__init__(
-            LoopThread("the cluster", clock.new_event_loop), AsyncCluster(time=clock, port=port or 0, **options)
-        )
+        inner = AsyncCluster(time=clock, port=port or 0, intercept_requests=intercept_requests, **options)
+        super().__init__(LoopThread("the cluster", clock.new_event_loop), inner)
 
 
 class AwaitableCluster(AsyncFacade, ClusterFacade):

@@ -54,6 +54,7 @@ class FaultRules:
     Args:
         log: The cluster's requests, among which the error of an unused fault finds the nearest.
         seed: The random seed for faults with a `probability`.
+        note: A sentence for that error if the log is empty.
 
     Attributes:
         active: The rules that have not ended, oldest first.
@@ -61,8 +62,9 @@ class FaultRules:
         are_optional: Whether all new rules are optional.
     """
 
-    def __init__(self, log: RequestBuffer[Any], seed: int = 0) -> None:
+    def __init__(self, log: RequestBuffer[Any], seed: int = 0, note: str = "") -> None:
         self.log = log
+        self.note = note
         self.random = Random(seed)
         self.active: dict[FaultRule[Any], None] = {}
         self.unchecked: dict[FaultRule[Any], None] = {}
@@ -210,7 +212,8 @@ class FaultRule(Generic[Selection]):
             f"\n  {summary}{f' ({count} times)' if count > 1 else ''}: {reason}"
             for (summary, reason), count in list(lines.items())[:MAX_NEAREST]
         ]
-        requests = f"The nearest requests:{''.join(nearest)}" if nearest else "No client has sent a request."
+        no_requests = f"No client has sent a request. {self._rules.note}".rstrip()
+        requests = f"The nearest requests:{''.join(nearest)}" if nearest else no_requests
         return f"the fault {self.title}({self.matcher.description}) {self._miss}. {requests}"
 
     def _explain_match(self, entry: LogEntry) -> str:

@@ -96,6 +96,8 @@ class RpcServices:
         # Whether membership changes that endanger the quorum are rejected (etcd's --strict-reconfig-check).
         strict_reconfig_check: bool = True,
         max_learners: int = 1,
+        # Returns the method to serve instead of the one at a path, for fault injection.
+        intercept: Callable[[bytes, RpcMethod], RpcMethod] | None = None,
     ) -> None:
         """Creates the services. Raises ConfigError for invalid token keys."""
         self.quota_bytes = quota_bytes
@@ -176,15 +178,19 @@ class RpcServices:
         self._member = member
         self._leaderless_ticks = 0
         self._unrestricted = dict(self.methods)
-        self._is_restricted = False
+        self._intercept = intercept
+        self._is_restricted: bool | None = None
         member.on_membership.append(self._observe_membership)
         self._observe_membership()
 
     def _observe_membership(self) -> None:
         """Serves the restricted table while the member is a learner. Changes the dict in place, because transports keep it."""
         if self._member.is_learner != self._is_restricted:
-            self._is_restricted = not self._is_restricted
-            self.methods.update(restrict_to_learner(self._unrestricted) if self._is_restricted else self._unrestricted)
+            self._is_restricted = self._member.is_learner
+            methods = restrict_to_learner(self._unrestricted) if self._is_restricted else self._unrestricted
+            if self._intercept is not None:
+                methods = {path: self._intercept(path, method) for path, method in methods.items()}
+            self.methods.update(methods)
 
     def tick(self) -> None:
         """Ticks the services.

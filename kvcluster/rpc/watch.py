@@ -102,6 +102,10 @@ class WatchService:
     def stream_count(self) -> int:
         return len(self._streams)
 
+    @property
+    def streams(self) -> list[ServerWatchStream]:
+        return list(self._streams)
+
     def watch(self, call: ServiceCall) -> ServerWatchStream:
         stream = ServerWatchStream(call, self)
         if is_required_leader_missing(call, self.member):
@@ -144,6 +148,16 @@ class ServerWatchStream:
         """Subscriptions whose events were rejected because the buffer was full."""
         self._unread_responses = 0
         self.requires_leader = call.metadata.get("hasleader") == "true"
+
+    @property
+    def call(self) -> ServiceCall:
+        return self._call
+
+    @property
+    def ranges(self) -> list[tuple[bytes, bytes]]:
+        """The key and the range end of each watcher."""
+        groups = [watcher.subscription.group for watcher in self._watchers.values() if watcher.subscription is not None]
+        return [(group.key, group.range_end) for group in groups]
 
     # ---- requests ----
 

@@ -190,7 +190,7 @@ class Gateway:
             timeout_s = None if timeout is None else parse_timeout(timeout.encode())
         except ValueError:
             return _error(grpc_codes.INVALID_ARGUMENT, f"invalid grpc-timeout: {timeout}")
-        call = QueuedCall(extract_metadata(request), request.remote or "")
+        call = QueuedCall(extract_metadata(request), request.remote or "", transport=request.transport)
         try:
             if route.server_streams:
                 return await self._stream(request, route, call, headers, timeout_s)
@@ -359,7 +359,7 @@ class Gateway:
         """Serves a stream over a websocket, for browsers: one document per message, in both directions."""
         socket = web.WebSocketResponse(max_msg_size=MAX_STREAM_DOCUMENT_BYTES)
         await socket.prepare(request)
-        call = QueuedCall(extract_metadata(request), request.remote or "")
+        call = QueuedCall(extract_metadata(request), request.remote or "", transport=request.transport)
         handler: ServerStreamHandler = self._methods[route.path].handler(call)
         reading = asyncio.ensure_future(self._feed_socket(socket, route, handler, call))
         try:

@@ -18,7 +18,10 @@ class QueuedCall:
     calls.
     """
 
-    def __init__(self, metadata: Metadata, peer: str, common_name: str = "") -> None:
+    def __init__(
+        self, metadata: Metadata, peer: str, common_name: str = "", *, transport: asyncio.Transport | None = None
+    ) -> None:
+        self._transport = transport
         self.metadata = metadata
         self.peer = peer
         self.common_name = common_name
@@ -28,6 +31,15 @@ class QueuedCall:
         self.responses: asyncio.Queue[tuple[bytes, ...] | None] = asyncio.Queue()
         self._is_slow = False
         self._on_cancel: Callable[[], object] | None = None
+
+    @property
+    def code(self) -> int:
+        return self.status[0]
+
+    def disconnect(self) -> None:
+        """Closes the connection of a call that has one of its own."""
+        if self._transport is not None:
+            self._transport.abort()
 
     def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         self._on_cancel = callback
@@ -66,6 +78,7 @@ class QueuedCall:
         if not self.is_active:
             return False
         self.is_active = False
+        self.status = (codes.CANCELLED, "context canceled")
         if handler is not None:
             handler.on_cancel()
         elif self._on_cancel is not None:

@@ -1,7 +1,6 @@
 """The logic of the pytest fixture `etcd`, and what `kube` shares with it. kvcluster/pytest_plugin.py is the entry point.
 
-fixture  the arguments of a test, and its cluster
-cache    keeps clusters running between tests
-reports  adds the state of its clusters to the report of a failed test
+fixture        the arguments of a test, and its cluster
+reports        adds the state of its clusters to the report of a failed test
 unused_faults  fails a test whose fault has had no effect
 """

@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 import kvcluster
-from kvcluster.testing.cache import ClusterCache
+from kvcluster.errors import KvClusterError
 from kvcluster.testing.reports import add_section
+from kvcluster.testing.unused_faults import check_faults_of
 
 if TYPE_CHECKING:
     from kvcluster.cluster import Cluster
 
 SEED = 1
 """The default seed. It is constant, so that a failure is reproducible."""
-MAX_KEYS = 100
-"""The maximum number of keys in a failure report, so that it fits on one screen. Later keys are left out."""
+MAX_KEYS, MAX_REQUESTS = 100, 8
+"""The maximum numbers of keys and of requests in a failure report, so that it fits on one screen."""
 
 
 def read_markers(node: pytest.Item, fixture: str) -> dict[str, Any]:
@@ -30,13 +33,22 @@ def read_markers(node: pytest.Item, fixture: str) -> dict[str, Any]:
     return arguments
 
 
-def open_etcd(request: pytest.FixtureRequest, defaults: dict[str, Any], clusters: ClusterCache) -> Cluster:
-    """Returns the running cluster for a test. `defaults` are the arguments of a test without markers."""
+@contextmanager
+def open_etcd(request: pytest.FixtureRequest, defaults: dict[str, Any]) -> Iterator[Cluster]:
+    """Yields a new cluster for a test. `defaults` are the arguments of a test without markers."""
     arguments = {"seed": SEED, **defaults, **read_markers(request.node, "etcd")}
-    cluster: Cluster = clusters.get(kvcluster.Cluster, arguments)
-    add_section(request, arguments, partial(_describe, cluster))
-    return cluster
+    with kvcluster.Cluster(**arguments) as cluster:
+        add_section(request, arguments, partial(_describe, cluster))
+        check_faults_of(request.node, cluster)
+        yield cluster
 
 
 def _describe(etcd: Cluster, context: str) -> str:
-    return "Keys: " + (", ".join(etcd.keys()[:MAX_KEYS]) or "none")
+    try:
+        lines = ["Keys: " + (", ".join(etcd.keys()[:MAX_KEYS]) or "none")]
+    except (TimeoutError, KvClusterError) as error:  # it has no leader, for example
+        lines = [f"The keys cannot be read: {error}"]
+    with suppress(RuntimeError):  # intercept_requests=False
+        if len(etcd.requests):
+            lines += ["Last requests:", etcd.requests.tail(MAX_REQUESTS)]
+    return "\n".join(lines)

@@ -66,6 +66,10 @@ class ServiceCall(Protocol):
     def is_active(self) -> bool: ...
 
     @property
+    def code(self) -> int:
+        """The status code, once the call is no longer active."""
+
+    @property
     def buffered_bytes(self) -> int:
         """Bytes that were sent but not yet written to the socket."""
 

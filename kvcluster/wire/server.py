@@ -70,6 +70,7 @@ class ServerCall(Http2Stream):
         "metadata",
         "timeout_s",
         "deadline_s",
+        "code",
         "_connection",
         "_method",
         "_handler",
@@ -103,6 +104,7 @@ class ServerCall(Http2Stream):
         self.metadata = headers.metadata
         self.timeout_s = headers.timeout_s
         self.deadline_s: float | None = None
+        self.code = 0  # OK, which `respond` leaves as it is
         self._connection: ServerConnection | None = connection
         self._method = method
         self._handler: ServerStreamHandler | None = None
@@ -175,8 +177,11 @@ class ServerCall(Http2Stream):
             outbox.headers(self, encode_block([*_RESPONSE_HEADER_FIELDS, *status]), end_stream=True)
 
     def record_completion(self, code: int) -> None:
-        """Counts the completion of the call, if it is still active."""
-        if self._connection is not None and self._calls is not None:
+        """Records and counts the completion of the call, if it is still active."""
+        if self._connection is None:
+            return
+        self.code = code
+        if self._calls is not None:
             self._calls.handled[code] = self._calls.handled.get(code, 0) + 1
 
 

@@ -97,6 +97,7 @@ data = peer.take_output()
 import kvcluster
 cluster = await stack.enter_async_context(kvcluster.AsyncCluster(members=3))
 """,
+    "kvcluster.cluster.request_log": "import kvcluster\netcd = stack.enter_context(kvcluster.Cluster())",
     "kvcluster.configuration.arguments": """
 from apiserver import AsyncLocalCluster
 from kvcluster.process.loop_thread import SyncFacade

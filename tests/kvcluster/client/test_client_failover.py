@@ -27,7 +27,7 @@ FAULTS: dict[str, Callable[[Any, int], Awaitable[None]]] = {
     "kill": lambda faults, member: faults.kill(member),
     "pause": lambda faults, member: faults.pause(member),
     "partition": lambda faults, member: faults.partition(member),
-    "latency": lambda faults, member: faults.delay(member, 2 * SHORT_S),
+    "latency": lambda faults, member: faults.delay_member(member, 2 * SHORT_S),
     "loss": lambda faults, member: faults.drop(member, 0.7),
 }
 each_role = pytest.mark.parametrize("role", ["leader", "follower"])

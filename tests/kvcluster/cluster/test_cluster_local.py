@@ -239,7 +239,7 @@ async def test_invalid_arguments_are_rejected():
     with pytest.raises(ValueError, match="must be from 0 to 1, not 10"):
         await three.faults.drop(0, 10)
     with pytest.raises(ValueError, match="must not be negative: -2 s"):
-        await three.faults.delay(0, -2)
+        await three.faults.delay_member(0, -2)
 
 
 async def test_a_backup_replaces_the_data_but_not_the_members():

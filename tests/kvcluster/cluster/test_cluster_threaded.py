@@ -14,7 +14,7 @@ import pytest
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, connect
 from kvcluster.cli.app import app
 from kvcluster.client.sync import connect as connect_blocking
-from kvcluster.cluster.aio import LocalFaults
+from kvcluster.cluster.local_faults import LocalFaults
 from kvcluster.cluster.process_faults import ProcessFaults
 from kvcluster.errors import CompactedError, ConfigError, LeaseNotFoundError, NoSpaceError
 from kvcluster.process.loop_thread import LoopThread
@@ -181,7 +181,7 @@ def test_lossy_and_slow_links_and_moving_the_leader():
         etcd.drop(leader, 1.0)
         assert etcd.wait_leader(other_than=leader) != leader
         etcd.heal()
-        etcd.delay("m0", 0.01)
+        etcd.delay_member("m0", 0.01)
         etcd.put("a", "1")
         etcd.move_leader(leader)
         assert etcd.wait_leader() == leader
@@ -217,7 +217,7 @@ def test_clusters_have_a_method_for_each_command():
     files = {"env", "logs"}  # only processes have files
     for name in app.commands.keys() - others - files:
         method = name.replace("-", "_")
-        method = f"{method}_member" if hasattr(ProcessCluster, f"{method}_member") else method
+        method = f"{method}_member" if hasattr(Cluster, f"{method}_member") else method
         assert callable(getattr(Cluster, method, None)), f"Cluster has no {method}"
         for cluster, faults in ((AsyncCluster, LocalFaults), (ProcessCluster, ProcessFaults)):
             assert hasattr(cluster, method) != hasattr(faults, method), f"{cluster.__name__} and its faults: {method}"

@@ -1,0 +1,152 @@
+"""Selects requests to the store by method and key prefix, for fault rules and for queries of the request log.
+
+    method="Put"                              every Put; a put inside a transaction is a Txn
+    method="Lease*"                           `*` is a wildcard
+    prefix="locks/"                           every request that names a key with this prefix
+    method="LeaseKeepAlive", prefix="locks/"  the renewals of the leases to which such a key is attached
+
+A range matches if it can contain a key with the prefix. A transaction names the keys of its comparisons and of both
+branches, because the branch is not known before it is applied.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple, Protocol, TypedDict
+
+from kvcluster import pb
+from kvcluster.client import prefix_end
+from kvcluster.faults.request_log import compile_pattern, describe_difference
+from kvcluster.faults.rules import FaultFrequency, FaultOptions
+
+PACKAGES = ("etcdserverpb", "v3lockpb", "v3electionpb")
+REQUEST_TYPES: dict[str, Any] = {
+    method.name: getattr(pb, method.input_type.name)
+    for file in pb.FILES
+    if file.package in PACKAGES
+    for service in file.services_by_name.values()
+    for method in service.methods
+}
+"""The class of the request of each method. No two services have a method with the same name."""
+MAX_KEYS_SHOWN = 3
+"""The number of a request's keys in a message. A transaction may have hundreds."""
+
+
+class Match(TypedDict, total=False):
+    """Keyword arguments that select requests to the store. By default, all requests match."""
+
+    method: str
+    """The name of a gRPC method, such as "Put", "Range", "Txn", "Watch" or "LeaseKeepAlive". `*` is a wildcard."""
+    prefix: str | bytes
+    """The prefix of a key that the request names: also in a range, in a transaction, or through a lease."""
+
+
+class FaultMatch(Match, FaultFrequency, total=False):
+    """Keyword arguments that select the requests to the store into which a fault is injected, and how often."""
+
+
+class WatchMatch(FaultOptions, total=False):
+    """Keyword arguments that select watches of the store. By default, all watches match."""
+
+    prefix: str | bytes
+    """The prefix of a key that the watch covers."""
+
+
+class KeyRange(NamedTuple):
+    """Keys as etcd selects them. An empty `end` means only `key`, and a zero byte means all keys from `key` on."""
+
+    key: bytes
+    end: bytes = b""
+
+    def has_key_with(self, prefix: bytes) -> bool:
+        if not self.end:
+            return self.key.startswith(prefix)
+        first = max(self.key, prefix)
+        return first.startswith(prefix) and (self.end == b"\0" or first < self.end)
+
+    def __str__(self) -> str:
+        key = to_string(self.key)
+        if not self.end:
+            return key
+        if self.end == b"\0":
+            return "*" if self.key <= b"\0" else f"{key}…"
+        return f"{key}*" if self.end == prefix_end(self.key) else f"{key}…{to_string(self.end)}"
+
+
+class Logged(Protocol):
+    """What a matcher reads of an entry of the request log."""
+
+    method: str
+
+    @property
+    def ranges(self) -> Sequence[KeyRange]: ...
+
+
+class RequestMatcher:
+    """A compiled `Match`. Raises ValueError for an unknown method."""
+
+    def __init__(self, *, method: str = "", prefix: str | bytes = b"") -> None:
+        fields = {"method": method, "prefix": prefix}
+        self.description = ", ".join(f"{field}={value!r}" for field, value in fields.items() if value) or "any request"
+        self._method = method
+        self._methods = _find_methods(method)
+        self._prefix = to_bytes(prefix)
+
+    def covers_keys(self, ranges: Sequence[KeyRange]) -> bool:
+        return not self._prefix or any(keys.has_key_with(self._prefix) for keys in ranges)
+
+    def covers_entry(self, entry: Logged) -> bool:
+        return entry.method in self._methods and (not self._prefix or self.covers_keys(entry.ranges))
+
+    def find_differences(self, entry: Logged) -> list[str]:
+        differences = [] if entry.method in self._methods else [describe_difference(self._method, entry.method)]
+        if not self.covers_keys(entry.ranges):
+            sent = describe_keys(entry.ranges) or "no key"
+            differences.append(describe_difference(f"the prefix {to_string(self._prefix)}", sent))
+        return differences
+
+
+def _find_methods(pattern: str) -> frozenset[str]:
+    """Returns the methods that a pattern selects, in any case. Raises ValueError with suggestions if there is none."""
+    covers = compile_pattern(pattern.lower())
+    methods = frozenset(name for name in REQUEST_TYPES if covers is None or covers(name.lower()))
+    if not methods:
+        from difflib import get_close_matches  # noqa: PLC0415 - only invalid calls need it
+
+        similar = get_close_matches(pattern.title(), REQUEST_TYPES, n=3)
+        hint = f"did you mean {' or '.join(similar)}?" if similar else f"there are: {', '.join(REQUEST_TYPES)}"
+        raise ValueError(f"etcd has no method {pattern!r}; {hint}")
+    return methods
+
+
+def find_ranges(message: Any) -> Iterator[KeyRange]:
+    """Yields the keys that a request names, or a part of one."""
+    match message:
+        case pb.TxnRequest():
+            for part in (*message.compare, *message.success, *message.failure):
+                yield from find_ranges(part)
+        case pb.RequestOp():
+            if operation := message.WhichOneof("request"):
+                yield from find_ranges(getattr(message, operation))
+        case pb.WatchRequest():
+            yield from find_ranges(message.create_request)
+        case pb.RangeRequest() | pb.DeleteRangeRequest() | pb.Compare() | pb.WatchCreateRequest():
+            yield KeyRange(message.key, message.range_end)
+        case pb.PutRequest() | pb.UnlockRequest():
+            yield KeyRange(message.key)
+        case pb.LockRequest() | pb.CampaignRequest() | pb.LeaderRequest():
+            yield KeyRange(message.name + b"/", prefix_end(message.name + b"/"))
+        case pb.ProclaimRequest() | pb.ResignRequest():
+            yield KeyRange(message.leader.key)
+
+
+def describe_keys(ranges: Sequence[KeyRange]) -> str:
+    return ", ".join([*map(str, ranges[:MAX_KEYS_SHOWN]), *(["…"] if len(ranges) > MAX_KEYS_SHOWN else [])])
+
+
+def to_bytes(text: str | bytes) -> bytes:
+    return text.encode() if isinstance(text, str) else text
+
+
+def to_string(data: bytes) -> str:
+    return data.decode(errors="backslashreplace")

@@ -50,6 +50,7 @@ from kvcluster.client import (
     is_retryable,
 )
 from kvcluster.client.interface import Watch
+from kvcluster.configuration.argument_types import check_types, checked
 from kvcluster.encoding.packed import Packed
 from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, LeaseNotFoundError, StoppedError, WrongLoopError
 from kvcluster.member import (
@@ -177,6 +178,7 @@ class EmbeddedClient(UnaryCalls, Watch):
                         raise
                 await asyncio.sleep(BACKOFF_S)
 
+    @checked
     async def keep_alive_once(self, id: int) -> LeaseInfo:
         host = self._host()
         future: asyncio.Future[LeaseResponse | EtcdError] = asyncio.get_running_loop().create_future()
@@ -241,6 +243,9 @@ class EmbeddedClient(UnaryCalls, Watch):
     async def get(self, key: bytes, *, revision: int = 0, serializable: bool = False) -> GetResult:
         if not key:
             raise EmptyKeyError
+        # Hot paths do without `checked`, and call its check only if a type is unusual.
+        if not (type(key) is bytes and type(revision) is int and type(serializable) is bool):
+            check_types(EmbeddedClient.get, (self, key), {"revision": revision, "serializable": serializable})
         store = (await self._wait_readable(serializable)).store
         if revision > 0:
             kvs = store.range(key, revision=revision).kvs
@@ -280,8 +285,8 @@ class EmbeddedClient(UnaryCalls, Watch):
     async def put(self, key: bytes, value: bytes, *, lease: int = 0, prev_kv: bool = False) -> PutResult:
         if not key:
             raise EmptyKeyError
-        if not (isinstance(key, bytes) and isinstance(value, bytes)):
-            raise TypeError(f"key and value must be bytes, not {type(key).__name__} and {type(value).__name__}")
+        if not (type(key) is type(value) is bytes and type(lease) is int and type(prev_kv) is bool):
+            check_types(EmbeddedClient.put, (self, key, value), {"lease": lease, "prev_kv": prev_kv})
         # hot path: tuple.__new__ is faster than the NamedTuple constructor
         fields = _new_tuple(PutFields, (key, value, lease, prev_kv, False, False))
         applied = await self._propose(ops.PUT, encode_put(fields), fields)
@@ -299,6 +304,8 @@ class EmbeddedClient(UnaryCalls, Watch):
     async def put_if(self, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0) -> PutIfResult:
         if not key:
             raise EmptyKeyError
+        if not (type(key) is type(value) is bytes and type(mod_revision) is type(lease) is int):
+            check_types(EmbeddedClient.put_if, (self, key, value), {"mod_revision": mod_revision, "lease": lease})
         fields = _new_tuple(PutFields, (key, value, lease, False, False, False))
         payload = encode_put_if(fields, mod_revision)
         applied = await self._propose(ops.TXN, payload, plan_put_if(fields, mod_revision))
@@ -317,6 +324,7 @@ class EmbeddedClient(UnaryCalls, Watch):
 
     # -- watches ----------------------------------------------------------------------------------------------------
 
+    @checked
     async def watch(
         self,
         key: bytes,

@@ -21,6 +21,7 @@ from apiserver.client.responses import WatchStream, build_status_error, decode_b
 from apiserver.client.transport import LineStream, Pairs, Transport
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
+from kvcluster.configuration.argument_types import checked
 from kvcluster.timing.timers import LoopClock, TimerClock
 
 Objects = list[dict[str, Any]]
@@ -91,6 +92,7 @@ class Client:
 
     # ------------------------------------------------------------------------------------------------ reading
 
+    @checked
     async def get(
         self, resource: Named, name: str, namespace: str | None = None, *, resource_version: str = ""
     ) -> Object:
@@ -121,6 +123,7 @@ class Client:
         """
         return await self._call("GET", path_of(resource, namespace, name, subresource))
 
+    @checked
     async def list(
         self,
         resource: Named,
@@ -161,6 +164,7 @@ class Client:
         accept = (("Accept", f"{_PARTIAL_LIST},application/json"),) if metadata_only else ()
         return await self._call("GET", path_of(resource, namespace), query, headers=accept)
 
+    @checked
     async def list_all(
         self,
         resource: Named,
@@ -210,6 +214,7 @@ class Client:
             if not token:
                 return items, metadata.get("resourceVersion", "")
 
+    @checked
     async def watch(
         self,
         resource: Named,
@@ -281,6 +286,7 @@ class Client:
 
     # ------------------------------------------------------------------------------------------------ writing
 
+    @checked
     async def create(
         self,
         resource: Named,
@@ -309,6 +315,7 @@ class Client:
         query += _nonempty_pairs(fieldValidation="Strict" if strict else "")
         return await self._call("POST", path_of(resource, namespace or _namespace(obj)), query, obj)
 
+    @checked
     async def update(
         self, resource: Named, obj: Object | Model, *, dry_run: bool = False, field_manager: str = ""
     ) -> Object:
@@ -350,6 +357,7 @@ class Client:
         obj = as_object(obj)
         return await self._call("PUT", path_of(resource, _namespace(obj), _name(obj), subresource), (), obj)
 
+    @checked
     async def patch(
         self,
         resource: Named,
@@ -388,6 +396,7 @@ class Client:
         path = path_of(resource, namespace, name, subresource)
         return await self._call("PATCH", path, query, patch, (("Content-Type", media_type),))
 
+    @checked
     async def apply(
         self,
         resource: Named,
@@ -445,6 +454,7 @@ class Client:
         """
         return await self.patch(resource, name, patch, namespace, patch_type=patch_type, subresource="status")
 
+    @checked
     async def delete(
         self,
         resource: Named,
@@ -476,6 +486,7 @@ class Client:
         options = _delete_options(grace_period_s, uid, resource_version, propagation_policy)
         return await self._call("DELETE", path_of(resource, namespace, name), (), options)
 
+    @checked
     async def delete_collection(
         self,
         resource: Named,
@@ -502,6 +513,7 @@ class Client:
 
     # ------------------------------------------------------------------------------------------------ subresources
 
+    @checked
     async def scale(self, resource: Named, name: str, namespace: str | None, replicas: int) -> Object:
         """Sets `spec.replicas` through the scale subresource, and returns the Scale.
 
@@ -542,6 +554,7 @@ class Client:
         }
         return await self._call("POST", path_of("pods", namespace, name, "binding"), (), binding)
 
+    @checked
     async def evict(self, name: str, namespace: str, *, grace_period_s: int | None = None) -> Object:
         """Evicts a pod through the Eviction API, which respects PodDisruptionBudgets.
 
@@ -589,6 +602,7 @@ class Client:
         """
         return await self._call("PUT", path_of("namespaces", None, _name(namespace), "finalize"), (), namespace)
 
+    @checked
     async def logs(
         self,
         name: str,

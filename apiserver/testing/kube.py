@@ -26,6 +26,7 @@ from apiserver.cluster.kubeconfig import IN_CLUSTER_VARIABLES
 from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.service_accounts import build_account_kubeconfig
 from apiserver.testing.states import Until
+from kvcluster.configuration.argument_types import checked
 from kvcluster.process.loop_thread import AsyncFacade, Effect, LoopCaller, SyncFacade, blocking
 from kvcluster.process.private_dir import PrivateDir, write_private_file
 
@@ -107,6 +108,7 @@ class Backend(ABC):
     def _build_kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
         """Builds the kubeconfig of a user; "" means the administrator."""
 
+    @checked
     def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
         """Builds a kubeconfig for the administrator or for another user. Use it to test RBAC rules.
 

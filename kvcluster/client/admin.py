@@ -12,6 +12,7 @@ from typing import Final, Literal, NamedTuple, Protocol, Self, TypeVar, cast
 from kvcluster import pb
 from kvcluster.client import codec
 from kvcluster.client.interface import MemberInfo
+from kvcluster.configuration.argument_types import checked
 
 PermissionType = Literal["read", "write", "readwrite"]
 AlarmType = Literal["NONE", "NOSPACE", "CORRUPT"]
@@ -239,6 +240,7 @@ class MaintenanceCalls(RpcSender):
 class MemberCalls(RpcSender):
     """Adding, removing and changing members (etcd's Cluster service)."""
 
+    @checked
     async def member_add(self, peer_urls: list[str], *, is_learner: bool = False) -> MemberInfo:
         """Adds a member, which has no name until it starts.
 
@@ -254,6 +256,7 @@ class MemberCalls(RpcSender):
         """Removes a member. Raises MemberNotFoundError, NotEnoughStartedMembersError, UnhealthyClusterError."""
         await self._send("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=id))
 
+    @checked
     async def member_update(self, id: int, peer_urls: list[str]) -> None:
         """Replaces a member's peer URLs.
 

@@ -30,6 +30,7 @@ from kvcluster.client.interface import (
     Status,
     TxnResult,
 )
+from kvcluster.configuration.argument_types import checked
 from kvcluster.errors import LeaseNotFoundError
 
 
@@ -46,6 +47,7 @@ class UnaryCalls(AuthCalls, MaintenanceCalls, MemberCalls, KV, Lease):
         response = await self._read("KV/Range", pb.RangeResponse, codec.build_range(key, range_end, options))
         return codec.decode_range(response, response.header.revision)
 
+    @checked
     async def put(self, key: bytes, value: bytes, *, lease: int = 0, prev_kv: bool = False) -> PutResult:
         request = pb.PutRequest(key=key, value=value, lease=lease, prev_kv=prev_kv)
         response = pb.PutResponse.FromString(await self._send("KV/Put", request))

@@ -77,6 +77,8 @@ def build_delete_if(key: bytes, mod_revision: int) -> pb.TxnRequest:
 
 
 def _build_if(key: bytes, mod_revision: int, op: pb.RequestOp) -> pb.TxnRequest:
+    if mod_revision is None:  # protobuf rejects every other wrong type, but would take this for 0
+        raise TypeError("mod_revision None: expected a whole number")
     compare = pb.Compare(key=key, target=pb.Compare.MOD, result=pb.Compare.EQUAL, mod_revision=mod_revision)
     read = pb.RequestOp(request_range=pb.RangeRequest(key=key))
     return pb.TxnRequest(compare=[compare], success=[op], failure=[read])

@@ -27,6 +27,7 @@ from typing import TypeVar
 
 from kvcluster.client.interface import Client, Compare, DeleteOp, KeyValue, PutOp, RangeOp, RangeResult, prefix_end
 from kvcluster.client.keepalive import KeepAlive, keep_alive
+from kvcluster.configuration.argument_types import checked
 from kvcluster.errors import CompactedError, KvClusterError
 
 log = logging.getLogger(__name__)
@@ -67,6 +68,7 @@ class Session:
             await client.put(b"workers/a", b"up", lease=session.lease)
     """
 
+    @checked
     def __init__(self, client: Client, *, ttl_s: int = DEFAULT_TTL_S, lease: int = 0) -> None:
         """Creates a session. The lease is granted on entering the block.
 
@@ -193,6 +195,7 @@ class Lock:
             await client.put(b"schema", b"2")
     """
 
+    @checked
     def __init__(self, session: Session, name: bytes) -> None:
         self._session = session
         self._prefix = name + b"/"
@@ -273,6 +276,7 @@ class Election:
             await election.resign()
     """
 
+    @checked
     def __init__(self, session: Session, name: bytes) -> None:
         self._session = session
         self._prefix = name + b"/"

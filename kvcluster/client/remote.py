@@ -27,6 +27,7 @@ from kvcluster.client.interface import Watch, Watcher
 from kvcluster.client.pool import ChannelPool, build_pool
 from kvcluster.client.retry import call_with_retry, needs_leader
 from kvcluster.client.watch import WatchSession
+from kvcluster.configuration.argument_types import checked
 from kvcluster.errors import AuthNotEnabledError
 
 _SNAPSHOT = "/etcdserverpb.Maintenance/Snapshot"
@@ -37,6 +38,7 @@ DEFAULT_TIMEOUT_S = 7.0
 """The timeout of one call, including retries. It equals etcd's request timeout: 5 s + 2 election timeouts."""
 
 
+@checked
 async def connect(
     endpoints: str | Sequence[str],
     *,
@@ -147,6 +149,7 @@ class RemoteClient(UnaryCalls, Watch):
         async for chunk in receive_snapshot(await self._find_channel()):
             yield chunk
 
+    @checked
     async def watch(
         self,
         key: bytes,

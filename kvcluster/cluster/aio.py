@@ -40,6 +40,7 @@ from kvcluster.cluster.replacement import promote
 from kvcluster.cluster.roles import MemberRef
 from kvcluster.cluster.snapshots import Snapshots
 from kvcluster.cluster.status import MemberStatus, fill_in_lags, query_status
+from kvcluster.configuration.argument_types import checked
 from kvcluster.configuration.config import TlsFiles
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, StoppedError
@@ -82,6 +83,7 @@ class AsyncCluster:
             await cluster.faults.lose_leader()
     """
 
+    @checked
     def __init__(
         self,
         *,
@@ -359,6 +361,7 @@ class AsyncCluster:
         """Returns the number of the leader with the highest term, or None. A paused leader does not count."""
         return self._members.leader()
 
+    @checked
     async def wait_leader(self, *, other_than: MemberRef | None = None, timeout_s: float = LEADER_TIMEOUT_S) -> int:
         """Waits until a quorum follows a leader.
 
@@ -425,6 +428,7 @@ class AsyncCluster:
                 return local_member.driver
         raise StoppedError
 
+    @checked
     async def listen(
         self,
         member: MemberRef = 0,
@@ -477,6 +481,7 @@ class AsyncCluster:
 
     # -- members ----------------------------------------------------------------------------------------------------
 
+    @checked
     async def add_member(self, *, learner: bool = False) -> int:
         """Adds a member as a learner, and promotes it once it has caught up.
 

@@ -19,6 +19,7 @@ from typing import Generic, Protocol, TypeVar
 
 from kvcluster.client import Alarm, UnaryCalls, prefix_end
 from kvcluster.cluster.roles import MemberRef
+from kvcluster.configuration.argument_types import checked
 from kvcluster.links import Links, find_partition_sides
 
 Id = TypeVar("Id", bound=int | str, covariant=True)
@@ -74,6 +75,7 @@ class ClusterFaults(ABC, Generic[Id]):
 
     # -- the links between members ------------------------------------------------------------------------------------
 
+    @checked
     async def partition(self, *groups: MemberRef | Sequence[MemberRef]) -> None:
         """Partitions the network between groups of members, until `heal`.
 
@@ -102,6 +104,7 @@ class ClusterFaults(ABC, Generic[Id]):
         async with self._edit_links() as links:
             links.heal()
 
+    @checked
     async def delay_member(self, member: MemberRef, delay_s: float) -> None:
         """Adds latency to all messages between a member and its peers.
 
@@ -118,6 +121,7 @@ class ClusterFaults(ABC, Generic[Id]):
         async with self._edit_links() as links:
             links.delays_s[name] = delay_s
 
+    @checked
     async def drop(self, member: MemberRef, share: float) -> None:
         """Drops random messages between a member and its peers.
 
@@ -148,6 +152,7 @@ class ClusterFaults(ABC, Generic[Id]):
                 if alarm.name == "NOSPACE":
                     await client.disarm(alarm)
 
+    @checked
     async def compact(self, revision: int = 0) -> None:
         """Compacts the history. Watches that need older revisions fail with CompactedError.
 
@@ -157,6 +162,7 @@ class ClusterFaults(ABC, Generic[Id]):
         async with self._client() as client:
             await client.compact(revision or (await client.get(b"\0")).revision)
 
+    @checked
     async def expire(self, lease: int | str | bytes) -> None:
         """Expires a lease now, as if its owner had stopped renewing it. Its keys are deleted.
 

@@ -33,6 +33,7 @@ from kvcluster.cluster.roles import MemberRef, find_roles, name_of, resolve_role
 from kvcluster.cluster.signals import POLL_S, is_running, kill_processes, terminate_processes
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, default_state_dir
 from kvcluster.cluster.status import MemberStatus, cluster_status, etcdctl_environment
+from kvcluster.configuration.argument_types import checked
 from kvcluster.errors import ConfigError
 from kvcluster.links import Links
 from kvcluster.process.private_dir import write_private_file
@@ -79,6 +80,7 @@ class ProcessCluster:
             print(cluster.client_urls)
     """
 
+    @checked
     def __init__(
         self,
         *,
@@ -334,6 +336,7 @@ class ProcessCluster:
             await wait_ready([started], self._ready_s, self.wait_exited)
         return False
 
+    @checked
     async def start_exited(self, *, exclude: Collection[MemberRef] = ()) -> dict[str, bool]:
         """Starts all members that have exited.
 
@@ -512,6 +515,7 @@ class ProcessCluster:
             await client.move_leader(target.id)
         return target.name
 
+    @checked
     async def add_member(self, *, learner: bool = False) -> str:
         """Adds a member on free ports as a learner, and promotes it once it has caught up.
 

@@ -130,8 +130,6 @@ class FaultRule(Generic[Selection]):
         optional: bool = False,
         miss: str = "matched no request",
     ) -> None:
-        if not isinstance(optional, bool):
-            raise TypeError(f"optional {optional!r}: it must be True or False")
         self.hits = 0
         self.is_over = False
         self.title = title

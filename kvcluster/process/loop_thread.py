@@ -22,6 +22,7 @@ from concurrent.futures import Future
 from enum import Flag, auto
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, overload
 
+from kvcluster.configuration.argument_types import check_types
 from kvcluster.configuration.arguments import check_call
 from kvcluster.process.tasks import cancel_tasks
 
@@ -319,7 +320,7 @@ def blocking(
 ) -> Any:
     """Creates a facade method that calls `method` of the inner object in its loop and waits for the result.
 
-    If the class of the object overrides the method, the override is called.
+    If the class of the object overrides the method, the override is called. An argument of the wrong type raises TypeError.
 
     Args:
         method: The method to wrap.
@@ -346,6 +347,7 @@ def blocking(
         method, updated=()
     )  # without its attributes, or the wrapper of an abstract method would be abstract
     def call(self: LoopCaller, *arguments: Any, **options: Any) -> Any:
+        check_types(method, (self._inner, *arguments), options)
         return self._call(in_loop, self._inner, *arguments, **options)
 
     in_loop.handle = handle  # type: ignore[attr-defined]

@@ -152,6 +152,18 @@ def test_a_single_lease_can_be_expired():
             etcd.expire(lease.id)
 
 
+def test_a_lease_can_be_expired_by_one_of_its_keys():
+    with Cluster() as etcd, connect_blocking(etcd.url) as client:
+        client.put(b"lock/1", b"", lease=client.grant(1000).id)
+        etcd.put("plain", "")
+        with pytest.raises(KeyError, match="there is no key lock; there is lock/1"):
+            etcd.expire("lock")
+        with pytest.raises(ValueError, match="the key plain has no lease"):
+            etcd.expire("plain")
+        etcd.expire("lock/1")
+        assert (etcd.keys(), client.leases()) == (["plain"], [])
+
+
 def test_writes_fail_while_the_quota_is_full():
     with Cluster() as etcd:
         etcd.fill_quota()

@@ -1,0 +1,159 @@
+"""Checks the arguments of public functions against their annotations, so that a wrong type is never misread.
+
+Python would take the string "admins" for six groups, True for the number 1, and "false" for true. Libraries for runtime
+type checks accept the first two, because the type system does. So this check is our own, and stricter there. Elsewhere
+it is lenient: any iterable is a sequence, and what it cannot decide, such as a protocol, passes. It checks no values.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import numbers
+import os
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
+from pathlib import Path
+from types import NoneType, UnionType
+from typing import Annotated, Any, Literal, TypeVar, Union, cast, get_args, get_origin, get_type_hints, is_typeddict
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+SCALARS = (str, bytes, int, float, bool, NoneType)
+CONTAINERS = (Iterable, Collection, Sequence, Set, list, tuple, set, frozenset)
+NAMES: dict[object, str] = {
+    str: "a string", bytes: "bytes", int: "a whole number", float: "a number", bool: "true or false", NoneType: "None",
+    os.PathLike: "a path", Callable: "a function", Mapping: "a dict", dict: "a dict", type: "a class",
+    **dict.fromkeys(CONTAINERS, "a list"),
+}  # fmt: skip
+MAX_VALUE_CHARS = 60
+"""The length of a value in a message, which then fits on one line. A wrong argument may be a whole manifest."""
+
+
+def checked(function: F) -> F:
+    """Makes a function or a coroutine function raise TypeError for an argument of the wrong type."""
+
+    @functools.wraps(function)
+    def call(*arguments: object, **options: object) -> object:
+        check_types(function, arguments, options)
+        return function(*arguments, **options)
+
+    @functools.wraps(function)
+    async def call_async(*arguments: object, **options: object) -> object:
+        check_types(function, arguments, options)
+        return await function(*arguments, **options)
+
+    return cast(F, call_async if inspect.iscoroutinefunction(function) else call)
+
+
+def check_types(function: Callable[..., object], arguments: Sequence[object], options: Mapping[str, object]) -> None:
+    """Raises TypeError if an argument has the wrong type. Unknown and missing arguments are left to the call."""
+    parameters = _read_parameters(function)
+    names = parameters.positional
+    for name, value in (*zip(names, arguments, strict=False), *options.items()):
+        hint = parameters[name]
+        if hint is not Any and (problem := find_mismatch(name, value, hint)):
+            raise TypeError(problem)
+    if parameters.variadic:
+        for value in arguments[len(names) :]:
+            if problem := find_mismatch(parameters.variadic, value, parameters[parameters.variadic]):
+                raise TypeError(problem)
+
+
+class _Parameters(dict[str, Any]):
+    """The types of a function's parameters by name. Each is evaluated when it is first needed, to keep starts fast."""
+
+    def __init__(self, function: Callable[..., object]) -> None:
+        self._function = inspect.unwrap(function)
+        kinds = {name: parameter.kind for name, parameter in inspect.signature(function).parameters.items()}
+        self.positional = [name for name, kind in kinds.items() if kind < inspect.Parameter.VAR_POSITIONAL]
+        self.variadic = next((name for name, kind in kinds.items() if kind is inspect.Parameter.VAR_POSITIONAL), "")
+        self._keywords = next((name for name, kind in kinds.items() if kind is inspect.Parameter.VAR_KEYWORD), "")
+        self._names = kinds.keys()
+
+    def __missing__(self, name: str) -> Any:
+        if name not in self._names:
+            unpacked = get_args(self[self._keywords]) if self._keywords else ()
+            return _read_fields(unpacked[0]).get(name, Any) if unpacked and is_typeddict(unpacked[0]) else Any
+        hint = self._function.__annotations__.get(name, Any)
+        try:
+            self[name] = eval(hint, self._function.__globals__) if isinstance(hint, str) else hint
+        except NameError:  # the type is imported only for type checkers
+            self[name] = Any
+        return self[name]
+
+
+_read_parameters = functools.cache(_Parameters)
+
+
+@functools.cache
+def _read_fields(record_type: type) -> dict[str, Any]:
+    """Returns the types of the fields of a TypedDict or a NamedTuple."""
+    try:
+        return get_type_hints(record_type)
+    except NameError:  # a type is imported only for type checkers
+        return {}
+
+
+def find_mismatch(name: str, value: Any, hint: Any) -> str:
+    """Returns a message if a value, or a part of it, does not have the type of a hint; otherwise ""."""
+    choices = _list_choices(hint)
+    if type(value) in SCALARS and type(value) in choices:  # the usual case, which is worth a shortcut
+        return ""
+    problem = ""
+    for choice in choices:
+        if _has_outer_type(value, choice):
+            problem = next(filter(None, (find_mismatch(*part) for part in _list_parts(name, value, choice))), "")
+            if not problem:
+                return ""
+    if problem:
+        return problem
+    shown = repr(value)
+    shown = shown if len(shown) <= MAX_VALUE_CHARS else f"{shown[:MAX_VALUE_CHARS]}…"
+    return f"{name} {shown}: expected {' or '.join(dict.fromkeys(map(_describe, choices)))}"
+
+
+@functools.cache
+def _list_choices(hint: Any) -> Sequence[Any]:
+    """Returns the alternatives of a hint. A literal stands for its type, since the function names the valid values."""
+    origin = get_origin(hint)
+    if origin is Annotated:
+        return _list_choices(get_args(hint)[0])
+    if origin is Literal:
+        return [type(literal) for literal in get_args(hint)]
+    if origin in (Union, UnionType):
+        return [choice for member in get_args(hint) for choice in _list_choices(member)]
+    return [NoneType if hint is None else os.PathLike if hint is Path else hint]
+
+
+def _has_outer_type(value: object, hint: Any) -> bool:
+    expected = get_origin(hint) or hint
+    if expected in (int, float):
+        return isinstance(value, numbers.Integral if expected is int else numbers.Real) and not isinstance(value, bool)
+    if expected in CONTAINERS:
+        return isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping)
+    if expected is dict or is_typeddict(expected):
+        return isinstance(value, Mapping)
+    try:
+        return isinstance(value, expected)
+    except TypeError:  # Any, a type variable or a protocol
+        return True
+
+
+def _list_parts(name: str, value: Any, hint: Any) -> Iterable[tuple[str, object, Any]]:
+    """Returns the name, the value and the type of each element or field. An iterator is not consumed."""
+    origin, types = get_origin(hint), get_args(hint)
+    if is_typeddict(hint):
+        return [(f"{name}[{key!r}]", field, _read_fields(hint).get(key, Any)) for key, field in value.items()]
+    if origin is None and isinstance(hint, type) and issubclass(hint, tuple) and hasattr(hint, "_fields"):
+        return [(f"{name}.{key}", getattr(value, key), field) for key, field in _read_fields(hint).items()]
+    if origin in (Mapping, dict) and types and types[1] is not Any:
+        return [(f"{name}[{key!r}]", element, types[1]) for key, element in value.items()]
+    if origin in CONTAINERS and types and isinstance(value, list | tuple | set | frozenset):
+        types = types if origin is tuple and types[-1] is not ... else types[:1] * len(value)
+        return [(f"{name}[{index}]", *pair) for index, pair in enumerate(zip(value, types, strict=False))]
+    return ()
+
+
+def _describe(hint: Any) -> str:
+    expected = get_origin(hint) or hint
+    return "a dict" if is_typeddict(expected) else NAMES.get(expected) or expected.__name__

@@ -1,0 +1,111 @@
+"""An argument of the wrong type raises TypeError in both packages. It is never ignored, or taken for something else."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from apiserver import AccessConfig, AsyncLocalCluster, LocalCluster
+from apiserver.scheduler import ProfileConfig, SchedulerConfig
+from kvcluster import AsyncCluster, Cluster, ProcessCluster, Session, TlsFiles, connect
+from kvcluster.configuration.argument_types import check_types, checked
+from kvcluster.configuration.arguments import list_arguments
+
+MISTAKES = {
+    "LocalCluster(nodes=True)": "nodes True: expected a whole number",
+    "LocalCluster(tls='false')": "tls 'false': expected true or false",
+    "LocalCluster(seed='1')": "seed '1': expected a whole number or None",
+    "LocalCluster(controllers='job')": "controllers 'job': expected a list or None",
+    "LocalCluster(etcd_servers='http://a')": "etcd_servers 'http://a': expected a list",
+    "LocalCluster(feature_gates={'A': 'false'})": "feature_gates['A'] 'false': expected true or false",
+    "LocalCluster(access=AccessConfig(authorization_modes='RBAC'))": "access.authorization_modes 'RBAC': expected a list",
+    "LocalCluster(scheduler=SchedulerConfig(profiles=(ProfileConfig(disabled='A'),)))": (
+        "scheduler.profiles[0].disabled 'A': expected a list"
+    ),
+    "Cluster(members=True)": "members True: expected a whole number",
+    "ProcessCluster(serve_args='--debug')": "serve_args '--debug': expected a list",
+    "ProcessCluster(client_urls=['http://a'])": "client_urls[0] 'http://a': expected a list",
+    "kube.kubeconfig('alice', groups='admins')": "groups 'admins': expected a list",
+    "kube.advance(True)": "seconds True: expected a number",
+    "kube.get('pod/web', namespace=7)": "namespace 7: expected a string",
+    "kube.list('pods', label_selector={'app': 'web'})": "label_selector {'app': 'web'}: expected a string",
+    "kube.fail(name=b'web')": "name b'web': expected a string",
+    "kube.fail(optional='no')": "optional 'no': expected true or false",
+    "kube.hold_events(after={'nth': True})": "after['nth'] True: expected a whole number",
+    "kube.requests.count(verb=['get'])": "verb ['get']: expected a string",
+    "kube.explore(print, operator=['a'], masks='site/*')": "masks 'site/*': expected a list",
+    "etcd.put('a', 1)": "value 1: expected a string or bytes",
+    "etcd.delay('m0')": "seconds 'm0': expected a number",
+    "etcd.expire(True)": "lease True: expected a whole number or a string or bytes",
+    "etcd.partition(b'm0')": "groups b'm0': expected a whole number or a string or a list",
+    "etcd.add_member(learner='no')": "learner 'no': expected true or false",
+}
+NAMES = {
+    value.__name__: value
+    for value in (LocalCluster, AccessConfig, SchedulerConfig, ProfileConfig, Cluster, ProcessCluster)
+}
+
+
+@pytest.fixture(scope="module")
+def clusters() -> Iterator[dict[str, Any]]:
+    with LocalCluster(nodes=0) as kube, Cluster() as etcd:
+        yield {"kube": kube, "etcd": etcd}
+
+
+@pytest.mark.parametrize("call", MISTAKES)
+def test_the_message_names_the_argument_and_its_type(clusters: dict[str, Any], call: str):
+    with pytest.raises(TypeError) as caught:
+        eval(call, NAMES | clusters)
+    assert str(caught.value) == MISTAKES[call]
+
+
+def test_no_simple_argument_of_a_cluster_accepts_another_type(clusters: dict[str, Any]):
+    wrong = {str: 7, int: True, float: "7", bool: "false"}
+    tried = 0
+    for cluster in clusters.values():
+        methods = inspect.getmembers(type(cluster), lambda member: hasattr(member, "in_loop"))
+        for name, method in methods:
+            for argument, hint in list_arguments(method).items():
+                if hint in wrong:
+                    tried += 1
+                    with pytest.raises(TypeError, match=f"^{argument} .*: expected"):
+                        getattr(cluster, name)(**{argument: wrong[hint]})
+    assert tried > 100
+
+
+async def test_the_clients_reject_what_they_would_misread():
+    async with AsyncCluster(port=0) as cluster, await connect(cluster.urls[0]) as remote:
+        for client in (remote, cluster.client()):
+            for call in (
+                "client.get('a')",  # it would not find the key b"a"
+                "client.get(b'a', serializable='no')",
+                "client.put(b'a', None)",
+                "client.put(b'a', b'', lease='')",
+                "client.delete_if(b'a', mod_revision=None)",
+                "client.watch('a')",
+                "client.watch(b'a', start_revision='1')",
+                "client.member_add('http://a:2380')",
+            ):
+                with pytest.raises(TypeError):
+                    await eval(call, {"client": client})
+        with pytest.raises(TypeError, match="lease"):
+            Session(remote, lease=await remote.grant(5))  # type: ignore[arg-type]
+        with pytest.raises(TypeError, match="tls.cipher_suites"):
+            await cluster.listen(tls=TlsFiles(cipher_suites="A"))  # type: ignore[arg-type]
+    with pytest.raises(TypeError, match="nodes '3'"):
+        AsyncLocalCluster(nodes="3")  # type: ignore[arg-type]
+
+
+def test_whatever_serves_the_purpose_passes():
+    @checked
+    def function(names: list[str], seconds: float, file: Path | None = None, *more: int, **options: Any) -> list[str]:
+        return list(names)
+
+    names: Any
+    for names in (("a",), {"a"}, iter("a"), {"a": 1}.keys()):
+        assert function(names, 1, Path(), 1, 2, anything=b"") == ["a"]
+    check_types(function, (), {"unknown": 1})

@@ -86,12 +86,8 @@ class ClusterFaults(ABC, Generic[Id]):
         Raises:
             ValueError: A member is in two groups.
         """
-        split = [
-            group.split(",")
-            if isinstance(group, str)
-            else group
-            if isinstance(group, list | tuple | range)
-            else [group]
+        split: list[Sequence[MemberRef]] = [
+            group.split(",") if isinstance(group, str) else [group] if isinstance(group, int) else list(group)
             for group in groups
         ]
         names = iter(await self._resolve(*(member for group in split for member in group)))

@@ -267,7 +267,8 @@ class LocalMembers:
         """Returns `all` as it was when the last of these members was added. Raises ValueError for an unknown ID."""
         if any(id not in self._histories for id in ids):
             raise ValueError("the snapshot is from a cluster with other members")
-        return list(max((self._histories[id] for id in ids), key=len))
+        longest = max((self._histories[id] for id in ids), key=len)
+        return list(longest)
 
     def start(self, member: LocalMember) -> Driver:
         """Starts a member from its storage. Raises ValueError if the cluster was stopped."""

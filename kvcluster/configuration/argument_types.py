@@ -11,6 +11,7 @@ import functools
 import inspect
 import numbers
 import os
+import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from pathlib import Path
 from types import NoneType, UnionType
@@ -88,10 +89,14 @@ _read_parameters = functools.cache(_Parameters)
 @functools.cache
 def _read_fields(record_type: type) -> dict[str, Any]:
     """Returns the types of the fields of a TypedDict or a NamedTuple."""
-    try:
-        return get_type_hints(record_type)
-    except NameError:  # a type is imported only for type checkers
-        return {}
+    unknown: dict[str, Any] = {}
+    while True:
+        try:
+            return get_type_hints(record_type, vars(sys.modules[record_type.__module__]) | unknown)
+        except NameError as error:  # the type is imported only for type checkers
+            unknown[str(error.name)] = Any
+        except TypeError:  # and it is generic
+            return {}
 
 
 def find_mismatch(name: str, value: Any, hint: Any) -> str:

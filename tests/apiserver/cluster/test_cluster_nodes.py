@@ -252,7 +252,7 @@ def test_idle_nodes_renew_their_leases_together():
             old["spec"]["renewTime"] < new["spec"]["renewTime"] for old, new in zip(first, together, strict=True)
         )
         assert kube.requests.count(verb="update", resource="leases", user_agent="kubelet") == 0
-        with kube.fail(verb="delete", resource="leases"):
+        with kube.fail(verb="delete", resource="leases", optional=True):  # during any fault, each node sends requests
             kube.advance(20)
         alone = leases()
         assert kube.requests.count(verb="update", resource="leases", user_agent="kubelet") >= 3

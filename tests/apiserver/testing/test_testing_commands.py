@@ -57,7 +57,7 @@ def test_an_unknown_field_is_rejected_as_by_apply(kube: LocalCluster):
 
 
 def test_an_object_is_not_a_reference(kube: LocalCluster):
-    with pytest.raises(ValueError, match="expected TYPE/NAME"):
+    with pytest.raises(TypeError, match="reference .*: expected a string"):
         kube.patch(builders.config_map(), {})
 
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
 
 from apiserver import LocalCluster
 from tests.builders import workload
+from tests.waiting import WAIT_S
 
 CONTROLLERS = "kube-controller-manager*"
 POD_SPEC = {"containers": [{"name": "web", "image": "nginx:1"}]}
@@ -130,7 +132,12 @@ def test_a_coroutine_function_is_no_predicate(kube: LocalCluster):
 
 def test_an_object_is_deleted_also_if_another_has_taken_its_name(kube: LocalCluster):
     kube.settle()
-    before = kube.wait("serviceaccount/default")
-    with kube.delay(0.1, verb="get", resource="serviceaccounts", user_agent="test*"):  # its controller is faster
-        kube.delete("serviceaccount/default", timeout_s=5)
+    before = kube.patch("serviceaccount/default", {"metadata": {"finalizers": ["example.com/keep"]}})
+    with ThreadPoolExecutor() as threads:
+        with kube.hang(verb="list", resource="serviceaccounts", user_agent="test*") as hanging:
+            deletion = threads.submit(kube.delete, "serviceaccount/default", timeout_s=WAIT_S)
+            hanging.wait(timeout_s=WAIT_S)
+            kube.patch("serviceaccount/default", {"metadata": {"finalizers": None}})
+            kube.settle()  # its controller is faster than the wait
+        deletion.result()
     assert kube.wait("serviceaccount/default")["metadata"]["uid"] != before["metadata"]["uid"]

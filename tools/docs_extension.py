@@ -62,7 +62,9 @@ INTERNAL = (
     "kvcluster.embedded.EmbeddedClient.__init__",
     "kvcluster.embedded.EmbeddedClient.move_watches",
     "kvcluster.embedded.EmbeddedClient.share_packed",
+    "kvcluster.faults.handles.Fault.__init__",
     "kvcluster.process.loop_thread.Handle.__init__",
+    "apiserver.testing.handles.Requests.__init__",
     "kvcluster.process.loop_thread.SyncFacade.__init__",
 )
 """Members of public classes that only our own packages use. The reference leaves them out."""

@@ -5,9 +5,10 @@ Like the cluster's own methods, its methods block until they are done and can be
 
 from __future__ import annotations
 
+from apiserver.cluster.in_process import InProcessCluster
 from apiserver.server.fault_injection import LoggedRequest, RequestLog
 from kvcluster.faults.handles import LogHandle
-from kvcluster.process.loop_thread import blocking
+from kvcluster.process.loop_thread import LoopThread, blocking
 
 
 class Requests(LogHandle[LoggedRequest]):
@@ -21,6 +22,14 @@ class Requests(LogHandle[LoggedRequest]):
         patches = kube.requests.count(verb="patch")
         print(kube.requests)
     """
+
+    def __init__(self, thread: LoopThread, cluster: InProcessCluster) -> None:
+        self._thread = thread
+        self._cluster = cluster
+
+    @property
+    def _inner(self) -> RequestLog:  # type: ignore[override]
+        return self._cluster.fault_injector.requests  # a restore replaces it
 
     count = blocking(RequestLog.count)
     filter = blocking(RequestLog.filter)

@@ -90,7 +90,7 @@ class FakeCluster(NodeMethods, KubeCluster, FacadeWithFaults):
     def requests(self) -> Requests:
         """The request log since the start or the last `reset`. Requests of the built-in components are excluded."""
         self._check_started()
-        return Requests(self._thread, self._inner.fault_injector.requests)
+        return Requests(self._thread, self._inner)
 
     def _find_fault_rules(self) -> FaultRules | None:
         return self._inner.fault_rules

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Generic, TypeVar
 
 from kvcluster.faults.rules import FaultRule, FaultRules
-from kvcluster.process.loop_thread import Handle, SyncFacade, blocking
+from kvcluster.process.loop_thread import Handle, LoopThread, SyncFacade, blocking
 
 Entry = TypeVar("Entry")
 
@@ -26,7 +26,13 @@ class Fault(Handle):
         print(fault.hits)
     """
 
-    _inner: FaultRule[Any]
+    def __init__(self, thread: LoopThread, inner: FaultRule[Any]) -> None:
+        self._thread = thread
+        self._first = inner
+
+    @property
+    def _inner(self) -> FaultRule[Any]:  # type: ignore[override]
+        return self._first.current
 
     @property
     def hits(self) -> int:

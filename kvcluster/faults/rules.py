@@ -118,6 +118,7 @@ class FaultRule(Generic[Selection]):
     Attributes:
         hits: The number of requests that the rule has applied to; for delayed watches, the number of events.
         is_over: Whether the rule has ended.
+        current: The rule that stands for this one in a cluster that was reset since; otherwise this one.
     """
 
     def __init__(
@@ -132,6 +133,7 @@ class FaultRule(Generic[Selection]):
     ) -> None:
         self.hits = 0
         self.is_over = False
+        self.current = self
         self.title = title
         self.matcher = matcher
         self._rules = rules

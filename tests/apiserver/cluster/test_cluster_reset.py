@@ -3,20 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import re
 from collections.abc import Iterator
+from contextlib import closing
+from http.client import HTTPConnection, HTTPResponse
 from pathlib import Path
 from typing import Any
+from urllib.request import Request, urlopen
 
 import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster
-from apiserver.client import ManifestError
+from apiserver.client import ManifestError, Object, find_kubectl
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.controllers import Controller, ControllerContext
 from apiserver.errors import StatusError
 from apiserver.objects.meta import deep_copy
+from kvcluster import connect
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, deployment, pod
+from tests.waiting import WAIT_S
 
 CRD = {
     "apiVersion": "apiextensions.k8s.io/v1",
@@ -168,3 +175,95 @@ def test_a_restore_serves_the_schema_of_its_snapshot_if_uid_and_resource_version
         with_integer, _ = build_snapshot("integer"), build_snapshot("string")
         kube.restore(with_integer)
         assert kube.apply({**SITE, "size": 1})[0]["size"] == 1
+
+
+def test_a_reset_forgets_the_discovery_documents():
+    with LocalCluster(nodes=0) as kube:
+        old = deep_copy(CRD)
+        old["spec"]["versions"][0]["name"] = "v1alpha1"
+        kube.apply(old)
+        kube.list("sites")
+        kube.reset()
+        kube.apply(CRD)
+        body, headers = json.dumps(SITE).encode(), {"Content-Type": "application/json"}
+        urlopen(Request(f"{kube.url}/apis/example.com/v1/namespaces/default/sites", body, headers)).close()
+        assert kube.get("site/blog")
+
+
+def test_a_request_whose_body_arrives_after_a_reset_changes_nothing(kube: LocalCluster):
+    body = json.dumps(config_map("late")).encode()
+    with closing(HTTPConnection(kube.url.removeprefix("http://"), timeout=WAIT_S)) as connection:
+        headers = {"Content-Type": "application/json", "Content-Length": str(len(body)), "Expect": "100-continue"}
+        connection.request("POST", "/api/v1/namespaces/default/configmaps", headers=headers)
+        assert connection.sock.recv(1024).startswith(b"HTTP/1.1 100")
+        kube.reset()
+        connection.send(body)
+        assert connection.getresponse().status == 503
+    assert kube.get("configmap/late") is None
+
+
+async def test_during_a_reset_reads_wait_and_writes_fail():
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, apply=config_map("settings")) as cluster:
+        client = cluster.client()
+        await client.delete("configmaps", "settings", "default")
+        _, read, write = await asyncio.gather(
+            cluster.reset(),
+            client.get("configmaps", "settings", "default"),
+            client.create("configmaps", config_map("stale")),
+            return_exceptions=True,
+        )
+        assert read["metadata"]["name"] == "settings"
+        assert write.code == 503
+
+
+def test_a_reset_keeps_the_connection_ends_watches_with_410_and_lets_no_revision_go_back(kube: LocalCluster):
+    path = "/api/v1/namespaces/default/configmaps"
+    with closing(HTTPConnection(kube.url.removeprefix("http://"), timeout=WAIT_S)) as connection:
+
+        def watch(revision: str) -> HTTPResponse:
+            connection.request("GET", f"{path}?watch=true&resourceVersion={revision}")
+            return connection.getresponse()
+
+        unchanged = kube.get("site/blog")
+        seen = kube.patch("configmap/settings", {"data": {"a": "b"}})["metadata"]["resourceVersion"]
+        running, socket = watch(seen), connection.sock
+        kube.reset()
+        assert json.load(running)["object"]["code"] == 410
+        assert json.load(watch(seen))["object"]["code"] == 410
+        assert connection.sock is socket
+    assert int(kube.get("configmap/settings")["metadata"]["resourceVersion"]) > int(seen)
+    assert kube.get("site/blog") == unchanged
+
+
+async def test_a_reset_restores_a_store_that_has_lost_its_quorum_on_the_same_ports():
+    async with AsyncLocalCluster(members=3, store_port=0, nodes=0, apply=config_map("settings")) as cluster:
+        await cluster.objects.delete("configmap/settings")
+        for member in range(3):
+            await cluster.store.stop_member(member)
+        await cluster.reset()
+        assert await cluster.objects.get("configmap/settings")
+        async with await connect(cluster.store_urls) as client:
+            assert (await client.get(b"/registry/configmaps/default/settings")).kv
+
+
+def test_each_cluster_stores_the_crds_of_apply_with_its_own_uid_and_time():
+    def start(start_s: float) -> Object:
+        with LocalCluster(apply=[SITE, CRD], nodes=0, time=VirtualClock("manual", start_s)) as kube:
+            assert kube.get("site/blog")
+            return kube.get("crd/sites.example.com")
+
+    first, second = start(0), start(3600)
+    assert first["metadata"]["uid"] != second["metadata"]["uid"]
+    assert set(re.findall(r"\d+-\d+-\d+T[\d:]+Z", json.dumps(second))) == {"1970-01-01T01:00:00Z"}
+
+
+@pytest.mark.process
+@pytest.mark.skipif(not find_kubectl(), reason="needs kubectl")
+def test_a_kustomization_of_apply_is_built_again_when_its_base_changes(tmp_path: Path):
+    for directory, resource in (("base", "settings.json"), ("overlay", "../base")):
+        (tmp_path / directory).mkdir()
+        (tmp_path / directory / "kustomization.yaml").write_text(f"resources: [{resource}]")
+    for name in "ab":
+        (tmp_path / "base/settings.json").write_text(json.dumps(config_map(name)))
+        with LocalCluster(apply=tmp_path / "overlay", nodes=0) as kube:
+            assert kube.get(f"configmap/{name}")

@@ -96,6 +96,9 @@ class ControlPlane:
             await fleet.registered.wait()  # `fleet.node` finds only registered nodes
             if fleet.is_over:
                 raise RuntimeError("the nodes cannot be registered in the restored cluster; the log says why")
+        if snapshot is not None and snapshot.faults:  # last, because they may affect the start of the components
+            faults = builtin.intercept_requests().faults
+            await faults.calls.replay(snapshot.faults, faults)
 
     async def save(self) -> ClusterSnapshot:
         """Returns the state from which another instance can start. The store must be embedded."""
@@ -109,6 +112,7 @@ class ControlPlane:
             components,
             None if clock is None else clock.read(),
             () if fleet is None else fleet.rules.active,
+            () if self.builtin.fault_injector is None else self.builtin.fault_injector.faults.calls.save(),
         )
 
     async def stop(self, *, is_replaced: bool = False) -> None:

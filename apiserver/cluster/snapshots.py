@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from apiserver.cluster.builtin_components import ComponentState
     from apiserver.nodes.simulated import PodRule
     from apiserver.server import SavedServer
+    from apiserver.server.fault_injection import SavedFault
     from kvcluster.member import Keyspace
     from kvcluster.timing.virtual_clock import ClockReading
 
@@ -26,6 +27,7 @@ class ClusterSnapshot(NamedTuple):
         components: The simulated nodes, and which components are still dormant.
         clock: The time of the virtual clock; None with the real clock.
         pod_rules: The active rules of simulated pods. Only a baseline has them.
+        faults: The active faults of the API server. Only a baseline has them.
         kubeconfig: The kubeconfig file if clients have changed it, or else b"". Only a baseline has it; others have None.
 
     Example:
@@ -43,4 +45,5 @@ class ClusterSnapshot(NamedTuple):
     components: ComponentState
     clock: ClockReading | None
     pod_rules: Sequence[PodRule] = ()
+    faults: Sequence[SavedFault] = ()
     kubeconfig: bytes | None = None

@@ -16,6 +16,8 @@ import pytest
 
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.testing.sync import LocalCluster
+from kvcluster.faults.handles import with_fault_rules
+from kvcluster.faults.rules import FaultRules
 from kvcluster.testing.unused_faults import check_faults_of
 
 FIXTURE = "kube_session"
@@ -38,6 +40,7 @@ class SessionScopes:
             if self._before_test is None:
                 test.addfinalizer(partial(self._end_test, request))  # the first one, so it runs last
                 check_faults_of(test, self._facade)
+            with_fault_rules(self._facade, FaultRules.waive)  # those of wider fixtures, which not every test meets
             self._thread.run(self._cluster.set_baseline)
             self._before_test = self._cluster.baseline
 
@@ -81,12 +84,14 @@ def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSn
         system_s=base.clock.system_s + after.clock.system_s - before.clock.system_s,
     )
     rules = _merge(*(dict.fromkeys(state.pod_rules, True) for state in (base, before, after)))
+    faults = _merge(*({fault.first: fault for fault in state.faults} for state in (base, before, after)))
     return base._replace(
         store=store,
         server=server,
         components=base.components.add_changes(before.components, after.components),
         clock=clock,
         pod_rules=tuple(rules),
+        faults=tuple(faults.values()),
         kubeconfig=after.kubeconfig if base.kubeconfig == before.kubeconfig else base.kubeconfig,
     )
 

@@ -10,6 +10,7 @@ activity     reports whether a client is idle, and releases its Leases
 faults       fails, delays, hangs, cuts or fences requests
 watches      drops or expires watches, or delays their events
 matching     selects requests by verb, resource, name and client
+replay       injects the faults of a baseline into the next server
 rejections   the errors that Kubernetes sends for each status code
 streams      response bodies that are cut or delayed
 contents     decodes the objects in request and response bodies
@@ -21,4 +22,5 @@ from apiserver.server.fault_injection.activity import ClientActivity
 from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.interceptor import ApiFaultInjector
 from apiserver.server.fault_injection.matching import FaultMatch
+from apiserver.server.fault_injection.replay import SavedFault
 from apiserver.server.fault_injection.request_log import LoggedRequest, RequestLog

@@ -20,6 +20,7 @@ from apiserver.errors import StatusError, service_unavailable
 from apiserver.server.fault_injection.contents import read_body
 from apiserver.server.fault_injection.matching import FaultMatch, RequestMatcher
 from apiserver.server.fault_injection.rejections import build_rejection
+from apiserver.server.fault_injection.replay import FaultCalls, recorded
 from apiserver.server.fault_injection.streams import CutBody, lost_response
 from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
@@ -45,6 +46,7 @@ class ApiFaults:
         self._registry = registry
         self._clock = clock
         self.rules = rules
+        self.calls = FaultCalls()
         self._request_rules: tuple[ApiRule, ...] = ()
         self._fences: dict[FaultRule[RequestMatcher], asyncio.Event] = {}  # each event is set when its rule ends
         self._fenced: dict[str, FaultRule[RequestMatcher]] = {}  # by user
@@ -101,6 +103,7 @@ class ApiFaults:
 
     # ---- request faults ----
 
+    @recorded
     def fail(
         self,
         status: int = 500,
@@ -135,6 +138,7 @@ class ApiFaults:
 
         return self._add(f"fail {status}", action, requests)
 
+    @recorded
     def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Delays matching requests before they are served, at most until the rule ends.
 
@@ -158,6 +162,7 @@ class ApiFaults:
 
         return self._add(f"delay {seconds:g}", action, requests)
 
+    @recorded
     def hang(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Blocks matching requests until the rule ends, and then serves them.
 
@@ -179,6 +184,7 @@ class ApiFaults:
 
         return self._add("hang", action, requests)
 
+    @recorded
     def cut(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Serves matching requests, but breaks the connection in the middle of the response.
 
@@ -200,6 +206,7 @@ class ApiFaults:
 
         return self._add("cut", action, requests)
 
+    @recorded
     def lose_response(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Serves matching requests, but breaks the connection before any byte of the response is sent.
 
@@ -220,6 +227,7 @@ class ApiFaults:
 
         return self._add("lose_response", action, requests)
 
+    @recorded
     def fence(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Serves one request without responding, and then blocks all further requests from its user.
 
@@ -262,6 +270,7 @@ class ApiFaults:
 
     # ---- watch faults ----
 
+    @recorded
     def drop_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Breaks the connections of the matching watches that are open now.
 
@@ -279,6 +288,7 @@ class ApiFaults:
         """
         return self.watches.drop(**watches)
 
+    @recorded
     async def expire_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Expires every resourceVersion up to now for matching watches, as a compaction does.
 
@@ -296,6 +306,7 @@ class ApiFaults:
         """
         return await self.watches.expire(**watches)
 
+    @recorded
     def delay_watches(self, seconds: float, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Delays each event of matching watches.
 
@@ -315,6 +326,7 @@ class ApiFaults:
         check_delay(seconds)
         return self.watches.hold(self.watches.add(f"delay_watches {seconds:g}", NO_EVENT, watches), seconds)
 
+    @recorded
     def hold_events(
         self, *, after: FaultMatch | None = None, **watches: Unpack[WatchMatch]
     ) -> FaultRule[RequestMatcher]:
@@ -349,6 +361,7 @@ class ApiFaults:
             raise
         return held
 
+    @recorded
     def lag(self, resource_version: int | str, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Serves stale state to clients, like an API server whose watch cache lags behind.
 

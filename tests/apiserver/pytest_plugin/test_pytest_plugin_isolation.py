@@ -135,7 +135,7 @@ def test_what_a_wider_fixture_sets_up_stays_until_it_ends_it(tmp_path: Path):
 @pytest.fixture(scope="class")
 def setup(kube_session):
     kube_session.advance(hours=1)
-    with kube_session.pods().not_ready() as rule, kube_session.fail(resource="secrets", status=418) as fault:
+    with kube_session.pods().not_ready() as rule, kube_session.fail(resource="secrets", status=500) as fault:
         yield rule, fault, issue_token(kube_session), kube_session.requests
 
 class TestInside:

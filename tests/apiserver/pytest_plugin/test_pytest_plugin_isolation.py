@@ -135,7 +135,7 @@ def test_what_a_wider_fixture_sets_up_stays_until_it_ends_it(tmp_path: Path):
 @pytest.fixture(scope="class")
 def setup(kube_session):
     kube_session.advance(hours=1)
-    with kube_session.pods().not_ready() as rule, kube_session.fail(resource="secrets", status=500) as fault:
+    with kube_session.pods().not_ready() as rule, kube_session.fail(resource="secrets", user_agent="test") as fault:
         yield rule, fault, issue_token(kube_session), kube_session.requests
 
 class TestInside:
@@ -147,7 +147,7 @@ class TestInside:
         assert not kube.wait("pod/web", "Running")["status"]["containerStatuses"][0]["ready"]
         with pytest.raises(StatusError):
             kube.list("secrets")
-        assert fault.hits == requests.count(resource="secrets") == 1
+        assert fault.hits == requests.count(resource="secrets", user_agent="test") == 1
         rule.end(), fault.end()
         kube.wait("pod/web", "Ready"), kube.list("secrets")
 

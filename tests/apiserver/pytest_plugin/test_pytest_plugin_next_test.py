@@ -1,0 +1,104 @@
+"""Whatever a test does, the next one finds the first cluster of a new process; and many tests use up nothing."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from apiserver.client import find_kubectl
+from tests.apiserver.pytest_plugin.random_calls import CALLS, CLASSES, NOT_CALLED
+from tests.apiserver.pytest_plugin.runs import run_pytest
+
+ROOT = Path(__file__).parents[3]
+with_both_fixtures = pytest.mark.parametrize("fixture", ["kube", "kube_session"])
+
+
+def test_every_public_member_has_a_call():
+    members = {f"{owner.__name__}.{name}" for owner in CLASSES for name in dir(owner) if not name.startswith("_")}
+    assert members == {name for name in (*CALLS, *NOT_CALLED) if not name.startswith("kubectl")}
+
+
+@pytest.fixture(scope="module")
+def first_cluster(tmp_path_factory: pytest.TempPathFactory) -> str:
+    """The observations of the first cluster of a new process, as JSON."""
+    command = [sys.executable, "-m", "tests.apiserver.pytest_plugin.observations"]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("HOME", str(tmp_path_factory.mktemp("home")))
+        return subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+@pytest.mark.process
+@pytest.mark.skipif(not find_kubectl(), reason="needs kubectl")
+@with_both_fixtures
+@pytest.mark.parametrize(
+    "seeds", [["all"], pytest.param(list(range(30)), marks=pytest.mark.slow)], ids=["all", "random"]
+)
+def test_the_next_test_finds_a_new_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first_cluster: str, fixture: str, seeds: list[object]
+):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / "first.json").write_text(first_cluster)
+    suite = f"""
+from pathlib import Path
+from tests.apiserver.pytest_plugin.observations import ARGUMENTS, observe
+from tests.apiserver.pytest_plugin.random_calls import call_all, call_at_random
+
+tokens = []
+
+@pytest.fixture(scope="session")
+def kube_arguments():
+    return ARGUMENTS
+
+@pytest.mark.parametrize("seed", [*{seeds}, 1000, None])
+def test_observe_and_use({fixture}, seed):
+    first = json.loads(Path(__file__).with_name("first.json").read_text())
+    observed = observe({fixture}, tokens)
+    for name in {{**first, **observed}}:
+        assert observed.get(name) == first.get(name), name
+    if seed is not None:
+        call_all({fixture}) if seed == "all" else call_at_random({fixture}, seed)
+"""
+    report = run_pytest(tmp_path, suite, "-p", "no:randomly", "-xvv")
+    assert f"{len(seeds) + 2} passed" in report, report
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+@with_both_fixtures
+@pytest.mark.parametrize("tests", [12, pytest.param(2000, marks=[pytest.mark.slow, pytest.mark.timeout(1200)])])
+def test_many_tests_in_a_row_keep_no_memory_thread_or_file(tmp_path: Path, fixture: str, tests: int):
+    suite = f"""
+import gc, os, sys, threading
+from pathlib import Path
+from apiserver.cluster.control_plane import ControlPlane
+
+TESTS = {tests}
+BLOCKS_PER_TEST = 500  # pytest keeps about 200 for the reports of a test. A cluster has tens of thousands.
+levels = []
+
+def measure():
+    gc.collect()
+    planes = sum(type(obj) is ControlPlane for obj in gc.get_objects())
+    resident_mb = int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE") >> 20
+    counts = dict(threads=threading.active_count(), files=len(os.listdir("/proc/self/fd")), planes=planes)
+    return counts, sys.getallocatedblocks(), resident_mb
+
+@pytest.mark.parametrize("number", range(TESTS))
+def test_pod({fixture}, number):
+    if number in (TESTS // 4, TESTS - 1):  # the first quarter fills the caches
+        levels.append(measure())
+    with {fixture}.env():
+        create_as_another_client({fixture})
+    {fixture}.wait("pod/web", "Running")
+
+def test_levels():
+    print(levels)
+    (early, early_blocks, _), (late, late_blocks, _) = levels
+    assert all(late[name] <= early[name] for name in early)
+    assert late_blocks - early_blocks < BLOCKS_PER_TEST * (TESTS - TESTS // 4)
+"""
+    report = run_pytest(tmp_path, suite, "-p", "no:randomly", "-qs")
+    print(report[-500:])
+    assert f"{tests + 1} passed" in report, report

@@ -29,6 +29,7 @@ INTERNAL = (
     "apiserver.cluster.in_process.InProcessCluster.prepare_fault",
     "apiserver.cluster.in_process.InProcessCluster.real_nodes",
     "apiserver.cluster.snapshots.ClusterSnapshot.clock",
+    "apiserver.cluster.snapshots.ClusterSnapshot.down_nodes",
     "apiserver.cluster.snapshots.ClusterSnapshot.faults",
     "apiserver.cluster.snapshots.ClusterSnapshot.kubeconfig",
     "apiserver.cluster.snapshots.ClusterSnapshot.pod_rules",

@@ -89,8 +89,9 @@ class ControlPlane:
         if logs_requests:
             builtin.intercept_requests()
         builtin.start()
-        if snapshot is not None and snapshot.pod_rules and builtin.fleet is not None:
+        if snapshot is not None and builtin.fleet is not None:
             builtin.fleet.rules.adopt(snapshot.pod_rules)
+            builtin.fleet.keep_down(snapshot.down_nodes)
         await self._front.listener.serve(self.server.pipeline)
         if snapshot is not None and (fleet := builtin.fleet) is not None:
             await fleet.registered.wait()  # `fleet.node` finds only registered nodes
@@ -112,6 +113,7 @@ class ControlPlane:
             components,
             None if clock is None else clock.read(),
             () if fleet is None else fleet.rules.active,
+            fleet.find_down() if fleet is not None and fleet.registered.is_set() else (),
             () if self.builtin.fault_injector is None else self.builtin.fault_injector.faults.calls.save(),
         )
 

@@ -403,7 +403,7 @@ class InProcessCluster:
         Raises:
             RuntimeError: The cluster uses `etcd_servers`.
         """
-        return (await self.save())._replace(pod_rules=(), faults=(), kubeconfig=None)
+        return (await self.save())._replace(pod_rules=(), down_nodes=(), faults=(), kubeconfig=None)
 
     async def save(self) -> ClusterSnapshot:
         """Returns the current state as a baseline has it."""
@@ -451,7 +451,7 @@ class InProcessCluster:
         """A step of `restore`, for subclasses that give files to clients."""
 
     async def set_baseline(self) -> None:
-        """Makes the current state, with its faults and pod rules, the baseline that `reset` restores.
+        """Makes the current state, with its faults, pod rules and failed nodes, the baseline that `reset` restores.
 
         With `etcd_servers`, it only starts the history anew.
         """
@@ -460,7 +460,7 @@ class InProcessCluster:
         await self._started_plane.records.begin()
 
     async def reset(self) -> None:
-        """Restores the baseline as `restore` does, and then the faults and pod rules that it had.
+        """Restores the baseline as `restore` does, and then the faults, pod rules and failed nodes that it had.
 
         Use it between tests that need the same address. `LocalCluster` sets the baseline at startup; with
         `AsyncLocalCluster`, call `set_baseline` first, or pass `apply`.

@@ -27,6 +27,7 @@ class ClusterSnapshot(NamedTuple):
         components: The simulated nodes, and which components are still dormant.
         clock: The time of the virtual clock; None with the real clock.
         pod_rules: The active rules of simulated pods. Only a baseline has them.
+        down_nodes: The simulated nodes that have failed or were removed. Only a baseline has them.
         faults: The active faults of the API server. Only a baseline has them.
         kubeconfig: The kubeconfig file if clients have changed it, or else b"". Only a baseline has it; others have None.
 
@@ -45,5 +46,6 @@ class ClusterSnapshot(NamedTuple):
     components: ComponentState
     clock: ClockReading | None
     pod_rules: Sequence[PodRule] = ()
+    down_nodes: Sequence[str] = ()
     faults: Sequence[SavedFault] = ()
     kubeconfig: bytes | None = None

@@ -84,6 +84,7 @@ def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSn
         system_s=base.clock.system_s + after.clock.system_s - before.clock.system_s,
     )
     rules = _merge(*(dict.fromkeys(state.pod_rules, True) for state in (base, before, after)))
+    down_nodes = _merge(*(dict.fromkeys(state.down_nodes, True) for state in (base, before, after)))
     faults = _merge(*({fault.first: fault for fault in state.faults} for state in (base, before, after)))
     return base._replace(
         store=store,
@@ -91,6 +92,7 @@ def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSn
         components=base.components.add_changes(before.components, after.components),
         clock=clock,
         pod_rules=tuple(rules),
+        down_nodes=tuple(down_nodes),
         faults=tuple(faults.values()),
         kubeconfig=after.kubeconfig if base.kubeconfig == before.kubeconfig else base.kubeconfig,
     )

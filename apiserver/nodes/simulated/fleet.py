@@ -117,6 +117,7 @@ class Fleet:
         if node_specs is not None:
             self._nodes.replace(node_specs)
         self.node_specs = self._nodes.node_specs
+        self.find_down, self.keep_down = self._nodes.find_down, self._nodes.keep_down
         self._recorder = EventRecorder(client, component="kubelet", clock=self._clock)
         self.rules = PodRules(self._rule_changed, self._check_running)
         self._sizes = PodSizes(self._pods_on, self._nodes.allocatable_of, self._resume_resize)

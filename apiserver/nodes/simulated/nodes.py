@@ -31,7 +31,7 @@ from apiserver.client import (
     TimerHandle,
     WorkQueue,
 )
-from apiserver.errors import StatusError
+from apiserver.errors import StatusError, ignoring
 from apiserver.features import FeatureSet, using_features
 from apiserver.nodes.registration import LEASE_NAMESPACE, NODES, RENEW_INTERVAL_S, NodeRegistration
 from apiserver.nodes.reports import build_node_conditions, is_healthy
@@ -175,6 +175,15 @@ class SimulatedNodes:
         for spec in node_specs:
             self._add(replace(spec, devices=copy(spec.devices)))
 
+    def find_down(self) -> tuple[str, ...]:
+        """Returns the names of the nodes that have failed or whose Node does not exist."""
+        return tuple(name for name in self._nodes if self.find(name) is None)
+
+    def keep_down(self, names: Iterable[str]) -> None:
+        """Lets these nodes start as failed, so that they do not register."""
+        for name in names:
+            self._nodes[name].failed = True
+
     def find_present(self, name: str) -> SimulatedNode | None:
         """Returns the node if it belongs to the fleet and its Node object exists, or else None."""
         node = self._nodes.get(name)
@@ -231,12 +240,16 @@ class SimulatedNodes:
             await self._register(self._add(NodeSpec(name, known.index, known.labels, known.capacity, known.devices)))
 
     async def register(self) -> None:
-        """Registers every node, a few at a time. Waits and raises as NodeRegistration.register does."""
+        """Registers every node that has not failed, a few at a time. Waits and raises as NodeRegistration does."""
         limiter = asyncio.Semaphore(REGISTRATIONS)
 
         async def register(node: SimulatedNode) -> None:
             async with limiter:
-                await self._register(node)
+                if not node.failed:
+                    await self._register(node)
+                    return
+                with ignoring("NotFound"):
+                    node.uid, node.present = (await self._client.get(NODES, node.name))["metadata"]["uid"], True
 
         async with asyncio.TaskGroup() as group:
             for node in self._nodes.values():

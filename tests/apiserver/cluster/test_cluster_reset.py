@@ -15,7 +15,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster
-from apiserver.client import ManifestError, Object, find_kubectl
+from apiserver.client import ManifestError, Object, find_kubectl, is_ready
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.controllers import Controller, ControllerContext
 from apiserver.errors import StatusError
@@ -267,3 +267,16 @@ def test_a_kustomization_of_apply_is_built_again_when_its_base_changes(tmp_path:
         (tmp_path / "base/settings.json").write_text(json.dumps(config_map(name)))
         with LocalCluster(apply=tmp_path / "overlay", nodes=0) as kube:
             assert kube.get(f"configmap/{name}")
+
+
+def test_nodes_that_are_down_in_the_baseline_stay_down():
+    with LocalCluster(nodes=3, time="manual") as kube:
+        kube.node("node-1").fail()
+        kube.node("node-2").remove()
+        kube.advance(minutes=1)
+        kube.set_baseline()
+        kube.reset()
+        kube.settle()
+        assert [is_ready(node) for node in kube.list("nodes")] == [True, False]
+        kube.node("node-1").recover()
+        kube.wait("node/node-1", "Ready")

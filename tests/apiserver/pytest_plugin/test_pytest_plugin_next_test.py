@@ -66,13 +66,14 @@ def test_observe_and_use({fixture}, seed):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
-@with_both_fixtures
+@pytest.mark.parametrize("fixture", ["kube", "kube_session", "etcd"])
 @pytest.mark.parametrize("tests", [12, pytest.param(2000, marks=[pytest.mark.slow, pytest.mark.timeout(1200)])])
 def test_many_tests_in_a_row_keep_no_memory_thread_or_file(tmp_path: Path, fixture: str, tests: int):
     suite = f"""
 import gc, os, sys, threading
 from pathlib import Path
 from apiserver.cluster.control_plane import ControlPlane
+from kvcluster.member import Member
 
 TESTS = {tests}
 BLOCKS_PER_TEST = 500  # pytest keeps about 200 for the reports of a test. A cluster has tens of thousands.
@@ -80,18 +81,27 @@ levels = []
 
 def measure():
     gc.collect()
-    planes = sum(type(obj) is ControlPlane for obj in gc.get_objects())
+    servers = sum(type(obj) in (ControlPlane, Member) for obj in gc.get_objects())
     resident_mb = int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE") >> 20
-    counts = dict(threads=threading.active_count(), files=len(os.listdir("/proc/self/fd")), planes=planes)
+    counts = dict(threads=threading.active_count(), files=len(os.listdir("/proc/self/fd")), servers=servers)
     return counts, sys.getallocatedblocks(), resident_mb
 
+def use_kube(kube):
+    with kube.env():
+        create_as_another_client(kube)
+    kube.wait("pod/web", "Running")
+
+def use_etcd(etcd):
+    etcd.put("greeting", "hello")
+    urlopen(etcd.url + "/health").close()
+
+use_kube_session = use_kube
+
 @pytest.mark.parametrize("number", range(TESTS))
-def test_pod({fixture}, number):
+def test_use({fixture}, number):
     if number in (TESTS // 4, TESTS - 1):  # the first quarter fills the caches
         levels.append(measure())
-    with {fixture}.env():
-        create_as_another_client({fixture})
-    {fixture}.wait("pod/web", "Running")
+    use_{fixture}({fixture})
 
 def test_levels():
     print(levels)

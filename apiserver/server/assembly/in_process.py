@@ -109,6 +109,24 @@ class SharedWatch(InProcessStream):
                 yield event
 
 
+class _Deadlines:
+    """Times out requests. It is apart from the transport, so that its timer keeps no stopped server in memory."""
+
+    def __init__(self) -> None:
+        self.limits: dict[RequestTimeout, None] = {}
+        self._sweeper: asyncio.TimerHandle | None = None
+
+    def add(self, limit: RequestTimeout, loop: asyncio.AbstractEventLoop) -> None:
+        self.limits[limit] = None
+        if self._sweeper is None:
+            self._sweeper = loop.call_later(SWEEP_S, self._sweep, loop)
+
+    def _sweep(self, loop: asyncio.AbstractEventLoop) -> None:
+        for limit in [pending for pending in self.limits if pending.expires_s <= loop.time()]:
+            limit.expire()
+        self._sweeper = loop.call_later(SWEEP_S, self._sweep, loop) if self.limits else None
+
+
 @dataclass(eq=False)
 class InProcessTransport:
     """Passes a client's requests to the pipeline.
@@ -129,8 +147,7 @@ class InProcessTransport:
     _: KW_ONLY
     shares_objects: bool = False
     running: asyncio.Event | None = None
-    _limits: dict[RequestTimeout, None] = field(default_factory=dict, init=False)
-    _sweeper: asyncio.TimerHandle | None = field(default=None, init=False)
+    _deadlines: _Deadlines = field(default_factory=_Deadlines, init=False)
 
     async def _handle(
         self, method: str, path: str, query: Pairs, headers: Pairs, body: bytes, *, shares_objects: bool = False
@@ -150,25 +167,17 @@ class InProcessTransport:
             limit = RequestTimeout(request_timeout_s(values))
         except StatusError as error:
             return error_response(error)
-        self._limits[limit] = None
-        if self._sweeper is None:
-            self._sweeper = self.loop.call_later(SWEEP_S, self._sweep)
+        self._deadlines.add(limit, self.loop)
         try:
             with limit:
                 response = await self.pipeline.handle(request)
         except TimeoutError as error:
             return error_response(error)
         finally:
-            del self._limits[limit]
+            del self._deadlines.limits[limit]
         if response.stream is None:
             return response
         return response._replace(stream=_BodyWithFeatures(response.stream, self.pipeline.registry.features))
-
-    def _sweep(self) -> None:
-        """Times out the requests that are past their deadline."""
-        for limit in [pending for pending in self._limits if pending.expires_s <= self.loop.time()]:
-            limit.expire()
-        self._sweeper = self.loop.call_later(SWEEP_S, self._sweep) if self._limits else None
 
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""

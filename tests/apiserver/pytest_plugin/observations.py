@@ -68,6 +68,8 @@ async def _read_over_http(kube: LocalCluster, earlier_tokens: list[str]) -> dict
         objects = {
             "/".join(name): (await client.list_all(name))[0] for name in resources if name.group != "metrics.k8s.io"
         }
+        for event in (*objects["/v1/events"], *objects["events.k8s.io/v1/events"]):
+            del event["metadata"]["name"], event["metadata"]["uid"]  # they are derived from the time
         reviews = [
             await client.raw(REVIEWS, method="POST", body={"spec": {"token": token}}) for token in earlier_tokens
         ]

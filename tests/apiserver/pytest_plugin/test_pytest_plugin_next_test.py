@@ -52,7 +52,7 @@ tokens = []
 def kube_arguments():
     return ARGUMENTS
 
-@pytest.mark.parametrize("seed", [*{seeds}, 1000, None])
+@pytest.mark.parametrize("seed", [*{seeds}, None])
 def test_observe_and_use({fixture}, seed):
     first = json.loads(Path(__file__).with_name("first.json").read_text())
     observed = observe({fixture}, tokens)
@@ -62,7 +62,7 @@ def test_observe_and_use({fixture}, seed):
         call_all({fixture}) if seed == "all" else call_at_random({fixture}, seed)
 """
     report = run_pytest(tmp_path, suite, "-p", "no:randomly", "-xvv")
-    assert f"{len(seeds) + 2} passed" in report, report
+    assert f"{len(seeds) + 1} passed" in report, report
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")

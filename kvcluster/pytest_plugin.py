@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import sys
 from collections.abc import Iterator
 from contextlib import nullcontext, suppress
 from importlib import import_module
@@ -175,6 +176,8 @@ def pytest_fixture_setup(request: pytest.FixtureRequest) -> Iterator[None]:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
     _begin_test(item, getattr(item, "funcargs", {}).get("request"))
+    if "kvcluster.faults.handles" in sys.modules:  # so a fixture of the user may have started a cluster
+        import_module("kvcluster.testing.unused_faults").register(item.config)
 
 
 @pytest.hookimpl(tryfirst=True)

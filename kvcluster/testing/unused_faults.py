@@ -21,11 +21,15 @@ CLUSTERS = pytest.StashKey[list[FacadeWithFaults]]()
 """The stash key for the clusters of a test."""
 
 
-def check_faults_of(test: pytest.Item, cluster: FacadeWithFaults) -> None:
-    """Checks the faults of a cluster at the end of the test."""
-    plugins, plugin = test.config.pluginmanager, sys.modules[__name__]
+def register(config: pytest.Config) -> None:
+    plugins, plugin = config.pluginmanager, sys.modules[__name__]
     if not plugins.is_registered(plugin):
         plugins.register(plugin)
+
+
+def check_faults_of(test: pytest.Item, cluster: FacadeWithFaults) -> None:
+    """Checks the faults of a cluster at the end of the test."""
+    register(test.config)
     test.stash.setdefault(CLUSTERS, []).append(cluster)
 
 
@@ -44,7 +48,9 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
 
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
     if call.excinfo is not None:
-        for cluster in item.stash.get(CLUSTERS, ()):
-            with_fault_rules(cluster, FaultRules.waive)
+        # The user's own fixtures check their clusters when they leave the `with` block.
+        for cluster in (*item.stash.get(CLUSTERS, ()), *(getattr(item, "funcargs", None) or {}).values()):
+            if isinstance(cluster, FacadeWithFaults):
+                with_fault_rules(cluster, FaultRules.waive)
     if call.when == "teardown" and CLUSTERS in item.stash:
         del item.stash[CLUSTERS]  # pytest keeps all items, which would keep their clusters in memory

@@ -273,3 +273,19 @@ def test_optional(etcd):
     report = run_pytest(tmp_path, suite)
     assert "= 1 failed, 1 passed in" in report
     assert "you asked for Txn; the client sent Put" in report and "Keys: a\nLast requests:" in report
+
+
+def test_a_fixture_of_the_user_adds_no_error_to_a_test_that_has_failed(tmp_path: Path):
+    suite = """
+from kvcluster import Cluster
+
+@pytest.fixture
+def store():
+    with Cluster() as etcd:
+        yield etcd
+
+def test_broken(store):
+    store.hang()
+    assert 1 == 2
+"""
+    assert "= 1 failed in" in run_pytest(tmp_path, suite)

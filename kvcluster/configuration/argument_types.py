@@ -51,13 +51,11 @@ def check_types(function: Callable[..., object], arguments: Sequence[object], op
     parameters = _read_parameters(function)
     names = parameters.positional
     for name, value in (*zip(names, arguments, strict=False), *options.items()):
-        hint = parameters[name]
-        if hint is not Any and (problem := find_mismatch(name, value, hint)):
-            raise TypeError(problem)
+        if (name, type(value)) not in parameters.accepted:
+            parameters.check(name, value)
     if parameters.variadic:
         for value in arguments[len(names) :]:
-            if problem := find_mismatch(parameters.variadic, value, parameters[parameters.variadic]):
-                raise TypeError(problem)
+            parameters.check(parameters.variadic, value)
 
 
 class _Parameters(dict[str, Any]):
@@ -70,6 +68,17 @@ class _Parameters(dict[str, Any]):
         self.variadic = next((name for name, kind in kinds.items() if kind is inspect.Parameter.VAR_POSITIONAL), "")
         self._keywords = next((name for name, kind in kinds.items() if kind is inspect.Parameter.VAR_KEYWORD), "")
         self._names = kinds.keys()
+        self.accepted: set[tuple[str, type]] = set()
+        """The parameters and types that have passed, and whose values have no parts to check. Later calls skip them."""
+
+    def check(self, name: str, value: object) -> None:
+        hint = self[name]
+        if problem := find_mismatch(name, value, hint):
+            raise TypeError(problem)
+        if name in self._names and (
+            name == "self" or type(value) in SCALARS or (type(value) is dict and _is_object(hint))
+        ):
+            self.accepted.add((name, type(value)))
 
     def __missing__(self, name: str) -> Any:
         if name not in self._names:
@@ -102,8 +111,6 @@ def _read_fields(record_type: type) -> dict[str, Any]:
 def find_mismatch(name: str, value: Any, hint: Any) -> str:
     """Returns a message if a value, or a part of it, does not have the type of a hint; otherwise ""."""
     choices = _list_choices(hint)
-    if type(value) in SCALARS and type(value) in choices:  # the usual case, which is worth a shortcut
-        return ""
     problem = ""
     for choice in choices:
         if _has_outer_type(value, choice):
@@ -117,7 +124,6 @@ def find_mismatch(name: str, value: Any, hint: Any) -> str:
     return f"{name} {shown}: expected {' or '.join(dict.fromkeys(map(_describe, choices)))}"
 
 
-@functools.cache
 def _list_choices(hint: Any) -> Sequence[Any]:
     """Returns the alternatives of a hint. A literal stands for its type, since the function names the valid values."""
     origin = get_origin(hint)
@@ -157,6 +163,11 @@ def _list_parts(name: str, value: Any, hint: Any) -> Iterable[tuple[str, object,
         types = types if origin is tuple and types[-1] is not ... else types[:1] * len(value)
         return [(f"{name}[{index}]", *pair) for index, pair in enumerate(zip(value, types, strict=False))]
     return ()
+
+
+def _is_object(hint: Any) -> bool:
+    """Returns whether a hint accepts any dict."""
+    return any(get_origin(choice) in (Mapping, dict) and get_args(choice)[1] is Any for choice in _list_choices(hint))
 
 
 def _describe(hint: Any) -> str:

@@ -15,7 +15,7 @@ from typing import Protocol
 
 from apiserver.objects.meta import Object
 from kvcluster.process.local_socket import probe_local, serve_local
-from kvcluster.process.private_dir import PrivateDir
+from kvcluster.process.private_dir import PrivateDir, choose_private_path
 
 SOCKET_ANNOTATION = "nodes.kvcluster/kubelet-socket"
 HOST_ANNOTATION = "nodes.kvcluster/kubelet-host"
@@ -68,20 +68,20 @@ class KubeletSocket:
         self._build: Callable[[], ConnectionServer] | None = None
         self._server: ConnectionServer | None = None
         self._listener: asyncio.Server | None = None
+        self._directory_path = choose_private_path()
         self._directory: PrivateDir | None = None
 
     @property
     def path(self) -> Path:
         """The path of the socket, which exists only after `open`."""
-        if self._directory is None:
-            self._directory = PrivateDir()
-        return Path(self._directory.name) / SOCKET_NAME
+        return self._directory_path / SOCKET_NAME
 
     async def open(self, build: Callable[[], ConnectionServer]) -> Path:
         """Closes all connections, and returns the socket's path. `build` creates the server for new connections."""
         await self.disconnect()
         self._build = build
         if self._listener is None:
+            self._directory = self._directory or PrivateDir(self._directory_path)
             self._listener = await serve_local(self._connect, self.path)
         return self.path
 

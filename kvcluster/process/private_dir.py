@@ -15,6 +15,7 @@ import glob
 import hashlib
 import os
 import re
+import secrets
 import shutil
 import stat
 import subprocess
@@ -35,6 +36,8 @@ PARENT = "kvcluster-{}~"
 Its name is short, because the path of a Unix socket may have only 103 bytes. The tilde distinguishes it from
 directories that users create, such as a data directory named kvcluster-data.
 """
+NAME_BYTES = 6
+"""The random bytes in the name of a temporary directory. They make eight characters, as in `tempfile`."""
 TEMP_SUFFIX = ".kvcluster-draft"
 """The suffix of files that are still being written.
 
@@ -90,10 +93,23 @@ def private_paths() -> list[str]:
     return kept
 
 
-def _temporary_dir() -> Path:
-    """Returns the parent of this user's temporary directories. Raises PermissionError if it is not private."""
-    user = os.geteuid() if hasattr(os, "geteuid") else None
-    directory = Path(tempfile.gettempdir(), PARENT.format("" if user is None else user))
+def _find_user() -> int | None:
+    return os.geteuid() if hasattr(os, "geteuid") else None
+
+
+def _parent_path() -> Path:
+    user = _find_user()
+    return Path(tempfile.gettempdir(), PARENT.format("" if user is None else user))
+
+
+def choose_private_path() -> Path:
+    """Returns a random path for a PrivateDir that may be created later. It does not touch the file system."""
+    return _parent_path() / secrets.token_urlsafe(NAME_BYTES)
+
+
+def _temporary_dir(directory: Path | None = None) -> Path:
+    """Creates and returns the parent of this user's temporary directories. Raises PermissionError if it is not private."""
+    user, directory = _find_user(), directory or _parent_path()
     directory.mkdir(mode=0o700, exist_ok=True)
     if user is None:  # Windows, where each user has a directory for temporary files
         return directory
@@ -143,16 +159,20 @@ class PrivateDir:
 
     Directories of killed processes are removed too: a process locks its directories, and the system releases the locks
     when it exits. Windows has no such locks, so those directories stay there.
+
+    Args:
+        path: A result of `choose_private_path`; by default a new one.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, path: Path | None = None) -> None:
+        path = path or choose_private_path()
         while True:
             with suppress(FileNotFoundError):  # another process has removed the empty directory
-                parent = _temporary_dir()
-                for entry in os.scandir(parent):
+                for entry in os.scandir(_temporary_dir(path.parent)):
                     if entry.name != _LIST:
                         _remove_abandoned(Path(entry.path))
-                self.name = tempfile.mkdtemp(prefix="", dir=parent)
+                self.name = str(path)
+                os.mkdir(path, 0o700)
                 break
         self._finalizer = weakref.finalize(self, _release_dir, self.name, try_lock(self.name))
 

@@ -83,22 +83,34 @@ async def _find_existing(kv: Client, keys: list[bytes]) -> set[bytes]:
     return existing
 
 
-def _encode(resource: Resource, obj: Object, uid: str, now: str) -> bytes:
-    """Encodes a new object for the store. It skips admission and validation, and keeps its status."""
-    key = _templates.key_of(resource, obj)
-    template = _templates.find(key) or _templates.put(key, _encode_new(resource, obj, _UID, _NOW, WriteOptions()))
-    return template.replace(_UID.encode(), uid.encode()).replace(_NOW.encode(), now.encode())
+def _encode(resource: Resource, obj: Object, uid: str, now: str, options: WriteOptions = WriteOptions()) -> bytes:
+    """Encodes a new object for the store. It skips admission and validation, and keeps its status.
+
+    The values of annotations are opaque to the server, so objects that differ only in those share a template.
+    """
+    values = {_UID: uid, _NOW: now}
+    if annotations := obj["metadata"].get("annotations"):
+        placeholders = {name: f"{_UID} {name} " for name in annotations}
+        values = {**{placeholders[name]: value for name, value in annotations.items()}, **values}
+        obj = {**obj, "metadata": {**obj["metadata"], "annotations": placeholders}}
+    if now.encode() in (source := orjson.dumps(obj)):
+        obj = orjson.loads(source.replace(orjson.dumps(now), orjson.dumps(_NOW)))
+    key = _templates.key_of((resource, options.manager), obj)
+    encoded = _templates.find(key) or _templates.put(key, _build_template(resource, obj, options))
+    for placeholder, value in values.items():
+        encoded = encoded.replace(orjson.dumps(placeholder), orjson.dumps(value))
+    return encoded
 
 
-def _encode_new(resource: Resource, obj: Object, uid: str, now: str, options: WriteOptions) -> bytes:
+def _build_template(resource: Resource, obj: Object, options: WriteOptions) -> bytes:
     obj = _decode(resource, obj)
-    fill_system_fields(resource, obj, obj["metadata"].get("namespace", ""), uid, now)
+    fill_system_fields(resource, obj, obj["metadata"].get("namespace", ""), _UID, _NOW)
     resource.defaults(obj)
-    track_create(resource, obj, options, now)
+    track_create(resource, obj, options, _NOW)
     status = obj.pop("status", None)
     resource.prepare_create(obj)
     if resource.set_timestamps is not None:
-        resource.set_timestamps(obj, None, now)
+        resource.set_timestamps(obj, None, _NOW)
     if status is not None:
         obj["status"] = status
     return encode_value(obj)
@@ -112,8 +124,9 @@ async def store_new(registry: Registry, objects: Iterable[tuple[Resource, str, O
     now, puts = format_time(registry.clock.now_s()), []
     for resource, manager, obj in objects:
         store, names = registry.store(resource), _namespace_and_name(obj)
-        uid = obj["metadata"]["uid"] = registry.new_uid(resource, *names)
-        value = _encode_new(resource, obj, uid, now, WriteOptions(manager=manager))
+        uid = registry.new_uid(resource, *names)
+        value = _encode(resource, obj, uid, now, WriteOptions(manager=manager))
+        obj["metadata"]["uid"] = uid
         puts.append(PutOp(store.key(*names), value, await registry.lease_for(resource)))
     return (await store.kv.txn([], puts)).revision if puts else 0
 

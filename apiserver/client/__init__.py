@@ -8,6 +8,7 @@
     manifests        reads YAML and JSON manifests; kustomize builds kustomizations
     models           converts the models of other Python clients to plain objects
     objects          object keys, controller references and conditions
+    conditions       reads status conditions as `kubectl wait` does
     reflector        lists and watches one resource, and recovers from errors
     watching         waits until objects are in a state
     informer         an indexed cache of a resource, with event handlers

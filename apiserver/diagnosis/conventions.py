@@ -17,7 +17,7 @@ Upstream: kstatus (sigs.k8s.io/cli-utils, pkg/kstatus/status).
 from __future__ import annotations
 
 from apiserver.client import Object
-from apiserver.diagnosis.conditions import (
+from apiserver.client.conditions import (
     compare_generations,
     describe_state,
     explain_staleness,

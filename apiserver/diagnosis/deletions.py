@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from apiserver.client import Object, is_deleting, is_finished
-from apiserver.diagnosis.conditions import list_conditions
+from apiserver.client.conditions import list_conditions
 from apiserver.diagnosis.known_objects import KnownObjects
 from apiserver.diagnosis.verdicts import Obstacle, name_of
 

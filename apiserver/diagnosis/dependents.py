@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from apiserver.client import Object, find_condition, is_deleting, is_ready
-from apiserver.diagnosis.conditions import status_of
+from apiserver.client.conditions import status_of
 from apiserver.diagnosis.dangling import check_references, find_target
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects, order_by_age
 from apiserver.diagnosis.readiness import NOT_OBSERVED, SCALED, describe_unready_state

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from apiserver.client import Object, find_condition
-from apiserver.diagnosis.conditions import explain_staleness, status_of
+from apiserver.client.conditions import explain_staleness, status_of
 from apiserver.diagnosis.dependents import CREATORS, NO_POD, template_of
 from apiserver.diagnosis.known_objects import KnownObjects, is_custom
 from apiserver.diagnosis.readiness import SERVICE_NAME

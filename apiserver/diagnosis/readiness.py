@@ -10,7 +10,7 @@ import re
 from typing import Literal
 
 from apiserver.client import Object, find_condition, is_deleting, is_ready
-from apiserver.diagnosis.conditions import explain_staleness
+from apiserver.client.conditions import explain_staleness
 from apiserver.diagnosis.crashes import Crash, find_crash, list_crashes
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import is_condition_true

@@ -12,8 +12,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from apiserver.client import Client, Object, ServedResource, is_deleting, wait_for
-from apiserver.diagnosis.conditions import describe_state
-from apiserver.diagnosis.health import find_outage
+from apiserver.client.conditions import describe_state
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.testing.served_resources import POLL_S, ServedResources, ignoring_absence, is_unserved
 from apiserver.testing.states import Until, format_wait_target, is_in_state
@@ -177,6 +176,7 @@ class ObjectWait:
 
     async def _explain(self, resource: ServedResource, name: str, obj: Object | None) -> str:
         """Returns why an object is not ready. If it is ready, or the caller awaits another state, describes its status."""
+        from apiserver.diagnosis.health import find_outage
         from apiserver.diagnosis.report import report_object
         from apiserver.diagnosis.verdicts import Verdict
 

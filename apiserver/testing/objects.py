@@ -24,9 +24,6 @@ from apiserver.client import (
     load_manifests,
     split_reference,
 )
-from apiserver.diagnosis.health import fetch_health, outage_timeout
-from apiserver.diagnosis.known_objects import time_of_event
-from apiserver.diagnosis.report import report_cluster, report_object
 from apiserver.errors import StatusError, ignoring
 from apiserver.objects.meta import encode_yaml
 from apiserver.testing.object_waits import ObjectWait
@@ -346,6 +343,8 @@ class ObjectCommands:
             events, _ = await self._client.list_all("events", scope, field_selector=selector)
         else:
             events = await self.list("events", namespace=namespace)
+        from apiserver.diagnosis.known_objects import time_of_event  # noqa: PLC0415 - few tests need the diagnosis
+
         return sorted(events, key=lambda event: (time_of_event(event), int(event["metadata"]["resourceVersion"])))
 
     async def delete(
@@ -430,6 +429,8 @@ class ObjectCommands:
             raise ValueError(
                 f'count {count}: expected at least 1, with label_selector and a state other than "deleted"'
             )
+        from apiserver.diagnosis.health import outage_timeout  # noqa: PLC0415 - few tests need the diagnosis
+
         async with outage_timeout(self._client, reference, timeout_s):
             if label_selector is None:
                 resource, name = split_reference(reference)
@@ -497,6 +498,9 @@ class ObjectCommands:
         Raises:
             StatusError: The named object does not exist.
         """
+        from apiserver.diagnosis.health import fetch_health  # noqa: PLC0415 - few tests need the diagnosis
+        from apiserver.diagnosis.report import report_cluster, report_object  # noqa: PLC0415 - few tests need the diagnosis
+
         health = await fetch_health(self._client)
         if health.outage:
             return "\n".join(health.problems)

@@ -6,7 +6,7 @@ import linecache
 from collections.abc import Callable
 
 from apiserver.client import Object
-from apiserver.diagnosis.conditions import explain_staleness, match_condition, status_of
+from apiserver.client.conditions import explain_staleness, match_condition, status_of
 
 Until = str | Callable[[Object], object]
 

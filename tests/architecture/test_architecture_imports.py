@@ -66,7 +66,7 @@ def test_a_cluster_loads_its_parts_when_it_starts():
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("client", ["nodes.kubelet", "scheduler"])
+@pytest.mark.parametrize("client", ["nodes.kubelet", "scheduler.scheduler"])
 def test_clients_do_not_load_the_rules_of_kinds(client: str):
     found = list_modules(f"import apiserver.{client}, sys; print(*sys.modules)")
     assert "apiserver.objects.placement" in found
@@ -80,6 +80,34 @@ def test_a_cluster_does_not_load_rarely_needed_modules():
     assert not RARELY_NEEDED & found
     assert not [name for name in found if name.startswith(EXTRAS)]
     assert not {"hpack", "apiserver.objects.kinds.apps.deployment", "apiserver.objects.kinds.documents.openapi"} & found
+
+
+APPLY_A_CONFIG_MAP = """
+import sys
+import apiserver.testing.fixture
+from apiserver import LocalCluster
+
+with LocalCluster(time="manual", seed=apiserver.testing.fixture.SEED) as kube:
+    kube.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}})
+    kube.wait("configmap/settings")
+    kube.reset()
+print(*sys.modules)
+"""
+COMPONENTS = ("apiserver.controllers.", "apiserver.scheduler.", "apiserver.nodes.", "apiserver.diagnosis")
+SETTINGS_AND_INITIAL_OBJECTS = {
+    "controllers.catalog", "controllers.controller", "controllers.initial_objects",
+    "scheduler.config", "scheduler.extender_config",
+    "nodes.registration", "nodes.reports", "nodes.reports.node_conditions", "nodes.reports.pod_conditions",
+    "nodes.simulated", "nodes.simulated.addresses", "nodes.simulated.device_presets", "nodes.simulated.devices",
+    "nodes.simulated.node_objects", "nodes.simulated.node_specs",
+}  # fmt: skip
+
+
+@pytest.mark.process
+def test_a_test_of_a_config_map_loads_no_component_and_no_diagnosis():
+    loaded = list_modules(APPLY_A_CONFIG_MAP)
+    ours = {name.removeprefix("apiserver.") for name in loaded if name.startswith(COMPONENTS)}
+    assert ours == SETTINGS_AND_INITIAL_OBJECTS
 
 
 @pytest.mark.process

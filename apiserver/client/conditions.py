@@ -8,7 +8,7 @@ Upstream: kubectl, pkg/cmd/wait/condition.go.
 
 from __future__ import annotations
 
-from apiserver.client import Object
+from apiserver.objects.meta import Object
 
 
 def status_of(obj: Object) -> Object:

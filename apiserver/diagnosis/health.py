@@ -10,8 +10,7 @@ shown at once, but a command fails only if it is confirmed or lasts for a grace 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from typing import NamedTuple
 
 from apiserver.client import Client, Object
@@ -119,32 +118,6 @@ async def find_outage(client: Client) -> str:
         async with response_timeout(MEMBERS_TIMEOUT_S):
             return (await _query_store(client, MEMBERS_TIMEOUT_S)).outage
     return ""
-
-
-@asynccontextmanager
-async def outage_timeout(client: Client, subject: str, timeout_s: float) -> AsyncIterator[None]:
-    """Cancels the block if the store has no quorum after `timeout_s`. The TimeoutError names the down members."""
-    outage = ""
-
-    async def expire_on_outage() -> None:
-        nonlocal outage
-        await asyncio.sleep(timeout_s)
-        while not outage:
-            await asyncio.sleep(RESPONSE_TIMEOUT_S)
-            outage = await find_outage(client)
-        limit.reschedule(0.0)
-
-    try:
-        async with asyncio.timeout(None) as limit:
-            watchdog = asyncio.create_task(expire_on_outage())
-            try:
-                yield
-            finally:
-                watchdog.cancel()
-    except TimeoutError:
-        if not limit.expired():
-            raise
-        raise TimeoutError(f"{subject} could not be read within {timeout_s:g} s: {outage}") from None
 
 
 async def _query_store(client: Client, timeout_s: float) -> Health:

@@ -6,8 +6,8 @@ from __future__ import annotations
 
 import asyncio
 import warnings
-from collections.abc import Awaitable, Callable, Collection, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from typing import TypeVar
 
@@ -196,3 +196,31 @@ class ObjectWait:
 def _uid_of(obj: Object) -> str | None:
     uid: str | None = obj["metadata"].get("uid")
     return uid
+
+
+@asynccontextmanager
+async def outage_timeout(client: Client, subject: str, timeout_s: float) -> AsyncIterator[None]:
+    """Cancels the block if the store has no quorum after `timeout_s`. The TimeoutError names the down members."""
+    outage = ""
+
+    async def expire_on_outage() -> None:
+        nonlocal outage
+        await asyncio.sleep(timeout_s)
+        from apiserver.diagnosis.health import RESPONSE_TIMEOUT_S, find_outage
+
+        while not outage:
+            await asyncio.sleep(RESPONSE_TIMEOUT_S)
+            outage = await find_outage(client)
+        limit.reschedule(0.0)
+
+    try:
+        async with asyncio.timeout(None) as limit:
+            watchdog = asyncio.create_task(expire_on_outage())
+            try:
+                yield
+            finally:
+                watchdog.cancel()
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise TimeoutError(f"{subject} could not be read within {timeout_s:g} s: {outage}") from None

@@ -26,7 +26,7 @@ from apiserver.client import (
 )
 from apiserver.errors import StatusError, ignoring
 from apiserver.objects.meta import encode_yaml
-from apiserver.testing.object_waits import ObjectWait
+from apiserver.testing.object_waits import ObjectWait, outage_timeout
 from apiserver.testing.pod_logs import find_newest_pod, read_log
 from apiserver.testing.served_resources import ServedResources, ignoring_absence
 from apiserver.testing.states import Until
@@ -429,8 +429,6 @@ class ObjectCommands:
             raise ValueError(
                 f'count {count}: expected at least 1, with label_selector and a state other than "deleted"'
             )
-        from apiserver.diagnosis.health import outage_timeout  # noqa: PLC0415 - few tests need the diagnosis
-
         async with outage_timeout(self._client, reference, timeout_s):
             if label_selector is None:
                 resource, name = split_reference(reference)

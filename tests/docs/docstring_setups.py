@@ -79,6 +79,7 @@ peer, socket = SpdyConnection(), io.BytesIO()
 peer.open({"streamtype": "stdout"})
 data = peer.take_output()
 """,
+    "apiserver.scheduler.config": "from apiserver.scheduler import check_config",
     "apiserver.scheduler.scheduler": CLUSTER + "from apiserver.scheduler import ProfileConfig",
     "apiserver.scheduler.simulation": POD + "nodes, pods = [{'metadata': {'name': 'node-0'}}], [pod]",
     "apiserver.server.fault_injection": CLUSTER + "server, clock = cluster._api_server, cluster._clock",

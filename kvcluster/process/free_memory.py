@@ -40,7 +40,7 @@ def return_free_memory() -> None:
 
 
 class MemoryTrimmer:
-    """Returns the memory that a shrinking store frees. Call `observe` often, with the store's size."""
+    """Returns the memory that a shrinking store or backlog frees. Call `observe` often, with its size."""
 
     __slots__ = ("_largest_bytes",)
 

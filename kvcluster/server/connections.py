@@ -23,6 +23,7 @@ from collections.abc import Iterator
 from operator import itemgetter
 from typing import cast
 
+from kvcluster.process.free_memory import MemoryTrimmer
 from kvcluster.security.tls import extract_common_name
 from kvcluster.server.driver import Driver, log_bug
 from kvcluster.server.http1 import Http1
@@ -78,6 +79,7 @@ class ClientPort:
         """The bytes that each client had read at `_read_at_s`. It is empty below `max_unread_bytes`."""
         self._read_at_s = 0.0
         self._checked_s = -CHECK_S
+        self._trimmer = MemoryTrimmer()
 
     def __call__(self) -> ClientProtocol:
         return ClientProtocol(self)
@@ -90,6 +92,7 @@ class ClientPort:
             return
         self._checked_s = now_s
         unread_bytes = sum(unread_bytes for _, unread_bytes, _ in self.clients())
+        self._trimmer.observe(unread_bytes)  # the heap would otherwise stay as large as the largest backlog
         if unread_bytes <= self.max_unread_bytes:
             self._read_bytes.clear()
         elif not self._read_bytes:

@@ -207,7 +207,7 @@ def large_reads_on_many_connections(target: Target) -> None:
         for _ in range(100):
             connection = stack.enter_context(closing(_open_greedy(target)))
             connection.sendall(b"".join(call(number, RANGE, ALL) for number in range(1, 40, 2)))
-        time.sleep(1)
+        time.sleep(3)  # long enough for a backlog of some hundred megabytes, which the server must return
 
 
 def idle_connections(target: Target) -> None:

@@ -98,7 +98,7 @@ def measure(timings: Timings) -> None:
             with timed(timings, name):
                 kube.restore(snapshot)
         kube.reset()
-        kube.apply(POD)  # the reset of an unused cluster would do nothing
+        kube.apply(POD)
         kube.settle()
         with timed(timings, "pod"):
             kube.reset()

@@ -187,7 +187,8 @@ class KubeCluster(SyncFacade[Backend], ABC):
         """Points KUBECONFIG at this cluster inside a `with` block.
 
         Use it for subprocesses and client libraries that load their configuration from the environment. It also unsets
-        the in-cluster variables, which would lead clients to another cluster if this process runs in a pod.
+        the in-cluster variables, which would lead clients to another cluster if this process runs in a pod. KUBECACHEDIR
+        gives kubectl a cache of this cluster's own.
 
         Args:
             service_account: An existing ServiceAccount, as "NAMESPACE/NAME". Clients then use its token and its

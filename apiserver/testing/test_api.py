@@ -136,7 +136,7 @@ class ApiHandler:
         except UnusedFaultError:  # it is raised after the restore
             self._rules.clear()
             raise
-        self._rules.clear()  # a restore cancels all rules
+        self._rules.clear()
 
     def _find_method(self, path: Sequence[str], arguments: dict[str, Any]) -> ApiMethod:
         """Returns the method at this path, and pops the pod selection arguments.
@@ -168,7 +168,7 @@ class ApiHandler:
 
     def _rule(self, id: str) -> FaultRule[Any] | PodRule:
         if id not in self._rules:
-            raise LookupError(f"there is no rule {id!r}; `reset` and `restore` remove all rules")
+            raise LookupError(f"there is no rule {id!r}; IDs end with `reset` and `restore`")
         return self._rules[id]
 
     def _resolve_snapshot(self, arguments: dict[str, Any]) -> dict[str, Any]:

@@ -180,7 +180,7 @@ class ConfigurationWatches:
 
         def on_change(objects: list[Object]) -> None:
             nonlocal was_empty
-            if objects or not was_empty:  # most relists, such as those after a reset, find no objects again
+            if objects or not was_empty:  # most relists find no objects again
                 was_empty = not objects
                 configure(objects)
                 self._registry.invalidate_admission_chain()

@@ -13,6 +13,7 @@ from tests.apiserver.pytest_plugin.random_calls import CALLS, CLASSES, NOT_CALLE
 from tests.apiserver.pytest_plugin.runs import run_pytest
 
 ROOT = Path(__file__).parents[3]
+SLOW = [pytest.mark.slow, pytest.mark.timeout(1200)]
 with_both_fixtures = pytest.mark.parametrize("fixture", ["kube", "kube_session"])
 
 
@@ -33,9 +34,7 @@ def first_cluster(tmp_path_factory: pytest.TempPathFactory) -> str:
 @pytest.mark.process
 @pytest.mark.skipif(not find_kubectl(), reason="needs kubectl")
 @with_both_fixtures
-@pytest.mark.parametrize(
-    "seeds", [["all"], pytest.param(list(range(30)), marks=pytest.mark.slow)], ids=["all", "random"]
-)
+@pytest.mark.parametrize("seeds", [["all"], pytest.param(list(range(30)), marks=SLOW)], ids=["all", "random"])
 def test_the_next_test_finds_a_new_cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first_cluster: str, fixture: str, seeds: list[object]
 ):
@@ -67,7 +66,7 @@ def test_observe_and_use({fixture}, seed):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 @pytest.mark.parametrize("fixture", ["kube", "kube_session", "etcd"])
-@pytest.mark.parametrize("tests", [12, pytest.param(2000, marks=[pytest.mark.slow, pytest.mark.timeout(1200)])])
+@pytest.mark.parametrize("tests", [12, pytest.param(2000, marks=SLOW)])
 def test_many_tests_in_a_row_keep_no_memory_thread_or_file(tmp_path: Path, fixture: str, tests: int):
     suite = f"""
 import gc, os, sys, threading

@@ -1,7 +1,7 @@
 """The embedded client: calls an in-process member without sockets, and mostly without protobuf.
 
-Frequent calls (get, range, put, delete, put_if, delete_if, watch) go straight to the member. The rest go through the method
-table that also serves the sockets, so that the same code validates them.
+Frequent calls (get, range, put, delete, put_if, delete_if, simple transactions that write, grant, watch) go straight to the
+member. The rest go through the method table that also serves the sockets, so that the same code validates them.
 
 For every call the client gets its member from `find`: a fixed one, or the current leader (kvcluster.cluster decides). `find`
 returns a MemberHost: the member and the driver that runs it (server.Driver).
@@ -26,7 +26,7 @@ import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any, Protocol, Unpack
+from typing import TYPE_CHECKING, Any, Protocol, Unpack
 
 from kvcluster import pb
 from kvcluster.auth import SYSTEM
@@ -54,22 +54,27 @@ from kvcluster.configuration.argument_types import check_types, checked
 from kvcluster.encoding.packed import Packed
 from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, LeaseNotFoundError, StoppedError, WrongLoopError
 from kvcluster.member import (
+    MAX_TXN_OPS,
     Applied,
     LeaseResponse,
     Member,
     PutFields,
     check_range,
+    check_txn,
     encode_put,
     encode_put_if,
     ops,
+    parse_txn,
     plan_put_if,
     select_range,
 )
 from kvcluster.mvcc import DELETE
 from kvcluster.mvcc import Event as StoredEvent
 from kvcluster.mvcc import KeyValue as StoredKeyValue
-from kvcluster.rpc import RpcServices
 from kvcluster.watch import Subscription, WatcherState
+
+if TYPE_CHECKING:
+    from kvcluster.rpc import RpcServices
 
 YIELD_EVERY = 100
 """A lower value spends more iterations of the event loop on reads; a higher one keeps other tasks waiting longer."""
@@ -163,6 +168,8 @@ class EmbeddedClient(UnaryCalls, Watch):
     # -- infrequent calls: the method table -------------------------------------------------------------------------
 
     async def _call(self, path: str, payload: bytes, *, is_read: bool) -> bytes:
+        from kvcluster.rpc import RpcServices  # noqa: PLC0415 - the services are slow to load, and many clients need none
+
         async with asyncio.timeout(self._timeout_s if is_read else None):
             while True:
                 host = self._host()
@@ -315,6 +322,25 @@ class EmbeddedClient(UnaryCalls, Watch):
 
     async def delete_if(self, key: bytes, *, mod_revision: int) -> PutIfResult:
         return await self._compare_and_swap(key, codec.build_delete_if(key, mod_revision))
+
+    async def _txn(self, request: pb.TxnRequest) -> pb.TxnResponse:
+        payload = request.SerializeToString()
+        plan = parse_txn(payload)
+        if (
+            not plan.writes or plan.has_nested or plan.ranges
+        ):  # the service decides how to read, and queues large ranges
+            return await super()._txn(request)
+        check_txn(plan, MAX_TXN_OPS)
+        applied = await self._propose(ops.TXN, payload, plan)
+        response = pb.TxnResponse.FromString(applied.body)
+        response.header.revision = applied.revision
+        return response
+
+    async def grant(self, ttl_s: int, *, id: int = 0) -> LeaseInfo:
+        request = pb.LeaseGrantRequest(TTL=ttl_s, ID=id or self._host().member.new_lease_id())
+        applied = await self._propose(ops.LEASE_GRANT, request.SerializeToString(), request)
+        response = pb.LeaseGrantResponse.FromString(applied.body)
+        return LeaseInfo(response.ID, response.TTL, response.TTL)
 
     async def _compare_and_swap(self, key: bytes, request: pb.TxnRequest) -> PutIfResult:
         if not key:

@@ -16,7 +16,7 @@ from kvcluster.apply.alarm import NOSPACE, alarms_body, has_puts
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.applier import Applier, check_forwarded
 from kvcluster.apply.auth import check_access, check_lease_keys, check_txn_access, encode_identity
-from kvcluster.apply.checks import check_delete_range, check_put, check_range, check_txn, is_serializable
+from kvcluster.apply.checks import MAX_TXN_OPS, check_delete_range, check_put, check_range, check_txn, is_serializable
 from kvcluster.apply.kv import encode_put
 from kvcluster.apply.membership import Membership, MembershipChange, RaftAttributes, check_urls, encode_change
 from kvcluster.apply.put_if import encode_put_if, plan_put_if

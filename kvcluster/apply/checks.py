@@ -56,6 +56,10 @@ def check_delete_range(request: pb.DeleteRangeRequest) -> None:
         raise EmptyKeyError
 
 
+MAX_TXN_OPS: Final = 128
+"""etcd's --max-txn-ops. A transaction with more operations is rejected."""
+
+
 def check_txn(plan: TxnPlan, max_ops: int) -> None:
     """Validates operation counts and keys, then rejects duplicate writes. Nested transactions share `max_ops`."""
     _check_ops(plan, max_ops)

@@ -458,7 +458,7 @@ class AsyncCluster:
         local_member = self._members[member]
         address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         url = f"unix://{path}" if path else f"{'https' if tls.is_on else 'http'}://{address}"
-        url = await local_member.ports.open(local_member.running, local_member.services, url, tls)
+        url = await local_member.ports.open(local_member.running, local_member.start_services(), url, tls)
         driver = self._advertise(local_member, url)
         state = driver.member
         with suppress(StoppedError):  # the URL is advertised when the member restarts

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from kvcluster.cluster.roles import ROLES, MemberRef, name_of, resolve_roles
@@ -22,12 +22,12 @@ from kvcluster.errors import NoLeaderError, RequestTimeoutError, StoppedError, W
 from kvcluster.member import Member, MemberConfig
 from kvcluster.peer import MemoryNetwork
 from kvcluster.raft import MemoryStorage
-from kvcluster.rpc import RpcServices
 from kvcluster.security.tls import ReloadingTls
 from kvcluster.server import Driver
 from kvcluster.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
+    from kvcluster.rpc import RpcServices
     from kvcluster.server import ClientListener
     from kvcluster.wire import RpcMethod
 
@@ -116,7 +116,7 @@ class LeaseTicker:
 
 
 class LocalMember:
-    """One in-process member. `driver` and `services` are None while it is stopped."""
+    """One in-process member. `driver` is None while it is stopped, and `services` until it has a port."""
 
     def __init__(self, config: MemberConfig, storage: MemoryStorage) -> None:
         self.config = config
@@ -128,6 +128,7 @@ class LocalMember:
         self.newest: Member | None = None
         """The Member of the last start, even if it has stopped since."""
         self.services: RpcServices | None = None
+        self.service_options: dict[str, Any] = {}
         self.lease_ticker: LeaseTicker | None = None
         self.starts = 0
         self.leaderless_ticks = 0
@@ -151,7 +152,17 @@ class LocalMember:
 
     async def reopen_ports(self) -> None:
         """Reopens the member's client ports after a restart. Raises ConfigError if another process has taken a port."""
-        await self.ports.reopen(self.running, self.services)
+        driver = self.running
+        await self.ports.reopen(driver, self.start_services() if self.ports.opened else None)
+
+    def start_services(self) -> RpcServices:
+        """Returns the services of the running member for its ports. The first call since its start creates them."""
+        from kvcluster.rpc import RpcServices  # noqa: PLC0415 - the services are slow to load, and most members have no port
+
+        if self.services is None:
+            self.services = RpcServices(self.running.member, **self.service_options)
+            self.running.on_tick.append(self.services.tick)
+        return self.services
 
 
 class LocalMembers:
@@ -279,8 +290,9 @@ class LocalMembers:
         driver = Driver(Member(config, member.storage), member.storage, tick_s=config.tick_ms / 1000)
         driver.peers = self.network.register(config.id, driver.deliver, member.name)
         intercept = None if self.intercept is None else partial(self.intercept, member.name, driver)
-        member.services = RpcServices(driver.member, progress_interval_s=self._progress_interval_s, intercept=intercept)
-        driver.on_tick += [member.services.tick, partial(self._on_tick, member)]
+        member.services = None
+        member.service_options = {"progress_interval_s": self._progress_interval_s, "intercept": intercept}
+        driver.on_tick.append(partial(self._on_tick, member))
         if self._clock is not None:
             member.lease_ticker = LeaseTicker(self._clock, driver)
             self._clock.add_follower(member.lease_ticker)

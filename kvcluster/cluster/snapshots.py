@@ -10,7 +10,7 @@ from kvcluster.cluster.faults import HasLeader
 from kvcluster.cluster.local_members import LocalMember, LocalMembers
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import CompactedError
-from kvcluster.member import Keyspace, convert_backup, read_keyspace, replace_keyspace
+from kvcluster.member import Keyspace, read_keyspace, replace_keyspace
 from kvcluster.process.gc_tuning import GcTuner
 from kvcluster.raft import MemoryStorage, Snapshot, chunks_of
 
@@ -108,6 +108,8 @@ class Snapshots:
         Raises CorruptSnapshotError, without changing anything.
         """
         leader = self._members[await self._cluster.wait_leader()].running.member
+        from kvcluster.member import convert_backup  # noqa: PLC0415 - most clusters need no bbolt
+
         data = convert_backup(backup, tuple(leader.members()))
         await self.restore((await self.create())._replace(data=data))
 

@@ -7,6 +7,7 @@ Upstream: server/etcdserver.
 from typing import TYPE_CHECKING
 
 from kvcluster.apply import (
+    MAX_TXN_OPS,
     Applied,
     KeyRead,
     MembershipChange,

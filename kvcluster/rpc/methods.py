@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from kvcluster import pb
 from kvcluster.auth import AuthInfo
-from kvcluster.member import Member
+from kvcluster.member import MAX_TXN_OPS, Member
 from kvcluster.rpc.auth import AuthService
 from kvcluster.rpc.authorizer import RpcAuthorizer, require_admin, require_user
 from kvcluster.rpc.cluster import ClusterService
@@ -38,8 +38,6 @@ from kvcluster.rpc.tokens import DEFAULT_TTL_S, build_tokens
 from kvcluster.rpc.watch import WatchService
 from kvcluster.wire import BIDI, SERVER_STREAM, UNARY, RpcMethod
 
-MAX_TXN_OPS: Final = 128
-"""etcd's --max-txn-ops. A transaction with more operations is rejected."""
 PROGRESS_INTERVAL_S: Final = 600.0
 """etcd's --watch-progress-notify-interval."""
 GRPC_OVERHEAD_BYTES: Final = 512 * 1024

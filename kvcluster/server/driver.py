@@ -30,17 +30,18 @@ import math
 from collections.abc import Callable
 from functools import partial
 from time import monotonic
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from kvcluster.errors import EtcdError, LostDataError, StoppedError
 from kvcluster.member import Member, PeerMessage
 from kvcluster.peer import PeerTransport
 from kvcluster.process.free_memory import MemoryTrimmer
-from kvcluster.raft import LogStorage, Message, MessageType, Ready, payload_size
-from kvcluster.rpc import RpcServices
-from kvcluster.server.disk_writer import DiskWriter
+from kvcluster.raft import LogStorage, MemoryStorage, Message, MessageType, Ready, payload_size
 from kvcluster.server.event_log import EventLog
-from kvcluster.wal import DiskStorage
+
+if TYPE_CHECKING:
+    from kvcluster.rpc import RpcServices
+    from kvcluster.server.disk_writer import DiskWriter
 
 log = logging.getLogger(__name__)
 
@@ -93,7 +94,7 @@ class Driver:
         self.loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self.loop.create_future()
         """Future with the error that stopped the member. A `stop` without an error cancels it."""
-        self.disk = DiskWriter(storage, member, self.fail) if isinstance(storage, DiskStorage) else None
+        self.disk = None if isinstance(storage, MemoryStorage) else _build_disk_writer(storage, member, self.fail)
         self._is_syncing = False
         """Whether a Ready is being written to the disk. The member returns no other Ready before `advance`."""
         self._durable: Ready | None = None
@@ -352,3 +353,10 @@ class Driver:
             except Exception:
                 log.exception("closing a connection that raised an exception")
                 connection.abort()
+
+
+def _build_disk_writer(storage: LogStorage, member: Member, fail: Callable[[Exception], None]) -> DiskWriter | None:
+    from kvcluster.server.disk_writer import DiskWriter  # noqa: PLC0415 - a member in memory needs no WAL
+    from kvcluster.wal import DiskStorage  # noqa: PLC0415 - likewise
+
+    return DiskWriter(storage, member, fail) if isinstance(storage, DiskStorage) else None

@@ -79,7 +79,16 @@ def test_a_cluster_does_not_load_rarely_needed_modules():
     assert "apiserver.server" in found
     assert not RARELY_NEEDED & found
     assert not [name for name in found if name.startswith(EXTRAS)]
-    assert not {"hpack", "apiserver.objects.kinds.apps.deployment", "apiserver.objects.kinds.documents.openapi"} & found
+    assert (
+        not {
+            "hpack",
+            "kvcluster.rpc.methods",
+            "kvcluster.wal",
+            "apiserver.objects.kinds.apps.deployment",
+            "apiserver.objects.kinds.documents.openapi",
+        }
+        & found
+    )
 
 
 APPLY_A_CONFIG_MAP = """

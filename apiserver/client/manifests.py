@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +18,10 @@ from kvcluster.process.user_files import read_file
 
 MANIFEST_SUFFIXES = (".yaml", ".yml", ".json")
 STDIN = Path("-")
+TIMESTAMP_STEP_S = 2.0
+"""The coarsest resolution of file timestamps, which is FAT's."""
+MAX_CACHED_FILES = 256
+"""The files that `read_sources` keeps, enough for the CRDs of a large operator. Others are read again."""
 Manifests = str | Path | Mapping[str, Any] | Model | Iterable[str | Path | Mapping[str, Any] | Model]
 """A source of manifests: a file, a directory, "-" for standard input, a string, an object, or an iterable of these.
 
@@ -60,14 +66,26 @@ def read_sources(source: Manifests) -> list[bytes]:
             if not isinstance(entry, str | Path) or _is_inline(entry):
                 contents.append(orjson.dumps(entry))
             elif (path := Path(entry)).is_dir():
-                contents += map(read_file, find_inputs(path) if is_kustomization(path) else _files(path))
+                contents += map(_read_cached, find_inputs(path) if is_kustomization(path) else _files(path))
             elif path.is_file() and path != STDIN:
-                contents.append(read_file(path))
+                contents.append(_read_cached(path))
             else:
                 return []
     except (OSError, TypeError, ValueError):
         return []
     return contents
+
+
+def _read_cached(path: Path) -> bytes:
+    status = path.stat()
+    if time.time() - status.st_ctime < TIMESTAMP_STEP_S:  # another change could get the same timestamps
+        return read_file(path)
+    return _read_version(path, status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+
+
+@lru_cache(MAX_CACHED_FILES)
+def _read_version(path: Path, *_version: int) -> bytes:
+    return read_file(path)
 
 
 def _is_inline(source: str | Path) -> bool:

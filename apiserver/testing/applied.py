@@ -15,7 +15,7 @@ from typing import NamedTuple
 from apiserver.client import Manifests, Object, load_manifests, read_sources
 from apiserver.config import ApiServerConfig
 from apiserver.objects.kinds import Resource
-from apiserver.objects.meta import format_time
+from apiserver.objects.meta import encode, format_time
 from apiserver.server.registry import Registry
 from apiserver.server.storage import encode_value
 from apiserver.testing.webhooks import CRD
@@ -42,13 +42,13 @@ class AppliedObjects:
     """The objects of manifests. They are read-only.
 
     Attributes:
-        crds: The CRDs, which are installed first.
+        crds: The CRDs, which are installed first. They are JSON, which the garbage collector need not traverse.
         others: The other objects, in their order.
         stored_crds: The results of `read_crds`, by the version and the features of the server.
     """
 
     def __init__(self, objects: Sequence[Object]) -> None:
-        self.crds = [obj for obj in objects if obj["kind"] == CRD]
+        self.crds = [encode(obj).decode() for obj in objects if obj["kind"] == CRD]
         self.others = [obj for obj in objects if obj["kind"] != CRD]
         self.stored_crds: dict[ApiServerConfig, Sequence[StoredCrd]] = {}
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, cast
 from weakref import WeakKeyDictionary
 
-from apiserver.client import Manifests
+from apiserver.client import Manifests, Object
 from apiserver.cluster.builtin_components import ComponentSettings
 from apiserver.cluster.control_plane import ControlPlane
 from apiserver.cluster.in_process import InProcessCluster, StoreSettings
@@ -212,7 +212,8 @@ class AsyncLocalCluster(InProcessCluster, Backend):
 
     async def _set_up(self) -> None:
         applied = self._applied
-        if objects := applied.others if self._starts_empty else [*applied.crds, *applied.others]:
+        objects: Sequence[Object | str] = applied.others if self._starts_empty else [*applied.crds, *applied.others]
+        if objects:
             await self.wait_ready()
             await self.objects.apply(objects)
             await self.settle_briefly()

@@ -28,7 +28,7 @@ class Requests(LogHandle[LoggedRequest]):
         self._cluster = cluster
 
     @property
-    def _inner(self) -> RequestLog:  # type: ignore[override]
+    def _inner(self) -> RequestLog:
         return self._cluster.fault_injector.requests  # a restore replaces it
 
     count = blocking(RequestLog.count)

@@ -31,7 +31,7 @@ class Fault(Handle):
         self._first = inner
 
     @property
-    def _inner(self) -> FaultRule[Any]:  # type: ignore[override]
+    def _inner(self) -> FaultRule[Any]:
         return self._first.current
 
     @property

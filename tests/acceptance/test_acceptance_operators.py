@@ -78,7 +78,7 @@ def test_dask_scales_its_cluster_and_computes(install, kube, monkeypatch, tmp_pa
         ) as script,
     ):
         # The operator hangs if it hears of its new Service too early: github.com/dask/dask-kubernetes/issues/968
-        with kube.hold_events(resource="services", user_agent="kopf"):
+        with kube.hold_events(resource="services", user_agent="kopf", optional=True):
             kube.wait(
                 "daskcluster/sums", lambda sums: sums.get("status", {}).get("phase") == "Pending", timeout_s=WAIT_S
             )

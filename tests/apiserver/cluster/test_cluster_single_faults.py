@@ -122,8 +122,8 @@ async def run(cluster: AsyncLocalCluster, scenario: Scenario, *fault: Any) -> Ou
     async with StateRecorder(cluster) as recorder:
         async with broken(cluster.fault_injector.faults, *fault) if fault else nullcontext():
             await scenario(world)
-        time_s = world.passed_s
-        await cluster.clock.advance(REPAIR_S)
+            time_s = world.passed_s
+            await cluster.clock.advance(REPAIR_S)  # its requests are points too
         return Outcome(time_s, await recorder.read())
 
 

@@ -3,7 +3,7 @@
     make bench-resets
     python -m benchmarks.resets [--before COMMIT_OR_DIRECTORY] [--pairs 5] [--tests 100] [--rows write crds web process]
 
-For the rows of single tests, a pytest process runs many equal tests of each kind. The time is that of all its threads,
+For the rows of single tests, a pytest process runs many equal tests. The time is that of all its threads,
 from the body of one test to the body of a later one. So it includes setup, teardown, pytest's own work and the garbage
 collector, which also runs once at the end. The row "process" is a whole pytest process with one test. A ratio is the
 median of the pairs. Only a run with all defaults updates the table in README.md.
@@ -142,9 +142,10 @@ def run_pytest(suite: Path, packages: Path, selection: list[str], tests: int = 0
 def measure(suite: Path, packages: Path, rows: Collection[str], tests: int) -> dict[str, float]:
     """Returns the CPU time of each row, in milliseconds."""
     cpu_ms: dict[str, float] = {}
-    if selection := [f"test_many.py::test_{row}" for row in ("write", "crds", "web") if row in rows]:
-        run_pytest(suite, packages, selection, tests)
-        cpu_ms = json.loads((suite / "cpu_ms.json").read_text())
+    for row in ("write", "crds", "web"):
+        if row in rows:  # a process for each, because what one leaves in memory slows the garbage collector for the next
+            run_pytest(suite, packages, [f"test_many.py::test_{row}"], tests)
+            cpu_ms |= json.loads((suite / "cpu_ms.json").read_text())
     if "process" in rows:
         run_pytest(suite, packages, ["test_one.py"])  # writes the bytecode
         cpu_ms["process"] = statistics.median(run_pytest(suite, packages, ["test_one.py"]) for _ in range(PROCESSES))
@@ -170,7 +171,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description="Measures the CPU time of a test with the fixture `kube`.")
     parser.add_argument("--before", default=BEFORE, help="a commit, or the directory of a checkout")
     parser.add_argument("--pairs", type=int, default=5)
-    parser.add_argument("--tests", type=int, default=100, help="the tests of each kind in one process")
+    parser.add_argument("--tests", type=int, default=100, help="the tests in one process")
     parser.add_argument("--rows", nargs="+", choices=list(ROWS), default=list(ROWS))
     options = parser.parse_args()
     rows = {*options.rows, *(ROWS[name].reference or name for name in options.rows)}

@@ -173,6 +173,11 @@ def pytest_fixture_setup(request: pytest.FixtureRequest) -> Iterator[None]:
         started.begin_test(test, request)
 
 
+def pytest_fixture_post_finalizer(request: pytest.FixtureRequest) -> None:
+    if request.scope != "function" and (scopes := request.config.stash.get(SESSION_SCOPES, None)) is not None:
+        scopes.on_wider_fixture()
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
     _begin_test(item, getattr(item, "funcargs", {}).get("request"))

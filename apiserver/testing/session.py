@@ -32,6 +32,7 @@ class SessionScopes:
         self._facade = cluster
         self._thread, self._cluster = cluster._thread, cluster._inner
         self._before_test: ClusterSnapshot | None = None  # None between tests
+        self._restored: ClusterSnapshot | None = None  # that of the last test, unless a wider fixture has run since
 
     def begin_test(self, test: pytest.Item, request: pytest.FixtureRequest | None) -> None:
         """Saves the state, before the first function fixture or the test runs. `request` is any request of the test."""
@@ -41,19 +42,26 @@ class SessionScopes:
                 test.addfinalizer(partial(self._end_test, request))  # the first one, so it runs last
                 check_faults_of(test, self._facade)
             with_fault_rules(self._facade, FaultRules.waive)  # those of wider fixtures, which not every test meets
-            self._thread.run(self._cluster.set_baseline)
+            # A write of the previous test that was late, for example by its operator, must not become permanent.
+            if self._restored is None or self._restored is not self._cluster.baseline:
+                self._thread.run(self._cluster.set_baseline)
             self._before_test = self._cluster.baseline
 
     def _end_test(self, request: pytest.FixtureRequest | None) -> None:
         before_test, self._before_test = self._before_test, None
         # Only the request knows the fixtures that `getfixturevalue` has added.
         if self._thread.is_running and (request is None or FIXTURE in request.fixturenames):
-            self._cluster.baseline = before_test  # the test may have set another one
+            self._cluster.baseline = self._restored = before_test  # the test may have set another one
             self._thread.run(self._cluster.reset)
+
+    def on_wider_fixture(self) -> None:
+        """Makes the next test save the state anew, because a wider fixture was set up or torn down."""
+        self._restored = None
 
     @contextmanager
     def keeping_changes(self) -> Iterator[None]:
         """Surrounds the setup of a wider fixture, which `getfixturevalue` may start in the middle of a test."""
+        self.on_wider_fixture()
         if self._before_test is None or not self._thread.is_running:
             yield
             return

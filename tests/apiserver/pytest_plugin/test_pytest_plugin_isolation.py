@@ -179,3 +179,21 @@ def test_second(kube, shop):
     assert kube.get("pod/web")["status"]["phase"] == "Pending"
 """
     check_passes(tmp_path, suite, 2)
+
+
+def test_a_write_between_two_tests_does_not_become_part_of_the_session(tmp_path: Path):
+    suite = """
+clusters = []
+
+def test_first(kube_session):
+    clusters.append(kube_session)
+
+def test_stands_for_a_slow_operator():
+    clusters[0].create(config_map("late"))
+
+def test_second(kube_session): ...
+
+def test_third(kube_session):
+    assert not names(kube_session)
+"""
+    check_passes(tmp_path, suite, 4)

@@ -9,7 +9,7 @@ Upstream: apimachinery/pkg/api/meta/restmapper.go.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from apiserver.objects.kinds.resource import Resource
@@ -60,9 +60,19 @@ class Catalog:
     """An immutable set of resources. Raises ValueError if two resources have the same name.
 
     `disabled` has the built-in resources that are not served. The server can still read and write them itself.
+    `stored` has the storage version of each resource, by storage prefix.
     """
 
-    __slots__ = ("_by_group_version", "_by_kind", "_by_plural", "_groups", "_resources", "disabled", "documents")
+    __slots__ = (
+        "_by_group_version",
+        "_by_kind",
+        "_by_plural",
+        "_groups",
+        "_resources",
+        "disabled",
+        "documents",
+        "stored",
+    )
 
     def __init__(self, resources: Iterable[Resource], disabled: Iterable[Resource] = ()) -> None:
         self.disabled = {(r.group, r.version, r.plural): r for r in disabled}
@@ -77,6 +87,8 @@ class Catalog:
         }
         for resource in sorted(self._resources, key=lambda r: r.plural):
             self._by_group_version[resource.group, resource.version].append(resource)
+        known = (*self.resources(), *self.disabled.values())
+        self.stored: Mapping[str, Resource] = {r.storage_prefix: r.stored for r in known if not r.is_virtual}
         self.documents: dict[str, object] = {}  # the cache of discovery and OpenAPI documents
 
     def with_custom_resources(self, custom_resources: Iterable[Resource]) -> Catalog:

@@ -31,8 +31,8 @@ _templates: ResultCache[bytes] = ResultCache()
 
 async def bootstrap(
     registry: Registry, kv: Client, objects: Iterable[InitialObject], unused: ServiceAllocator | None = None
-) -> None:
-    """Creates or updates initial objects.
+) -> bool:
+    """Creates or updates initial objects. Returns whether none of them existed.
 
     The Service default/kubernetes is created last, and like any other Service, because it needs a cluster IP. In a new
     cluster it is stored with the other objects: then pass the allocator, which has no addresses yet, as `unused`.
@@ -65,6 +65,7 @@ async def bootstrap(
         except StatusError as error:  # another server may have created the Service or allocated its IP
             if error.reason != "AlreadyExists" and "already allocated" not in error.message:
                 raise
+    return is_new
 
 
 def _namespace_and_name(obj: Object) -> tuple[str, str]:

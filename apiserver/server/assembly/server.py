@@ -41,6 +41,7 @@ from apiserver.server.configuration import (
     StoredWebhooks,
     build_policy_plugins,
     local_api_services,
+    sync_api_services,
 )
 from apiserver.server.http import (
     Extension,
@@ -229,11 +230,13 @@ class ApiServer:
             local_services = local_api_services(self.registry.catalog)
             api_services = (InitialObject(API_SERVICES, "apiservices", service) for service in local_services)
             access_objects = self._access.initial_objects(network, identity)
-            await bootstrap(self.registry, self._kv, (*objects, *access_objects, *api_services), unused)
+            is_new = await bootstrap(self.registry, self._kv, (*objects, *access_objects, *api_services), unused)
             await self.registry.start()
             await self._access.start()
+            if not is_new:
+                await sync_api_services(self.registry, self.registry.catalog, is_starting=True)
             await self.custom_resources.start()
-            self._watches.add(API_SERVICES, "apiservices", self._aggregator.set_services)
+            self._watches.add(API_SERVICES, "apiservices", self._aggregator.set_services, needed=b'"service"')
             await self._watches.start()
             if self._owns_listener:
                 await listener.serve(self._pipeline)

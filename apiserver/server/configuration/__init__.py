@@ -12,7 +12,7 @@ Upstream: apiserver/pkg/admission/configuration and the controllers of apiextens
 """
 
 from apiserver.server.configuration.api_services import GROUP as API_SERVICES
-from apiserver.server.configuration.api_services import local_api_services
+from apiserver.server.configuration.api_services import local_api_services, sync_api_services
 from apiserver.server.configuration.authorizers import MODES, RBAC_GROUP, build_authorizer
 from apiserver.server.configuration.custom_resources import CrdController
 from apiserver.server.configuration.plugins import EmptyResources, StoredWebhooks, build_policy_plugins

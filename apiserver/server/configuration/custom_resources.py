@@ -28,6 +28,7 @@ from apiserver.objects.kinds.apiextensions.crd_status import (
     Names,
     accept_names,
     approval_condition,
+    has_usual_status,
     remove_condition,
     set_condition,
     structural_condition,
@@ -88,17 +89,20 @@ class CrdController:
                     uid = crd["metadata"]["uid"]
                     self._structural[uid] = (compiled.spec, compiled.structural)
                     self._declared[uid] = ((compiled.spec, compiled.names, False), compiled.resources)
+                    if compiled.structural is None and has_usual_status(crd):
+                        self._settled[uid] = self._published[uid] = crd["metadata"]["resourceVersion"]
         except Exception:  # a CRD that cannot be compiled must not hide the others
             log.exception("compiling the stored CRDs")
             crds = [stored.obj for stored in items]
         if crds:
-            self._on_change(crds)
+            self._crds = crds
+            if len(self._settled) < len(crds):
+                self._changed.set()
             self._declared = self._declare(crds)
             self._registry.serve(share_catalog(self._builtin, _all_resources(self._declared)))
 
     async def start(self) -> None:
         """Starts the controller, after `load` and the start of the registry."""
-        await sync_api_services(self._registry, self._registry.catalog, is_starting=True)
         self._start_tasks()
 
     async def stop(self) -> None:

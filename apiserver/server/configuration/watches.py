@@ -40,9 +40,13 @@ OnChange = Callable[[list[Object]], object]
 
 
 class ConfigurationWatch:
-    """Calls `on_change` with all objects of a resource, at the start and after each change."""
+    """Calls `on_change` with all objects of a resource, at the start and after each change.
 
-    def __init__(self, registry: Registry, resource: Resource, on_change: OnChange) -> None:
+    With `needed`, the calls begin only when the JSON of an object contains these bytes. Until then nothing is decoded.
+    """
+
+    def __init__(self, registry: Registry, resource: Resource, on_change: OnChange, needed: bytes = b"") -> None:
+        self._needed = needed
         self.resource = resource
         self._registry = registry
         self._on_change = on_change
@@ -92,7 +96,10 @@ class ConfigurationWatch:
         if state == self._seen or not cache.is_listed:
             return
         self._seen = state
-        items = cache.page().items
+        items = cache.page().items if len(cache) else []
+        if self._needed and not any(self._needed in stored.value for stored in items):
+            return
+        self._needed = b""
         with self._logging_errors():
             self._reuse_decoded(items)
             self._on_change([stored.obj for stored in items])
@@ -168,11 +175,11 @@ class ConfigurationWatches:
         self._registry = registry
         self._watches: list[ConfigurationWatch] = []
 
-    def add(self, group: str, plural: str, on_change: OnChange) -> None:
+    def add(self, group: str, plural: str, on_change: OnChange, needed: bytes = b"") -> None:
         """Adds a ConfigurationWatch, unless the resource is not served. Call it before `start`."""
         resource = self._registry.catalog.find(group, "v1", plural)
         if resource is not None:
-            self._watches.append(ConfigurationWatch(self._registry, resource, on_change))
+            self._watches.append(ConfigurationWatch(self._registry, resource, on_change, needed))
 
     def add_admission(self, plural: str, configure: OnChange) -> None:
         """Adds a watch of objects that determine which writes admission plugins apply to."""

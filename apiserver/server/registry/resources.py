@@ -49,7 +49,7 @@ class ServedResources:
         self._initial_lists = InitialLists(self._store_watch)
         self.writers = Writers(clock)
         # By storage prefix, because a custom resource whose CRD changes becomes another Resource with the same objects.
-        self._stored: dict[str, Resource] = {}
+        self._stored: Mapping[str, Resource] = {}
         self._by_name: dict[str, Resource] = {}
         self._stores: dict[str, ObjectStore] = {}
         self._caches: dict[str, WatchCache] = {}
@@ -64,8 +64,7 @@ class ServedResources:
         """Replaces the catalog. Returns the watch caches of removed resources, which the caller has to stop."""
         self.catalog = catalog
         self._versions: dict[Resource, Sequence[Resource]] = {}
-        known = (*catalog.resources(), *catalog.disabled.values())
-        stored = {resource.stored.storage_prefix: resource.stored for resource in known if not resource.is_virtual}
+        stored = catalog.stored
         for prefix, resource in stored.items():
             if prefix not in self._stores:
                 self._stores[prefix] = ObjectStore(self._kv, prefix, self._to_json, self.writers.record)

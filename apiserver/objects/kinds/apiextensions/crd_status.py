@@ -114,6 +114,18 @@ def accept_names(crd: Object, taken: Names, now: str) -> Object:
     return status
 
 
+def has_usual_status(crd: Object) -> bool:
+    """Returns whether a CRD is established under its own names, and needs no condition about approval or deletion."""
+    status = crd.get("status") or {}
+    conditions = [{**condition, "lastTransitionTime": ""} for condition in status.get("conditions") or ()]
+    return (
+        conditions == [{**condition, "lastTransitionTime": ""} for condition in (_NO_CONFLICTS, ESTABLISHED)]
+        and status.get("acceptedNames") == crd["spec"]["names"]
+        and approval_condition(crd) is None
+        and not crd["metadata"].get("deletionTimestamp")
+    )
+
+
 def has_invalid_ca(crd: Object) -> bool:
     """Returns whether the conversion webhook has a caBundle without a certificate, such as the placeholder "Cg=="."""
     bundle = find_field(crd, CA_BUNDLE)

@@ -87,7 +87,7 @@ class Snapshots:
         for member in (*self._members.all, *history):
             member.is_removed = member.config.id not in member_ids
             if member.is_removed:
-                member.storage = MemoryStorage()
+                member.storage, member.services, member.newest = MemoryStorage(), None, None
                 member.ports.release()
         self._members.all = history  # the next new member gets the number that it would have got then
         for member in self._members:

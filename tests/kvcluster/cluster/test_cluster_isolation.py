@@ -34,7 +34,9 @@ OBSERVER = "import json, {0} as test; print(json.dumps([test.observe_new(1), tes
 
 def observe(etcd: Cluster) -> dict[str, Any]:
     """Returns all that clients can learn about a cluster, except its ports and its Raft terms. It changes the cluster."""
-    state: dict[str, Any] = {"log": len(etcd.requests), "urls": [bool(url) for url in etcd.urls]}
+    # A client that is still connected opens its watch again after a reset.
+    logged = [request.method for request in etcd.requests if request.method != "Watch"]
+    state: dict[str, Any] = {"log": logged, "urls": [bool(url) for url in etcd.urls]}
     state["roles"] = [(row.name, row.state) for row in etcd.status()]
     with connect(etcd.url, timeout_s=WAIT_S) as client:
         members = client.members()

@@ -209,8 +209,11 @@ async def test_reads_continue_while_the_leader_is_paused(tmp_path: Path):
 @pytest.mark.process
 async def test_a_leader_transfers_leadership_before_it_stops(tmp_path: Path):
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
-        leader = await cluster.wait_leader()
-        await cluster.stop_member(leader)
+        leader = await cluster.move_leader(0)
+        assert leader == "m0" and cluster.environment(0) == cluster.environment("m0") != cluster.environment()
+        with pytest.raises(TypeError, match="expected a number"):
+            await cluster.wait_leader(other_than=True)
+        await cluster.stop_member(0)
         assert await cluster.wait_exited(leader) == 0
         running = [row for row in await cluster.status() if row.alive]
         assert {row.leader for row in running} <= {row.id for row in running}, (

@@ -143,7 +143,9 @@ def measure(suite: Path, packages: Path, rows: Collection[str], tests: int) -> d
     """Returns the CPU time of each row, in milliseconds."""
     cpu_ms: dict[str, float] = {}
     for row in ("write", "crds", "web"):
-        if row in rows:  # a process for each, because what one leaves in memory slows the garbage collector for the next
+        if (
+            row in rows
+        ):  # a process for each, because what one leaves in memory slows the garbage collector for the next
             run_pytest(suite, packages, [f"test_many.py::test_{row}"], tests)
             cpu_ms |= json.loads((suite / "cpu_ms.json").read_text())
     if "process" in rows:

@@ -35,6 +35,7 @@ from apiserver.server.auth import LOOPBACK_USER, User
 from apiserver.server.fault_injection import ApiFaultInjector
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
+from kvcluster.configuration.argument_types import checked
 from kvcluster.faults.rules import FaultRules
 from kvcluster.process.user_files import read_file
 from kvcluster.timing.virtual_clock import Time, VirtualClock, find_clock
@@ -158,6 +159,7 @@ class InProcessCluster:
         """An administrator's credentials for the API server."""
         return self._listener.credentials
 
+    @checked
     def client(self, user: User = LOOPBACK_USER, *, user_agent: str = "") -> Client:
         """Creates a client that calls the API server in process, without sockets.
 

@@ -25,7 +25,6 @@ from apiserver.server.fault_injection import ApiFaults
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.handles import Requests
 from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
-from kvcluster.configuration.argument_types import checked
 from kvcluster.configuration.arguments import with_arguments_of
 from kvcluster.faults.handles import FacadeWithFaults, Fault
 from kvcluster.faults.rules import FaultRules
@@ -160,7 +159,6 @@ class LocalCluster(FakeCluster):
         super().__init__(LoopThread("the cluster", clock.new_event_loop), AsyncLocalCluster(time=clock, **options))
         self._arguments = {**options, "time": clock.mode}
 
-    @checked
     def explore(
         self,
         scenario: Callable[[LocalCluster], object],

@@ -473,7 +473,9 @@ class ProcessCluster:
         Raises:
             ClusterError: No leader was elected in time, or too few members are running for a quorum.
         """
-        ignored = [] if other_than is None else await self.resolve(other_than)
+        ignored = [] if other_than is None else [name_of(other_than)]
+        if ignored and ignored[0] not in self.log_files:  # those include removed members
+            ignored = await self.resolve(*ignored)
         try:
             async with asyncio.timeout(self._ready_s):
                 while True:

@@ -354,8 +354,6 @@ class PodRules:
 
         `method` is the name of PodSelection's method.
         """
-        if not callable(function):
-            raise TypeError(f"{method} expects a function, not {function!r}")
         self._check()
         rule = PodRule(method, pods, function, self._callbacks.remove)
         self._callbacks.append(rule)

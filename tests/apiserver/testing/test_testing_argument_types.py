@@ -37,7 +37,6 @@ MISTAKES = {
     "kube.fail(optional='no')": "optional 'no': expected true or false",
     "kube.hold_events(after={'nth': True})": "after['nth'] True: expected a whole number",
     "kube.requests.count(verb=['get'])": "verb ['get']: expected a string",
-    "kube.explore(print, operator=['a'], masks='site/*')": "masks 'site/*': expected a list",
     "etcd.put('a', 1)": "value 1: expected a string or bytes",
     "etcd.delay('m0')": "seconds 'm0': expected a number",
     "etcd.expire(True)": "lease True: expected a whole number or a string or bytes",

@@ -224,7 +224,7 @@ class BuiltinComponents:
             fleet = self._build_fleet()
             fleet.resume(self._state.initial_nodes, self._prepared_s)
             self.supervisor.add(NODES, fleet, self._build_fleet)
-            return fleet.is_watching.wait
+            return fleet.synced
         manager = self._manager
         if manager is None:
             manager = self._build_manager({})

@@ -76,10 +76,10 @@ class InProcessCluster:
         self._store_access: StoreAccess | None = None
         self._store: AsyncCluster | None = None
         self._virtual_clock = find_clock(time)
-        is_store_new = store.snapshot is None and not store.etcd_servers
+        self._starts_empty = store.snapshot is None and not store.etcd_servers
         is_audited = bool(server.audit.log_path)  # the audit log must have the components' first requests
         self._settings = components._replace(
-            are_on_demand=self._virtual_clock is not None and is_store_new and not is_audited
+            are_on_demand=self._virtual_clock is not None and self._starts_empty and not is_audited
         )
         self._clock: TimerClock = self._virtual_clock or LoopClock()
         self._front: Front | None = None

@@ -192,10 +192,6 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         self._commands: WeakKeyDictionary[ControlPlane, ObjectCommands] = WeakKeyDictionary()
         self._files: ClientFiles | None = None
 
-    @property
-    def _starts_empty(self) -> bool:
-        return self._store_settings.snapshot is None and not self._store_settings.etcd_servers
-
     async def _fill_store(self, plane: ControlPlane) -> None:
         applied, config = self._applied, self._server_config
         if not applied.crds or not self._starts_empty:

@@ -135,8 +135,11 @@ class Fleet:
         self._socket = socket or KubeletSocket()
         self._closes_socket = socket is None
         self.registered = asyncio.Event()  # Set when the nodes are registered, or `run` has exited.
-        self.is_watching = asyncio.Event()  # Set when `run` has listed the pods and nodes.
         self.is_over = False
+
+    async def synced(self) -> None:
+        """Waits until `run` has listed the pods and the nodes."""
+        await self._informers.synced()
 
     def resume(self, uids: Mapping[str, str], since_s: float) -> None:
         """Takes over nodes that were registered at the monotonic time `since_s`, so that `run` does not register them.
@@ -171,8 +174,6 @@ class Fleet:
                 on_delete=self._pod_deleted,
             )
             async with self._sources, self._informers:
-                await self._informers.synced()
-                self.is_watching.set()
                 await self._nodes.queue.run(HEARTBEAT_WORKERS, self._nodes.heartbeat, _log_error)
         finally:
             self.is_over = True

@@ -83,13 +83,14 @@ async def record_changes() -> list[Event]:
         for reference in ("deployment/front", "job/work", "service/front", "serviceaccount/robot", "configmap/c"):
             await cluster.objects.delete(reference)
         await CLOCK.advance(minutes=1)
+        await cluster.client().patch("nodes", "node-0", {"spec": {"taints": [{"key": "full", "effect": "NoExecute"}]}})
         last = (await store.put(b"/registry/end", b"")).revision
         changes: list[Event] = []
         async for batch in await store.watch(b"/registry/", b"/registry0", start_revision=first):
             changes += batch.events
-            if changes and changes[-1].kv.mod_revision == last:
+            if changes and changes[-1].kv.mod_revision >= last:
                 break
-        return [change for change in changes[:-1] if not change.kv.key.startswith(b"/registry/events/")]
+        return [change for change in changes if not change.kv.key.startswith(b"/registry/events/")]
 
 
 @pytest.fixture(scope="module")

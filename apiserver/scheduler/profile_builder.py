@@ -29,10 +29,9 @@ from apiserver.scheduler.profile import (
     name_of,
     split_weight,
 )
-from kvcluster.configuration.argument_types import checked
+from kvcluster.configuration.argument_types import check_types
 
 
-@checked
 def check_config(config: SchedulerConfig, *, version: KubernetesVersion = DEFAULT_VERSION) -> None:
     """Validates a configuration by creating all of its plugins. Use it to fail before a cluster starts.
 
@@ -51,6 +50,7 @@ def check_config(config: SchedulerConfig, *, version: KubernetesVersion = DEFAUL
         raise TypeError(f"{message}; this is {config!r}")
     with using_features(find_features(version)):
         build_profiles(config, None)
+    check_types(check_config, (config,), {})  # last, because the plugins have better messages
 
 
 def build_profiles(

@@ -44,7 +44,7 @@ from apiserver.testing.applied import load_applied, read_crds, store_crds
 from apiserver.testing.client_files import ClientFiles
 from apiserver.testing.kube import Backend
 from apiserver.testing.objects import ObjectCommands
-from kvcluster.configuration.argument_types import checked
+from kvcluster.configuration.argument_types import checked_except
 from kvcluster.configuration.settings import split_list
 from kvcluster.timing.virtual_clock import Time
 
@@ -74,7 +74,7 @@ class AsyncLocalCluster(InProcessCluster, Backend):
             nodes, _ = await cluster.client().list_all("nodes")
     """
 
-    @checked
+    @checked_except("version", "scheduler")
     def __init__(
         self,
         *,

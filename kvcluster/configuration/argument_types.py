@@ -46,6 +46,16 @@ def checked(function: F) -> F:
     return cast(F, call_async if inspect.iscoroutinefunction(function) else call)
 
 
+def checked_except(*names: str) -> Callable[[F], F]:
+    """Like `checked`, for a function that has better messages of its own for some arguments."""
+
+    def decorate(function: F) -> F:
+        _read_parameters(function).update(dict.fromkeys(names, Any))
+        return checked(function)
+
+    return decorate
+
+
 def check_types(function: Callable[..., object], arguments: Sequence[object], options: Mapping[str, object]) -> None:
     """Raises TypeError if an argument has the wrong type. Unknown and missing arguments are left to the call."""
     parameters = _read_parameters(function)

@@ -75,7 +75,7 @@ def test_store(etcd):
     assert "4 passed" in run_pytest(tmp_path, suite)
 
 
-def test_only_tests_with_the_same_arguments_share_a_cluster(tmp_path: Path):
+def test_each_test_gets_a_cluster_with_its_own_arguments(tmp_path: Path):
     """Arguments can look the same and differ: classes from one factory, a list that has changed, a rewritten file."""
     suite = """
 from pathlib import Path
@@ -131,7 +131,7 @@ def test_a_directory_that_changes(request, name):
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=pytest.mark.etcd(seed=seed)) for seed in (5, 6, 5)])
 def test_equal_arguments(etcd, seed):
     clusters.append(etcd)
-    assert [each is etcd for each in clusters] in ([True], [False, True], [True, False, True])
+    assert sum(cluster is etcd for cluster in clusters) == 1
 """
     report = run_pytest(tmp_path, suite, "-p", "no:randomly")
     assert "11 passed" in report, report

@@ -23,8 +23,8 @@ MISTAKES = {
     "LocalCluster(etcd_servers='http://a')": "etcd_servers 'http://a': expected a list",
     "LocalCluster(feature_gates={'A': 'false'})": "feature_gates['A'] 'false': expected true or false",
     "LocalCluster(access=AccessConfig(authorization_modes='RBAC'))": "access.authorization_modes 'RBAC': expected a list",
-    "LocalCluster(scheduler=SchedulerConfig(profiles=(ProfileConfig(disabled='A'),)))": (
-        "scheduler.profiles[0].disabled 'A': expected a list"
+    "LocalCluster(scheduler=SchedulerConfig(profiles=(ProfileConfig(disabled='ImageLocality'),)))": (
+        "config.profiles[0].disabled 'ImageLocality': expected a list"
     ),
     "Cluster(members=True)": "members True: expected a whole number",
     "ProcessCluster(serve_args='--debug')": "serve_args '--debug': expected a list",

@@ -17,6 +17,8 @@ from kvcluster.cluster.request_matching import FaultMatch, KeyRange, RequestMatc
 from kvcluster.errors import EtcdError, StoppedError
 from kvcluster.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
 from kvcluster.rpc.status import status_of
+from kvcluster.rpc.watch import ServerWatchStream
+from kvcluster.server.queued_call import QueuedCall
 from kvcluster.timing.timers import TimerClock
 from kvcluster.wire import codes
 
@@ -155,17 +157,20 @@ class RequestFaults:
         matcher = RequestMatcher(method="Watch", **match)
         logged = self.log.use().find(matcher)
         rule = FaultRule(self.rules, "drop_watches", matcher, lambda _: None, miss="matched no open watch", **options)
-        for member in self._members:
-            for stream in () if member.services is None else member.services.watch.streams:
-                if hits := sum(matcher.covers_keys([KeyRange(*keys)]) for keys in stream.ranges):
-                    rule.hit(hits)
-                    for entry in logged:
-                        if entry.call is stream.call:
-                            entry.faults.append(rule.title)
-                    break_call(stream.call)
-                    stream.on_cancel()
+        for stream in self._list_watch_streams():
+            if hits := sum(matcher.covers_keys([KeyRange(*keys)]) for keys in stream.ranges):
+                rule.hit(hits)
+                for entry in logged:
+                    if entry.call is stream.call:
+                        entry.faults.append(rule.title)
+                break_call(stream.call)
+                stream.on_cancel()
         rule.end()
         return rule
+
+    def _list_watch_streams(self) -> list[ServerWatchStream]:
+        services = [member.services for member in self._members if member.services is not None]
+        return [stream for service in services for stream in service.watch.streams]
 
     def clear(self) -> None:
         """Ends all faults of requests. Delayed and hanging requests are then served. `heal` ends those of the network.
@@ -177,8 +182,11 @@ class RequestFaults:
         self.rules.check()
 
     def reject_all(self) -> None:
-        """Ends all rules without a check, and fails the requests that they hold."""
+        """Ends all rules without a check, and fails the requests that they hold, because the members are about to stop."""
         self.rules.reject_all(StoppedError)
+        for stream in self._list_watch_streams():
+            if isinstance(stream.call, QueuedCall):  # the gateway would wait a second for a watch to finish
+                stream.call.disconnect()
 
     @contextmanager
     def restoring(self) -> Iterator[None]:

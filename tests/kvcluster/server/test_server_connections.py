@@ -6,7 +6,10 @@ import asyncio
 from contextlib import suppress
 from typing import Any
 
+import pytest
+
 from kvcluster import pb
+from kvcluster.process import free_memory
 from kvcluster.server import Server, connections
 from kvcluster.wire import PREFACE, ClientConnection, Outcome, WireLimits, frames
 from tests.call_counter import CountedCalls
@@ -185,6 +188,25 @@ async def test_clients_that_read_nothing_are_closed_if_too_much_waits_for_all_to
             pass
     reading.writer.close()
     writer.writer.close()
+
+
+async def test_the_memory_of_a_backlog_is_returned_to_the_system(server: Server, monkeypatch: pytest.MonkeyPatch):
+    """The size of the process cannot show it: by chance, glibc sometimes returns the memory by itself."""
+    trims = []
+    monkeypatch.setattr(free_memory, "return_free_memory", lambda: trims.append(True))
+    port, idle = server.client_port, await open_caller(server)
+    assert (await idle.call("/etcdserverpb.KV/Put", pb.PutRequest(key=b"big", value=bytes(1_000_000)))).ok
+    for _ in range(40):
+        idle.wire.call_unary("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"big").SerializeToString(), lambda _: None)
+    idle.flush()
+    await server.driver.until(lambda: sum(unread for _, unread, _ in port.clients()) > free_memory.STEP_BYTES)
+    now_s = asyncio.get_running_loop().time()
+    port.expire(now_s + connections.CHECK_S)
+    assert not trims
+    idle.writer.transport.abort()
+    await port.is_empty.wait()
+    port.expire(now_s + 3 * connections.CHECK_S)
+    assert trims
 
 
 async def test_unread_responses_of_the_gateway_count_towards_the_same_limit(server: Server):

@@ -29,6 +29,7 @@ from apiserver.testing.states import Until
 from kvcluster.configuration.argument_types import checked
 from kvcluster.process.loop_thread import AsyncFacade, Effect, LoopCaller, SyncFacade, blocking
 from kvcluster.process.private_dir import PrivateDir, write_private_file
+from kvcluster.process.user_files import read_file
 
 READ_AT_IMPORT = [
     f"{package}.config{module}"
@@ -128,7 +129,7 @@ class Backend(ABC):
         if groups and not user:
             raise ValueError("groups need a user; without one, the kubeconfig would be the administrator's")
         if not user and self.account_kubeconfig_path is not None:
-            return dict(json.loads(self.account_kubeconfig_path.read_bytes()))
+            return dict(json.loads(read_file(self.account_kubeconfig_path)))
         return self._build_kubeconfig(user, groups)
 
     @abstractmethod

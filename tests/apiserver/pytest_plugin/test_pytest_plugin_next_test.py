@@ -75,7 +75,7 @@ from apiserver.cluster.control_plane import ControlPlane
 from kvcluster.member import Member
 
 TESTS = {tests}
-BLOCKS_PER_TEST = 500  # pytest keeps about 200 for the reports of a test. A cluster has tens of thousands.
+BLOCKS_PER_TEST = 500  # twice the growth that was measured, which includes pytest's reports
 levels = []
 
 def measure():
@@ -96,18 +96,24 @@ def use_etcd(etcd):
 
 use_kube_session = use_kube
 
-@pytest.mark.parametrize("number", range(TESTS))
+@pytest.mark.parametrize("number", range(TESTS // 4))
+def test_fills_the_caches({fixture}, number):
+    use_{fixture}({fixture})
+
+def test_measures_between_clusters():  # a running one opens a socket when a timer wakes its nodes
+    levels.append(measure())
+
+@pytest.mark.parametrize("number", range(TESTS - TESTS // 4))
 def test_use({fixture}, number):
-    if number in (TESTS // 4, TESTS - 1):  # the first quarter fills the caches
-        levels.append(measure())
     use_{fixture}({fixture})
 
 def test_levels():
+    levels.append(measure())
     print(levels)
     (early, early_blocks, _), (late, late_blocks, _) = levels
-    assert all(late[name] <= early[name] for name in early)
+    assert all(late[name] <= early[name] for name in early), levels
     assert late_blocks - early_blocks < BLOCKS_PER_TEST * (TESTS - TESTS // 4)
 """
     report = run_pytest(tmp_path, suite, "-p", "no:randomly", "-qs")
-    print(report[-500:])
-    assert f"{tests + 1} passed" in report, report
+    print(report.replace("." * 10, ""))
+    assert f"{tests + 2} passed" in report, report

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from apiserver.config import ApiServerConfig
+from apiserver.features import using_features
 from apiserver.server.assembly.access_control import check_access_config
 from apiserver.server.assembly.identity import ADMIN_GROUPS, ADMIN_NAME, Credentials, ServerIdentity
 from apiserver.server.assembly.initial_objects import ServerNetwork
@@ -116,7 +117,8 @@ class Listener:
         assert self._socket is not None, "the port is not bound"
         self.switch = PipelineSwitch(pipeline)
         context = None if self._tls is None else self._tls.context
-        self._server = await serve_tcp(self._connect, self._socket, context, handshake_s=HANDSHAKE_S)
+        with using_features(pipeline.registry.features):  # for the connections, which encode outside the pipeline
+            self._server = await serve_tcp(self._connect, self._socket, context, handshake_s=HANDSHAKE_S)
         if self._tls is not None:
             self._reloading.append(asyncio.create_task(_reload_certificates(self._tls), name="certificates"))
 

@@ -321,7 +321,8 @@ class ApiServer:
         """Aborts the writes with 503, and terminates the watches with 410. Call it before another server takes over."""
         await self._drain_writes(0.0)
         await self._stop_own_watches()  # they would list again
-        self.registry.expire_watches()
+        with using_features(self.registry.features):
+            self.registry.expire_watches()
 
     async def _drain_writes(self, grace_s: float) -> None:
         if self._pipeline is not None:

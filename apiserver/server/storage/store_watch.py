@@ -93,7 +93,7 @@ class StoreWatch:
         """Receives every version of an object, and compresses it when it is old."""
         self.replaced = GroupCompressor(0, share)
         """Receives replaced versions, and compresses them immediately."""
-        self.on_events: Callable[[list[Event]], None] = lambda _: None
+        self.on_events: Callable[[list[Event]], None] | None = None
         """Gets all changes, after the receivers."""
         self._receivers: dict[bytes, Receiver] = {}
         self._opened = asyncio.Event()
@@ -212,7 +212,8 @@ class StoreWatch:
             touched[id(receiver)] = receiver
         for receiver in touched.values():
             receiver.flush()
-        self.on_events(events)
+        if self.on_events is not None:
+            self.on_events(events)
 
     def _advance(self, revision: int) -> None:
         if revision <= self.revision:

@@ -165,17 +165,20 @@ def pytest_fixture_setup(request: pytest.FixtureRequest) -> Iterator[None]:
         _begin_test(request.node, request)
         yield
         return
-    scopes = stash.get(SESSION_SCOPES, None)
+    scopes, was_requested = stash.get(SESSION_SCOPES, None), "kube_session" in request.fixturenames
     with nullcontext() if scopes is None else scopes.keeping_changes():
         yield
     test, started = stash.get(RUNNING_TEST, None), stash.get(SESSION_SCOPES, None)
     if test is not None and scopes is None and started is not None:
         started.begin_test(test, request)
+    if started is not None and not was_requested and "kube_session" in request.fixturenames:
+        started.hidden_dependents.add(str(request.fixturename))
 
 
 def pytest_fixture_post_finalizer(request: pytest.FixtureRequest) -> None:
     if request.scope != "function" and (scopes := request.config.stash.get(SESSION_SCOPES, None)) is not None:
         scopes.on_wider_fixture()
+        scopes.hidden_dependents.discard(str(request.fixturename))
 
 
 @pytest.hookimpl(tryfirst=True)

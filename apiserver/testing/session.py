@@ -33,10 +33,14 @@ class SessionScopes:
         self._thread, self._cluster = cluster._thread, cluster._inner
         self._before_test: ClusterSnapshot | None = None  # None between tests
         self._restored: ClusterSnapshot | None = None  # that of the last test, unless a wider fixture has run since
+        self.hidden_dependents: set[str] = set()
+        """The wider fixtures that got the cluster from `getfixturevalue`. pytest forgets that after their first test."""
 
     def begin_test(self, test: pytest.Item, request: pytest.FixtureRequest | None) -> None:
         """Saves the state, before the first function fixture or the test runs. `request` is any request of the test."""
         declared = getattr(test, "fixturenames", ())
+        if request is not None and not self.hidden_dependents.isdisjoint(declared):
+            request.getfixturevalue(FIXTURE)  # so that `kube` is this cluster
         if self._thread.is_running and (FIXTURE in declared or "request" in declared):
             if self._before_test is None:
                 test.addfinalizer(partial(self._end_test, request))  # the first one, so it runs last
@@ -50,7 +54,8 @@ class SessionScopes:
     def _end_test(self, request: pytest.FixtureRequest | None) -> None:
         before_test, self._before_test = self._before_test, None
         # Only the request knows the fixtures that `getfixturevalue` has added.
-        if self._thread.is_running and (request is None or FIXTURE in request.fixturenames):
+        is_used = request is None or not {FIXTURE, *self.hidden_dependents}.isdisjoint(request.fixturenames)
+        if self._thread.is_running and is_used:
             self._cluster.baseline = self._restored = before_test  # the test may have set another one
             self._thread.run(self._cluster.reset)
 

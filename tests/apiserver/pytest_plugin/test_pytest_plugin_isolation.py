@@ -181,6 +181,27 @@ def test_second(kube, shop):
     check_passes(tmp_path, suite, 2)
 
 
+def test_a_wider_fixture_that_gets_the_session_by_name_depends_on_it_in_every_test(tmp_path: Path):
+    suite = """
+@pytest.fixture(scope="session")
+def operator(request):
+    return request.getfixturevalue("kube_session")
+
+@twice
+def test_kube_is_its_cluster(operator, kube, run):
+    assert kube is operator
+
+@twice
+def test_a_write_is_undone(operator, run):
+    operator.create(config_map("settings"))
+
+@twice
+def test_also_if_the_test_gets_it_by_name(request, run):
+    request.getfixturevalue("operator").create(config_map("settings"))
+"""
+    check_passes(tmp_path, suite, 6)
+
+
 def test_a_write_between_two_tests_does_not_become_part_of_the_session(tmp_path: Path):
     suite = """
 clusters = []

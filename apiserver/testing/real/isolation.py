@@ -38,6 +38,8 @@ def reject_cluster_wide_effects(resource: ResourceName, obj: Object, scope: Scop
         annotations.get(name) == "true" for name in _DEFAULT_CLASS_ANNOTATIONS
     ):
         effect = "would become the default of all users"
+    elif resource.plural == "devicetaintrules":
+        effect = "would taint devices for all users, and could evict their pods"
     else:
         return
     scope.skip(f"{resource.plural}/{obj['metadata'].get('name', '')} {effect}; this needs the fake cluster")

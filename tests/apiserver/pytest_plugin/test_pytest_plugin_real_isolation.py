@@ -136,6 +136,8 @@ def test_skips(kube):
         policy("mixed", "pods", "nodes"),
         build("PriorityClass", "usual", "scheduling.k8s.io/v1") | {"value": 1, "globalDefault": True},
         build("APIService", "v1.example.com", "apiregistration.k8s.io/v1") | {"spec": {"service": {"name": "a"}}},
+        build("DeviceTaintRule", "all", "resource.k8s.io/v1")
+        | {"spec": {"deviceSelector": {}, "taint": {"key": "broken", "effect": "NoExecute"}}},
     ]:
         with pytest.raises(pytest.skip.Exception, match="cannot be confined|all users|all namespaces"):
             kube.apply(obj)

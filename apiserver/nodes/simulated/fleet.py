@@ -195,7 +195,7 @@ class Fleet:
             ValueError: The fleet has no such node.
         """
         node = self._nodes.get(name)
-        return NodeHandle(node, self._nodes, self._client, self._clock, self._node_health_changed)
+        return NodeHandle(node, self._nodes, self._client, self._clock, self._node_health_changed, self._check_running)
 
     def pods(self, selector: str = "", *, namespace: str = "", name: str = "", container: str = "") -> PodSelection:
         """Selects existing and future pods for fault injection: `pods("app=web").crash_loop()`.

@@ -34,6 +34,7 @@ class NodeHandle:
         client: Cordons and drains the node.
         clock: Measures the time until the control plane notices a failure.
         on_health_change: Called with the node's name after the node or one of its devices has failed or recovered.
+        check: Called before a request is sent. It may raise.
     """
 
     def __init__(
@@ -43,7 +44,9 @@ class NodeHandle:
         client: Client,
         clock: TimerClock,
         on_health_change: Callable[[str], None],
+        check: Callable[[], None],
     ) -> None:
+        self._check = check
         self._node = node
         self._nodes = nodes
         self._client = client
@@ -81,6 +84,7 @@ class NodeHandle:
             ManifestError: The preset is unknown, or the manifests are invalid.
             StatusError: The API server rejects an object.
         """
+        self._check()
         await self._nodes.replace_devices(self._node, DeviceSource(devices))
 
     def device(self, name: str, driver: str = "") -> DeviceHandle:
@@ -110,16 +114,20 @@ class NodeHandle:
             ValueError: A pod has no controller and `force` is false. Nothing is evicted.
             TimeoutError: Pods remain. The message lists them with the reasons.
         """
+        self._check()
         await drain(self._client, self.name, force=force, timeout_s=timeout_s)
 
     async def cordon(self) -> None:
         """Marks the node as unschedulable, as `kubectl cordon` does."""
+        self._check()
         await cordon(self._client, self.name, is_cordoned=True)
 
     async def uncordon(self) -> None:
         """Marks the node as schedulable again, as `kubectl uncordon` does."""
+        self._check()
         await cordon(self._client, self.name, is_cordoned=False)
 
     async def remove(self) -> None:
         """Deletes the Node object. The pod garbage collector then deletes the node's pods."""
+        self._check()
         await self._client.delete(NODES, self.name)

@@ -124,7 +124,7 @@ def test_handles_of_nodes_and_pods_are_invalid_after_a_reset(kube: LocalCluster)
     node, web = kube.node("node-0"), kube.pods("app=web")
     with web.hold():
         kube.reset()
-    for use in (node.fail, web.crash_loop, lambda: web.on_logs(str)):
+    for use in (node.fail, node.cordon, node.drain, node.remove, web.crash_loop, lambda: web.on_logs(str)):
         with pytest.raises(RuntimeError, match="get a new node handle or pod selection"):
             use()
 

@@ -136,13 +136,6 @@ class StoreWatch:
         self._cancel_progress_timer()
         self._wake_waiters()
 
-    async def restart(self) -> None:
-        """Opens the watch again after the store was restored to another state. All caches drop their objects."""
-        await self.stop()
-        self._is_stopped = False
-        self._reset()
-        await self.start()
-
     def add(self, prefix: bytes, receiver: Receiver) -> None:
         """Registers a receiver for the changes below `prefix`, which ends with a slash."""
         self._receivers[prefix] = receiver

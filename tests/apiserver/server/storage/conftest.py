@@ -89,6 +89,15 @@ class FaultyKv:
         return call
 
 
+async def lose_watch(kv: FaultyKv, store_watch: StoreWatch) -> None:
+    """Breaks the watch of the store, and waits until it is open again."""
+    generation = store_watch.generation
+    kv.watchers[-1].lose()
+    async with asyncio.timeout(WAIT_S):
+        while store_watch.generation == generation:  # noqa: ASYNC110 - the watch has no event for this
+            await asyncio.sleep(0)
+
+
 class Recorder:
     """A client's watch that records its lines.
 

@@ -9,7 +9,7 @@ import pytest
 from apiserver.errors import StatusError
 from apiserver.server.storage import ObjectStore, PageRequest, StoreWatch, WatchCache, decode_continue, encode_value
 from apiserver.server.storage.store_watch import is_progress_exact
-from tests.apiserver.server.storage.conftest import thing, value
+from tests.apiserver.server.storage.conftest import lose_watch, thing, value
 from tests.waiting import WAIT_S
 
 
@@ -109,7 +109,7 @@ async def test_writes_outside_the_prefix_do_not_delay_reads(kv, store, cache):
 async def test_with_unreliable_progress_notifications_the_store_is_read(kv, store, cache, store_watch):
     """Old versions of etcd may send a progress notification before earlier events (etcd#15220)."""
     kv.version = "3.5.0"
-    await store_watch.restart()
+    await lose_watch(kv, store_watch)
     await store.create("ns", "a", value("a"))
     await store.create("ns", "b", value("b"))
     await cache.read("ns", "b")
@@ -309,7 +309,7 @@ async def test_a_list_is_built_once_until_something_changes(store, cache):
     assert names(third) == ["a"] and third.items[0].obj["x"] == 1
 
 
-async def test_reads_that_wait_for_the_store_are_served_when_its_watch_is_restarted(kv, store_watch, cache):
+async def test_reads_that_wait_for_the_store_are_served_when_its_watch_is_stopped(kv, store_watch, cache):
     asked, go_on = asyncio.Event(), asyncio.Event()
 
     async def hold() -> None:
@@ -324,7 +324,7 @@ async def test_reads_that_wait_for_the_store_are_served_when_its_watch_is_restar
         await asked.wait()
         reads += [asyncio.create_task(store_watch.newest_revision()) for _ in range(2)]
         await asyncio.sleep(0)
-        await store_watch.restart()
+        await store_watch.stop()
         go_on.set()
         async with asyncio.timeout(WAIT_S):
             assert all(isinstance(each, int) for each in await asyncio.gather(*reads, return_exceptions=True))

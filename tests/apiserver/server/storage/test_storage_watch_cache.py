@@ -11,7 +11,7 @@ import pytest
 
 from apiserver.errors import StatusError
 from apiserver.server.storage import JsonRender, Stored, Trigger, WatchCache, WatchCacheLimits
-from tests.apiserver.server.storage.conftest import Recorder, value
+from tests.apiserver.server.storage.conftest import Recorder, lose_watch, value
 from tests.waiting import WAIT_S
 
 RENDER = JsonRender()
@@ -57,12 +57,12 @@ async def test_old_objects_are_compressed_here_and_in_the_store(store, cache, kv
     assert (await kv.get(created[0].key)).kv.value == replaced[0].value
 
 
-async def test_objects_are_freed_when_the_store_gets_another_state(store, cache, store_watch):
+async def test_objects_are_freed_when_the_store_gets_another_state(kv, store, cache, store_watch):
     created = await store.create("ns", "a", value("a"))
     await store_watch.wait_for_revision(created.revision)
     reference = weakref.ref(cache.find("ns", "a"))
     assert reference() is not None
-    await store_watch.restart()
+    await lose_watch(kv, store_watch)
     assert reference() is None
 
 

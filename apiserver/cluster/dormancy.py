@@ -70,7 +70,7 @@ class Dormancy:
         self._timers: list[TimerHandle] = []
         self.ownership = Ownership()
         if self._names:
-            registry.observe_changes(self._on_events)
+            registry.observe_changes(self._on_events, on_lost=self.wake_all)
 
     @property
     def names(self) -> frozenset[str]:
@@ -93,7 +93,7 @@ class Dormancy:
         self._timers += [self._clock.routine.call_later(delay_s, self.wake, name) for name in names]
 
     def wake_all(self) -> None:
-        """Starts all components. No request waits for them, because one of them is paused, killed or has failed."""
+        """Starts all components. No request waits for them, because a component or the store has a fault."""
         for name in TRIGGERS:
             self.wake(name)
         self.close()

@@ -303,9 +303,12 @@ class ServedResources:
         for cache in self._caches.values():
             cache.reset()
 
-    def observe_changes(self, observer: Callable[[Sequence[Event]], None]) -> None:
-        """Sets the function that gets the changes of all keys, without a watch cache for their resources."""
-        self._store_watch.on_events = observer
+    def observe_changes(self, observer: Callable[[Sequence[Event]], None], on_lost: Callable[[], None]) -> None:
+        """Sets the function that gets the changes of all keys, without a watch cache for their resources.
+
+        `on_lost` is called if it may have missed some.
+        """
+        self._store_watch.on_events, self._store_watch.on_lost = observer, on_lost
 
     def find_stored(self, key: bytes) -> Resource | None:
         """Returns the resource to which a key of the store belongs."""

@@ -95,6 +95,8 @@ class StoreWatch:
         """Receives replaced versions, and compresses them immediately."""
         self.on_events: Callable[[list[Event]], None] | None = None
         """Gets all changes, after the receivers."""
+        self.on_lost: Callable[[], None] | None = None
+        """Is called when the watch is lost, after which `on_events` may miss changes."""
         self._receivers: dict[bytes, Receiver] = {}
         self._opened = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
@@ -229,6 +231,8 @@ class StoreWatch:
         self.replaced.forget()
         self._cancel_progress_timer()
         self._wake_waiters()
+        if self.on_lost is not None:
+            self.on_lost()
 
     def _wake_waiters(self) -> None:
         """Wakes all waiting readers, which then check the state again."""

@@ -141,6 +141,14 @@ def test_a_write_to_the_store_wakes_a_component():
         kube.wait("pvc/data", "deleted", timeout_s=WAIT_S)  # its finalizer is removed
 
 
+def test_all_components_wake_if_changes_of_the_store_may_be_missed():
+    with open_cluster() as kube:
+        watch = kube._inner._api_server.registry._store_watch
+        kube._thread.run(lambda: watch._watcher.close())
+        kube.settle()
+        assert awake(kube) == set(TRIGGERS)
+
+
 def test_the_work_and_the_timers_of_a_snapshot_continue_in_another_cluster():
     cron_job = {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "hourly"}}
     cron_job["spec"] = {"schedule": "@hourly", "jobTemplate": {"spec": job()["spec"]}}

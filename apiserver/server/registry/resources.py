@@ -65,9 +65,10 @@ class ServedResources:
         self.catalog = catalog
         self._versions: dict[Resource, Sequence[Resource]] = {}
         stored = catalog.stored
+        to_json, record = self._to_json, self.writers.record  # one bound method for all stores
         for prefix, resource in stored.items():
             if prefix not in self._stores:
-                self._stores[prefix] = ObjectStore(self._kv, prefix, self._to_json, self.writers.record)
+                self._stores[prefix] = ObjectStore(self._kv, prefix, to_json, record)
             elif self._stored[prefix] is not resource and prefix in self._caches:
                 self._caches[prefix].close_watches()
         removed = [prefix for prefix in self._stores if prefix not in stored]

@@ -32,7 +32,7 @@ from itertools import islice, takewhile
 from operator import attrgetter
 from typing import NamedTuple
 
-from sortedcontainers import SortedDict
+from sortedcontainers import SortedList
 
 from apiserver.errors import expired, service_unavailable, too_large_resource_version
 from apiserver.objects.meta import Object
@@ -131,7 +131,9 @@ class WatchCache:
         self._limits = limits
         self._keeps_decoded = keeps_decoded
         self._prefix = store.prefix.encode()
-        self._objects: SortedDict[bytes, Stored] = SortedDict()
+        # A SortedDict would take five times as many objects, and most caches stay empty.
+        self._objects: dict[bytes, Stored] = {}
+        self._keys: SortedList[bytes] = SortedList()
         self._ring: deque[CacheEvent] = deque()
         self._ring_bytes = 0
         self._oldest = 0  # the ring has all changes after this revision
@@ -198,7 +200,8 @@ class WatchCache:
         """Starts an unlisted cache from a list. The store watch must not have dropped a later change of its objects."""
         self.store_watch.add(self._prefix, self)
         if items:
-            self._objects.update({stored.key: stored for stored in items})  # an unlisted cache is empty
+            self._objects = {stored.key: stored for stored in items}  # an unlisted cache is empty
+            self._keys.update(self._objects)
         self._listed_revision = self._oldest = self.changed_revision = revision
         self.listings += 1
         held, self._held = self._held, None
@@ -226,6 +229,7 @@ class WatchCache:
         for stored in self._objects.values():
             stored.drop_views()
         self._objects.clear()
+        self._keys.clear()
         while self._ring:
             self._evict_oldest()
         self._written.clear()
@@ -332,9 +336,9 @@ class WatchCache:
                 return cached._replace(revision=revision)
         prefix = self.store.key_prefix(namespace)
         range_start, end = prefix if position is None else prefix + position.start.encode(), prefix_end(prefix)
-        keys = objects.irange(range_start, end, (True, False))
+        keys = self._keys.irange(range_start, end, (True, False))
         if not limit:
-            all_items = list(objects.values()) if range_start == self._prefix else [objects[key] for key in keys]
+            all_items = [objects[key] for key in keys]
             return (
                 self._cache_page(namespace, Page(all_items, revision, shared=SharedChunks()))
                 if is_unpaginated
@@ -342,7 +346,7 @@ class WatchCache:
             )
         first = list(islice(keys, limit))
         items = [objects[key] for key in first]
-        left = objects.bisect_left(end) - objects.bisect_right(first[-1]) if first else 0
+        left = self._keys.bisect_left(end) - self._keys.bisect_right(first[-1]) if first else 0
         return (
             Page(items, revision, _continue_token(revision, prefix, first[-1]), left) if left else Page(items, revision)
         )
@@ -497,12 +501,17 @@ class WatchCache:
             else:
                 now = self.store.read(event.kv)
         if now is not None:
-            if before is not None:
+            if before is None:
+                self._keys.add(key)
+            else:
                 now.share_subtrees_with(before)
             self._objects[key] = now
             self.store_watch.current.add(now)
-        elif self._objects.pop(key, None) is None:
+        elif before is None:
             return  # the key had no readable object before either
+        else:
+            del self._objects[key]
+            self._keys.remove(key)
         self.changed_revision = revision
         if self._pages:
             self._invalidate_pages()

@@ -82,12 +82,16 @@ class _FormCache:
         self._bytes = 0
 
     def add(self, stored: Stored, maximum: int, max_bytes: int) -> None:
-        """Adds an object, and evicts this form from the oldest objects while a limit is exceeded."""
-        size = stored.size_bytes
-        self._objects.append((weakref.ref(stored), size))
+        """Adds an object, and evicts this form from the oldest objects while a limit is exceeded.
+
+        The oldest entries also go when their objects are freed. Otherwise the garbage collector would keep visiting the
+        entries of all servers that the process has stopped.
+        """
+        objects, size = self._objects, stored.size_bytes
+        objects.append((weakref.ref(stored), size))
         self._bytes += size
-        while len(self._objects) > maximum or (self._bytes > max_bytes and len(self._objects) > 1):
-            reference, size = self._objects.popleft()
+        while len(objects) > 1 and (len(objects) > maximum or self._bytes > max_bytes or objects[0][0]() is None):
+            reference, size = objects.popleft()
             self._bytes -= size
             oldest = reference()
             if oldest is not None:

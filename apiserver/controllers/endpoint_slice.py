@@ -10,6 +10,8 @@ Upstream: pkg/controller/endpointslice and k8s.io/endpointslice/trafficdist.
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 from apiserver.client import Client, Informer, Object, Objects, WorkQueue, is_deleting, key_of
 from apiserver.controllers.backends import (
     Backend,
@@ -170,13 +172,14 @@ async def replace_slices(
     The slices in `desired` have no names. An existing slice with the same ports is preferred. Otherwise a surplus slice
     is reused, which saves a deletion and a creation. `trigger_time` is the annotation from `TriggerTimes`.
     """
-    owned = slices.owned_by(owner["metadata"]["uid"])
+    name, namespace, uid = (owner["metadata"][field] for field in ("name", "namespace", "uid"))
+    owned = slices.owned_by(uid)
     managed = [
         endpoint_slice
         for endpoint_slice in owned
         if (endpoint_slice["metadata"].get("labels") or {}).get(MANAGED_BY) == manager
     ]
-    names = {_name(owner, index): index for index in range(len(managed) + len(desired))}
+    names = {_name(name, uid, index): index for index in range(len(managed) + len(desired))}
     left = sorted(managed, key=lambda endpoint_slice: names.pop(endpoint_slice["metadata"]["name"], len(managed)))
     free = iter(names)
     kept = [_pop_matching(left, built, "addressType", "ports") for built in desired]
@@ -184,17 +187,16 @@ async def replace_slices(
         for built, current in zip(desired, kept, strict=True):
             current = current or _pop_matching(left, built, "addressType")
             if current is None:
-                name, namespace = owner["metadata"]["name"], owner["metadata"]["namespace"]
                 built["metadata"] |= {"name": next(free), "generateName": f"{name}-", "namespace": namespace}
             await _write(client, current, built, trigger_time)
     for current in left:
         await delete_object(client, SLICES, current)
 
 
-def _name(owner: Object, index: int) -> str:
+@lru_cache(maxsize=1024)  # each reconcile needs the names of all slices of its Service
+def _name(owner_name: str, owner_uid: str, index: int) -> str:
     """Returns a deterministic name, so that a retry never creates a slice twice."""
-    metadata = owner["metadata"]
-    return f"{metadata['name']}-{template_hash({'uid': metadata['uid'], 'slice': index})[-5:]}"
+    return f"{owner_name}-{template_hash({'uid': owner_uid, 'slice': index})[-5:]}"
 
 
 def _pop_matching(slices: Objects, built: Object, *fields: str) -> Object | None:

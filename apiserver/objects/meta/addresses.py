@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, ip_address, ip_interface
 
 from apiserver.features import is_enabled
@@ -36,6 +37,7 @@ _HEX = re.compile("[0-9a-fA-F]*")
 _SEPARATOR = re.compile("[.:%]")
 
 
+@lru_cache(maxsize=1024)  # a write parses each address several times; the results are immutable
 def parse_ip(text: str) -> IPv4Address | IPv6Address:
     if "%" in text:
         raise ValueError(f"{text!r} has a zone")

@@ -184,19 +184,19 @@ class Chain(dict[tuple[str, Resource, str], Steps]):
 
     def __init__(self, plugins: Iterable[Plugin], is_empty: Callable[[str], bool] = lambda name: False) -> None:
         super().__init__()
-        self._plugins = tuple(plugins)
+        plugins = tuple(plugins)
+        self._phases = [[step for plugin in plugins for step in getattr(plugin, phase)] for phase in Steps._fields]
         self._is_empty = is_empty
 
     def __missing__(self, key: tuple[str, Resource, str]) -> Steps:
-        def select(phase: str) -> tuple[Step, ...]:
-            steps = [registered for plugin in self._plugins for registered in getattr(plugin, phase)]
+        def select(phase: list[PluginStep]) -> tuple[Step, ...]:
             return tuple(
                 registered.step
-                for registered in steps
+                for registered in phase
                 if registered.is_for(*key) and not self._is_empty(registered.only_if_exists)
             )
 
-        steps = self[key] = Steps(*map(select, Steps._fields))
+        steps = self[key] = Steps(*map(select, self._phases))
         return steps
 
 

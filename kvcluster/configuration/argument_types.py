@@ -19,7 +19,8 @@ from typing import Annotated, Any, Literal, TypeVar, Union, cast, get_args, get_
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-SCALARS = (str, bytes, int, float, bool, NoneType)
+PLAIN_TYPES = (str, bytes, int, float, NoneType, dict, list, tuple)
+"""The types whose checks are remembered. Others are not, because each mock has a class of its own."""
 CONTAINERS = (Iterable, Collection, Sequence, Set, list, tuple, set, frozenset)
 NAMES: dict[object, str] = {
     str: "a string", bytes: "bytes", int: "a whole number", float: "a number", bool: "true or false", NoneType: "None",
@@ -85,9 +86,7 @@ class _Parameters(dict[str, Any]):
         hint = self[name]
         if problem := find_mismatch(name, value, hint):
             raise TypeError(problem)
-        if name in self._names and (
-            name == "self" or type(value) in SCALARS or (type(value) is dict and _is_object(hint))
-        ):
+        if name in self._names and (name == "self" or _is_decided_by_type(value, hint)):
             self.accepted.add((name, type(value)))
 
     def __missing__(self, name: str) -> Any:
@@ -124,7 +123,8 @@ def find_mismatch(name: str, value: Any, hint: Any) -> str:
     problem = ""
     for choice in choices:
         if _has_outer_type(value, choice):
-            problem = next(filter(None, (find_mismatch(*part) for part in _list_parts(name, value, choice))), "")
+            parts = _list_parts(name, value, choice) or ()
+            problem = next(filter(None, (find_mismatch(*part) for part in parts)), "")
             if not problem:
                 return ""
     if problem:
@@ -160,8 +160,11 @@ def _has_outer_type(value: object, hint: Any) -> bool:
         return True
 
 
-def _list_parts(name: str, value: Any, hint: Any) -> Iterable[tuple[str, object, Any]]:
-    """Returns the name, the value and the type of each element or field. An iterator is not consumed."""
+def _list_parts(name: str, value: Any, hint: Any) -> list[tuple[str, object, Any]] | None:
+    """Returns the name, the value and the type of each element or field. An iterator is not consumed.
+
+    Returns None if no value of this type has parts to check.
+    """
     origin, types = get_origin(hint), get_args(hint)
     if is_typeddict(hint):
         return [(f"{name}[{key!r}]", field, _read_fields(hint).get(key, Any)) for key, field in value.items()]
@@ -172,12 +175,14 @@ def _list_parts(name: str, value: Any, hint: Any) -> Iterable[tuple[str, object,
     if origin in CONTAINERS and types and isinstance(value, list | tuple | set | frozenset):
         types = types if origin is tuple and types[-1] is not ... else types[:1] * len(value)
         return [(f"{name}[{index}]", *pair) for index, pair in enumerate(zip(value, types, strict=False))]
-    return ()
+    return None
 
 
-def _is_object(hint: Any) -> bool:
-    """Returns whether a hint accepts any dict."""
-    return any(get_origin(choice) in (Mapping, dict) and get_args(choice)[1] is Any for choice in _list_choices(hint))
+def _is_decided_by_type(value: object, hint: Any) -> bool:
+    """Returns whether a hint accepts all values of this value's type, and that type is plain data."""
+    return isinstance(value, PLAIN_TYPES) and any(
+        _has_outer_type(value, choice) and _list_parts("", value, choice) is None for choice in _list_choices(hint)
+    )
 
 
 def _describe(hint: Any) -> str:

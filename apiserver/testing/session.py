@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
+from itertools import count
 from typing import TypeVar
 
 import pytest
@@ -35,6 +36,7 @@ class SessionScopes:
         self._restored: ClusterSnapshot | None = None  # that of the last test, unless a wider fixture has run since
         self.hidden_dependents: set[str] = set()
         """The wider fixtures that got the cluster from `getfixturevalue`. pytest forgets that after their first test."""
+        self._uid_series = count(1)
 
     def begin_test(self, test: pytest.Item, request: pytest.FixtureRequest | None) -> None:
         """Saves the state, before the first function fixture or the test runs. `request` is any request of the test."""
@@ -56,6 +58,9 @@ class SessionScopes:
         # Only the request knows the fixtures that `getfixturevalue` has added.
         is_used = request is None or not {FIXTURE, *self.hidden_dependents}.isdisjoint(request.fixturenames)
         if self._thread.is_running and is_used:
+            assert before_test is not None
+            # An operator outlives the test. It would take an object with a repeated UID for the one that it knows.
+            before_test = before_test._replace(server=before_test.server._replace(uid_series=next(self._uid_series)))
             self._cluster.baseline = self._restored = before_test  # the test may have set another one
             self._thread.run(self._cluster.reset)
 

@@ -84,11 +84,13 @@ class SavedServer(NamedTuple):
 
     Attributes:
         identities: The position in the seeded sequence of UIDs and generated names.
+        uid_series: Which sequence of seeded UIDs that is.
         token_keys: The generated keys that have signed ServiceAccount tokens.
         routes: The URLs that override the addresses of Services, by "NAMESPACE/NAME".
     """
 
     identities: Mapping[str, int]
+    uid_series: int
     token_keys: tuple[PublicKey, ...]
     routes: Mapping[str, str]
 
@@ -263,11 +265,13 @@ class ApiServer:
     def save(self) -> SavedServer:
         """Returns the state for `load` of another server. That server rejects the tokens that are issued from now on."""
         keys = self._access.auth.accounts.keys.rotate()
-        return SavedServer(self.registry.identities.save(), keys, dict(self.service_addresses.overrides))
+        identities = self.registry.identities
+        return SavedServer(identities.save(), identities.uid_series, keys, dict(self.service_addresses.overrides))
 
     def load(self, saved: SavedServer) -> None:
         """Continues with the state of another server. Call it before `start`."""
         self.registry.identities.restore(saved.identities)
+        self.registry.identities.uid_series = saved.uid_series
         self._access.auth.accounts.keys.trust(saved.token_keys)
         self.service_addresses.overrides.update(saved.routes)
 

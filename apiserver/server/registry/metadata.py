@@ -57,9 +57,13 @@ class IdentityGenerator:
 
     With a seed, they depend only on the seed, on the object's key (resource, namespace, name or generateName) and on the number
     of objects created there before. So they are the same in every run, even if concurrent requests arrive in another order.
+
+    Attributes:
+        uid_series: Selects another sequence of seeded UIDs. The names stay the same.
     """
 
     def __init__(self, seed: int | None = None) -> None:
+        self.uid_series = 0
         self._seed = seed
         self._random = Random()
         self._created: Counter[str] = Counter()
@@ -68,7 +72,8 @@ class IdentityGenerator:
         """Returns a random UUID as a string. It avoids the `uuid` module, which takes as long as encoding a pod."""
         if self._seed is None:
             return _build_uid(self._random)
-        return _seeded_uid(self._next_seed(f"{resource.storage_prefix}{namespace}/{name}"))
+        seed = self._next_seed(f"{resource.storage_prefix}{namespace}/{name}")
+        return _seeded_uid(f"{seed} series {self.uid_series}" if self.uid_series else seed)
 
     def generate_name(self, resource: Resource, namespace: str, base: str) -> str:
         """Generates a name from `base`, the object's generateName."""

@@ -42,6 +42,7 @@ def observe(kube: LocalCluster, earlier_tokens: list[str]) -> dict[str, Any]:
         **asyncio.run(_read_over_http(kube, earlier_tokens)),
         "commands find the CRD": kube.list("sites") == [],
         "workload": _run_workload(kube),
+        "new UID": kube.list("pods")[0]["metadata"]["uid"],
     }
     encoded = re.sub(TIMESTAMP, _mask_time, json.dumps(observed))
     encoded = re.sub(rf"\b{kube.url.rpartition(':')[2]}\b", "0", encoded)
@@ -83,12 +84,12 @@ async def _read_over_http(kube: LocalCluster, earlier_tokens: list[str]) -> dict
 
 
 def _run_workload(kube: LocalCluster) -> list[object]:
-    """Shows the faults, the pod rules, the state of the node, and the position of the seeded names, UIDs and addresses."""
+    """Shows the faults, the pod rules, the state of the node, and the position of the seeded names and addresses."""
     kube.apply(deployment(replicas=1))
     kube.wait("deployment/web", "Available")
     (pod,) = kube.list("pods")
     log = re.sub(r"\d", "0", kube.logs(f"pod/{pod['metadata']['name']}"))
-    return [pod["metadata"]["name"], pod["metadata"]["uid"], pod["status"]["podIP"], log]
+    return [pod["metadata"]["name"], pod["status"]["podIP"], log]
 
 
 if __name__ == "__main__":

@@ -45,7 +45,7 @@ from pathlib import Path
 from tests.apiserver.pytest_plugin.observations import ARGUMENTS, observe
 from tests.apiserver.pytest_plugin.random_calls import call_all, call_at_random
 
-tokens = []
+tokens, uids = [], []
 
 @pytest.fixture(scope="session")
 def kube_arguments():
@@ -55,6 +55,12 @@ def kube_arguments():
 def test_observe_and_use({fixture}, seed):
     first = json.loads(Path(__file__).with_name("first.json").read_text())
     observed = observe({fixture}, tokens)
+    if {fixture == "kube_session"} and uids:  # an operator of the session must not see a UID twice
+        del first["new UID"]
+        assert observed["new UID"] not in uids
+        uids.append(observed.pop("new UID"))
+    else:
+        uids.append(observed["new UID"])
     for name in {{**first, **observed}}:
         assert observed.get(name) == first.get(name), name
     if seed is not None:

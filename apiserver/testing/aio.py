@@ -234,6 +234,7 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         try:
             await super().stop()
         finally:
+            self._remove_account_kubeconfigs()
             if self._files is not None:
                 self._files.close()
 

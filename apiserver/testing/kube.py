@@ -15,6 +15,7 @@ from __future__ import annotations
 import json
 import os
 import sys
+import tempfile
 from abc import ABC, abstractmethod
 from collections.abc import Coroutine, Iterator, MutableMapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -82,6 +83,21 @@ class Backend(ABC):
 
     account_kubeconfig_path: Path | None = None
     """The kubeconfig of the ServiceAccount that `KubeCluster.env` has selected, while its block runs."""
+    _account_dir: PrivateDir | None = None
+
+    async def _save_account_kubeconfig(self, content: str) -> Path:
+        """Writes a file that outlasts the block of `env`, because a process started there may read it afterwards."""
+        if self._account_dir is None:
+            self._account_dir = PrivateDir()
+        file = Path(tempfile.mkdtemp(dir=self._account_dir.name), "kubeconfig")
+        write_private_file(file, content)
+        return file
+
+    def _remove_account_kubeconfigs(self) -> None:
+        """A step of `stop`."""
+        if self._account_dir is not None:
+            self._account_dir.cleanup()
+            self._account_dir = None
 
     @abstractmethod
     async def start(self) -> None: ...
@@ -197,7 +213,7 @@ class KubeCluster(SyncFacade[Backend], ABC):
                 a nested `env()` follow the block; commands such as `apply` do not. The default is the administrator.
 
         Yields:
-            The path of the kubeconfig. That of a ServiceAccount exists only inside the block.
+            The path of the kubeconfig. It exists until `stop`, so a process may outlive the block.
 
         Raises:
             RuntimeError: The cluster would not enforce the ServiceAccount's permissions. Pass `authorization="RBAC"`.
@@ -208,10 +224,7 @@ class KubeCluster(SyncFacade[Backend], ABC):
         with ExitStack() as changes:
             if service_account is not None:
                 content = self._thread.run(self._build_account_kubeconfig, service_account)
-                directory = PrivateDir()
-                changes.callback(directory.cleanup)
-                file = Path(directory.name) / "kubeconfig"
-                write_private_file(file, content)
+                file = self._thread.run(self._inner._save_account_kubeconfig, content)
                 changes.callback(setattr, self._inner, "account_kubeconfig_path", self._inner.account_kubeconfig_path)
                 self._inner.account_kubeconfig_path = file
             path = str(file)

@@ -77,6 +77,7 @@ class AsyncRealCluster(Backend):
             async with Client(KubeconfigTransport(self.kubeconfig_path), user_agent=USER_AGENT) as client:
                 await release_scope(client, self.scope)
         finally:
+            self._remove_account_kubeconfigs()
             self._directory.cleanup()
 
     async def version(self) -> str:

@@ -94,6 +94,14 @@ async def test_an_operator_has_only_the_permissions_of_its_service_account(kube:
             with pytest.raises(StatusError, match=':operator" cannot list resource "secrets"'):
                 await operator.list("secrets", "default")
         kube.create(builders.config_map())  # the test itself remains the administrator
+
+
+def test_a_process_can_read_the_accounts_kubeconfig_after_the_block_and_after_a_reset():
+    with LocalCluster(nodes=0, authorization="RBAC", apply=[RBAC]) as kube:
+        with kube.env(service_account="default/operator") as path:
+            token = load_kubeconfig(path).token
+        kube.reset()
+        assert load_kubeconfig(path).token == token
     assert not path.exists()
 
 

@@ -57,6 +57,12 @@ class Reference(NamedTuple):
         return f"{self.resource.name.plural}/{self.name}"
 
 
+def _reject_wildcard(argument: str, value: str | None) -> None:
+    """Faults accept patterns. Here one would match nothing, and so every object would seem to be absent."""
+    if value and "*" in value:
+        raise ValueError(f"{argument} {value!r}: wildcards are not supported; use `list` or a label_selector")
+
+
 class ObjectCommands:
     """kubectl-like commands on top of a client, as returned by `AsyncLocalCluster.objects`.
 
@@ -86,6 +92,7 @@ class ObjectCommands:
         return [None]
 
     async def _list(self, resource: ServedResource, namespace: str | None, label_selector: str = "") -> list[Object]:
+        _reject_wildcard("namespace", namespace)
         namespaces = [namespace] if namespace else self._all_namespaces()
         objects = []
         for scope in namespaces if resource.namespaced else [None]:
@@ -107,6 +114,9 @@ class ObjectCommands:
         """
         resource, name = split_reference(text)
         served = await self._resources.resolve(resource)
+        _reject_wildcard("namespace", namespace)
+        if served.name.group != "rbac.authorization.k8s.io":  # the names of roles and bindings may contain "*"
+            _reject_wildcard("name", name)
         return Reference(served, name, namespace if served.namespaced else None)
 
     async def _run_on(
@@ -429,9 +439,12 @@ class ObjectCommands:
             raise ValueError(
                 f'count {count}: expected at least 1, with label_selector and a state other than "deleted"'
             )
+        _reject_wildcard("namespace", namespace)
         async with outage_timeout(self._client, reference, timeout_s):
             if label_selector is None:
                 resource, name = split_reference(reference)
+                if "*" in name:
+                    await self.reference(reference, namespace)  # it knows which resources allow such a name
                 return await self._begin_wait(resource, namespace, until, timeout_s).for_name(name)
             if "/" in reference:
                 raise ValueError(

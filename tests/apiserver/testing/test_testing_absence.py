@@ -97,3 +97,17 @@ def test_a_timeout_under_manual_time_points_to_advance(kube: LocalCluster):
     before_s = kube.now_s()
     kube.advance(days=1 / 48)
     assert kube.now_s() - before_s == pytest.approx(1800)
+
+
+def test_a_wildcard_does_not_make_objects_seem_absent(kube: LocalCluster):
+    for command in (
+        lambda: kube.wait("configmap/kube-*", "deleted"),
+        lambda: kube.wait("configmaps", "deleted", label_selector="", namespace="*"),
+        lambda: kube.get("configmap/kube-*"),
+        lambda: kube.get("configmap/kube-root-ca.crt", namespace="*"),
+        lambda: kube.delete("configmap/*"),
+        lambda: kube.list("configmaps", namespace="kube-*"),
+    ):
+        with pytest.raises(ValueError, match="wildcards are not supported"):
+            command()
+    assert kube.get("clusterrole/read:*") is None  # a valid name

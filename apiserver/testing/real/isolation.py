@@ -38,6 +38,10 @@ def reject_cluster_wide_effects(resource: ResourceName, obj: Object, scope: Scop
         annotations.get(name) == "true" for name in _DEFAULT_CLASS_ANNOTATIONS
     ):
         effect = "would become the default of all users"
+    elif (resource.group, resource.plural) == ("", "nodes"):
+        effect = "would get the pods of all users, which are lost with it"
+    elif (resource.group, resource.plural) == ("flowcontrol.apiserver.k8s.io", "flowschemas"):
+        effect = "could throttle the requests of all users"
     elif resource.plural == "devicetaintrules":
         effect = "would taint devices for all users, and could evict their pods"
     else:

@@ -136,6 +136,9 @@ def test_skips(kube):
         policy("mixed", "pods", "nodes"),
         build("PriorityClass", "usual", "scheduling.k8s.io/v1") | {"value": 1, "globalDefault": True},
         build("APIService", "v1.example.com", "apiregistration.k8s.io/v1") | {"spec": {"service": {"name": "a"}}},
+        build("Node", "spare", "v1"),
+        build("FlowSchema", "slow", "flowcontrol.apiserver.k8s.io/v1")
+        | {"spec": {"priorityLevelConfiguration": {"name": "catch-all"}}},
         build("DeviceTaintRule", "all", "resource.k8s.io/v1")
         | {"spec": {"deviceSelector": {}, "taint": {"key": "broken", "effect": "NoExecute"}}},
     ]:

@@ -71,7 +71,7 @@ if TYPE_CHECKING:  # declares the lazy exports for type checkers and editors
     from kvcluster.cluster.request_log import LoggedRequest
     from kvcluster.cluster.request_matching import FaultMatch, Match, WatchMatch
     from kvcluster.cluster.sync import AwaitableCluster, Requests
-    from kvcluster.configuration.config import TlsFiles
+    from kvcluster.configuration.tls_files import TlsFiles
     from kvcluster.embedded import EmbeddedClient
     from kvcluster.faults.handles import Fault
 else:
@@ -136,7 +136,7 @@ else:
             "kvcluster.cluster.request_log": ["LoggedRequest"],
             "kvcluster.cluster.request_matching": ["FaultMatch", "Match", "WatchMatch"],
             "kvcluster.cluster.sync": ["AwaitableCluster", "Requests"],
-            "kvcluster.configuration.config": ["TlsFiles"],
+            "kvcluster.configuration.tls_files": ["TlsFiles"],
             "kvcluster.embedded": ["EmbeddedClient"],
             "kvcluster.faults.handles": ["Fault"],
         },

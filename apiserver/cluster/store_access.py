@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kvcluster.client import TlsConfig
-from kvcluster.configuration.config import TlsFiles
+from kvcluster.configuration.tls_files import TlsFiles
 from kvcluster.process.private_dir import PrivateDir
 
 MEMBER_PORTS = (0, 20_000, 30_000)

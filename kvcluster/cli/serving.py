@@ -20,8 +20,9 @@ from typing import Any
 from kvcluster.cli.flags import find_unknown_variables, help_text, is_default, parse_flags
 from kvcluster.cli.logs import set_up_logs
 from kvcluster.cli.running import UsageError, fail, run_command
-from kvcluster.configuration.config import ServerConfig, TlsFiles, is_https
+from kvcluster.configuration.config import ServerConfig, is_https
 from kvcluster.configuration.settings import build, split_list
+from kvcluster.configuration.tls_files import TlsFiles
 from kvcluster.errors import ConfigError, KvClusterError, MemberRemovedError
 from kvcluster.peer import PeerRejectedError
 from kvcluster.process.gc_tuning import GcTuner

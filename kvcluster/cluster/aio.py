@@ -41,7 +41,7 @@ from kvcluster.cluster.roles import MemberRef
 from kvcluster.cluster.snapshots import Snapshots
 from kvcluster.cluster.status import MemberStatus, fill_in_lags, query_status
 from kvcluster.configuration.argument_types import checked
-from kvcluster.configuration.config import TlsFiles
+from kvcluster.configuration.tls_files import TlsFiles
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, StoppedError
 from kvcluster.member import Applied, Member, MemberConfig, MemberRecord, member_id, ops

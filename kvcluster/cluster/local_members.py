@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 from kvcluster.cluster.roles import ROLES, MemberRef, name_of, resolve_roles
 from kvcluster.cluster.status import MemberStatus, describe_state
-from kvcluster.configuration.config import TlsFiles
+from kvcluster.configuration.tls_files import TlsFiles
 from kvcluster.errors import NoLeaderError, RequestTimeoutError, StoppedError, WrongLoopError
 from kvcluster.member import Member, MemberConfig
 from kvcluster.peer import MemoryNetwork

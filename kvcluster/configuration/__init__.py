@@ -2,6 +2,7 @@
 
 settings        flags, declared as fields of a configuration
 config          the configuration of a store server
+tls_files       its TLS settings
 arguments       function signatures, for editors and for error messages
 argument_types  checks the arguments of public functions against their annotations
 """

@@ -16,7 +16,7 @@ import ssl
 from pathlib import Path
 from typing import Any
 
-from kvcluster.configuration.config import TlsFiles
+from kvcluster.configuration.tls_files import TlsFiles
 from kvcluster.errors import ConfigError
 from kvcluster.process.user_files import read_file
 

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from apiserver.server.upstreams import tls_context
-from kvcluster.configuration.config import TlsFiles
+from kvcluster.configuration.tls_files import TlsFiles
 from kvcluster.kubeconfig import load_kubeconfig
 from kvcluster.security.pki import KeyPair, load_pair
 from kvcluster.security.tls import build_grpc_client_context, build_peer_client_context, build_server_context

@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from kvcluster import pb
-from kvcluster.configuration.config import TlsFiles
+from kvcluster.configuration.tls_files import TlsFiles
 from kvcluster.errors import ConfigError
 from kvcluster.peer import fetch_membership
 from kvcluster.security.pki import load_pair, make_ca, parse_request, sign_request

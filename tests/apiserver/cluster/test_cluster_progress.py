@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.cli.app import app
 from apiserver.diagnosis.progress import ReadinessExplainer
+from apiserver.testing.aio import MANUAL_TIME_HINT
 from tests.waiting import WAIT_S
 
 RULES = """
@@ -117,8 +118,9 @@ def test_ten_common_mistakes_have_the_same_reason_everywhere(kube: LocalCluster,
         assert re.search(reason, lines[name])
         assert re.search(reason, findings[name])
         reference, _, namespace = name.partition(" -n ")
-        with pytest.raises(TimeoutError, match=reason):
+        with pytest.raises(TimeoutError) as raised:
             kube.wait(reference, "Available", namespace=namespace or "default", timeout_s=0)
+        assert re.search(reason, str(raised.value).removesuffix(f"; {MANUAL_TIME_HINT}"))
 
 
 def test_a_ready_object_has_no_reason(kube: LocalCluster):

@@ -213,7 +213,9 @@ def cluster(runner: asyncio.Runner) -> Iterator[AsyncLocalCluster]:
     runner.run(cluster.stop())
 
 
-CLOCK = VirtualClock("manual")
+CLOCK = VirtualClock("manual", start_s=1_800_000_056)
+"""A fixed start puts each scenario between two heartbeats of the nodes. At a heartbeat, rounding would decide whether a
+lost node is noticed ten seconds later, with or without a fault."""
 SLOW = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
 

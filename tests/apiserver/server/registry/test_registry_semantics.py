@@ -62,10 +62,11 @@ async def test_new_objects_cannot_have_the_revision_of_another(api, sent, status
     """Clients that copy objects clear the resourceVersion in several ways. kube-apiserver rejects only numbers."""
     obj = config_map("c")
     obj["metadata"]["resourceVersion"] = sent
+    _, before = await api.call("GET", CONFIGMAPS)
     code, response = await api.call("POST", CONFIGMAPS, obj)
     assert code == status, response
     if status == 201:
-        assert int(response["metadata"]["resourceVersion"]) > 7
+        assert int(response["metadata"]["resourceVersion"]) > int(before["metadata"]["resourceVersion"])
 
 
 async def test_updates_may_leave_out_the_revision(api):

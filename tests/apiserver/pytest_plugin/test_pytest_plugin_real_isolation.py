@@ -1,4 +1,4 @@
-"""A real cluster is somebody's cluster: tests do not reach other users, not even through what a killed run leaves."""
+"""A real cluster is shared: tests do not affect other users, not even through what a killed run leaves."""
 
 from __future__ import annotations
 

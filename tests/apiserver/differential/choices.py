@@ -81,11 +81,11 @@ _TYPOS = "0019aAfgzTZ .:-+/=_@%,"
 
 
 class Choices(Random):
-    """A random generator that also picks values from a palette."""
+    """A random generator that also picks values from a palette. With a plain seed, it picks only the fixed values."""
 
-    def __init__(self, palette: Palette) -> None:
-        super().__init__(repr(sorted(palette.items())))
-        self._palette = palette
+    def __init__(self, seed: Palette | str | int) -> None:
+        super().__init__(repr(sorted(seed.items())) if isinstance(seed, dict) else seed)
+        self._palette = seed if isinstance(seed, dict) else {}
 
     def chance(self, probability: float) -> bool:
         return self.random() < probability

@@ -1,6 +1,6 @@
 """Differential testing of CRDs: sends generated schemas, rules, objects and updates to kube-apiserver and to our server.
 
-python -m tests.apiserver.differential.run --cases 50000 [--seed N]
+python -m tests.apiserver.differential.crds.run --cases 50000 [--seed N]
 
 It starts both servers on 127.0.0.1, ours with version 1.34. `python tools/binaries kube-apiserver` installs the real one.
 """
@@ -20,9 +20,9 @@ from apiserver.client import HttpTransport, load_kubeconfig
 from benchmarks.control_planes import kubernetes
 from benchmarks.servers import api_server, kvcluster_server
 from tests.apiserver.differential.choices import draw_palettes
-from tests.apiserver.differential.comparison import Comparison, Finding
-from tests.apiserver.differential.minimize import minimize, size_of
-from tests.apiserver.differential.scenarios import Scenario
+from tests.apiserver.differential.crds.comparison import Comparison, Finding
+from tests.apiserver.differential.crds.minimize import minimize, size_of
+from tests.apiserver.differential.crds.scenarios import Scenario
 from tests.hypothesis_constants import ignore_local_constants
 
 CONCURRENT_SCENARIOS = 4

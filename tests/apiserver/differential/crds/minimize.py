@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from copy import deepcopy
 from typing import Any
 
-from tests.apiserver.differential.comparison import Comparison, Finding
-from tests.apiserver.differential.differences import Difference
-from tests.apiserver.differential.scenarios import Request
+from tests.apiserver.differential.crds.comparison import Comparison, Finding
+from tests.apiserver.differential.crds.differences import Difference
+from tests.apiserver.differential.crds.scenarios import Request
 
 Path = tuple[Any, ...]
 _BODY = Request._fields.index("body")

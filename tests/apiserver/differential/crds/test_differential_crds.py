@@ -15,9 +15,9 @@ from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.apiserver.differential.choices import draw_palettes
-from tests.apiserver.differential.comparison import Comparison
-from tests.apiserver.differential.minimize import minimize, size_of
-from tests.apiserver.differential.scenarios import Scenario
+from tests.apiserver.differential.crds.comparison import Comparison
+from tests.apiserver.differential.crds.minimize import minimize, size_of
+from tests.apiserver.differential.crds.scenarios import Scenario
 from tests.apiserver.servers import running
 
 

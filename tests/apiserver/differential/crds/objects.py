@@ -177,11 +177,3 @@ def field_schema(schema: Object, name: str) -> Object:
     """Returns the schema of an object's field, or an empty one if the field is unknown."""
     found = schema.get("properties", {}).get(name, schema.get("additionalProperties"))
     return found if isinstance(found, dict) else {}
-
-
-def merge_patch(old: Any, new: Any) -> Any:
-    """Returns the JSON merge patch that turns `old` into `new`."""
-    if not isinstance(old, dict) or not isinstance(new, dict):
-        return new
-    changed = {key: merge_patch(old.get(key), each) for key, each in new.items() if repr(old.get(key)) != repr(each)}
-    return changed | {key: None for key in old if key not in new}

@@ -8,9 +8,10 @@ from typing import Any, NamedTuple
 
 from apiserver.client import Object
 from tests.apiserver.differential.choices import Choices, Palette
-from tests.apiserver.differential.objects import Values, field_schema, merge_patch
-from tests.apiserver.differential.rules import RULES, Rules
-from tests.apiserver.differential.schemas import Schemas, nodes
+from tests.apiserver.differential.crds.objects import Values, field_schema
+from tests.apiserver.differential.crds.rules import RULES, Rules
+from tests.apiserver.differential.crds.schemas import Schemas, nodes
+from tests.apiserver.differential.fields import merge_patch
 
 GROUP = "differential.example.com"
 """The group of all generated CRDs. Each installation replaces it with a group of its own."""

@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 
 from apiserver.client import Object
-from tests.apiserver.differential.objects import LIST_TYPE
-from tests.apiserver.differential.schemas import nodes
+from tests.apiserver.differential.crds.objects import LIST_TYPE
+from tests.apiserver.differential.crds.schemas import nodes
 
 _LIST_OPERATOR = re.compile(r" (==|!=|in|\+) ")
 

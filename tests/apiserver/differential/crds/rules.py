@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from apiserver.client import Object
 from tests.apiserver.differential.choices import Choices
-from tests.apiserver.differential.objects import EMBEDDED, INT_OR_STRING
-from tests.apiserver.differential.upstream_bugs import depends_on_bug
+from tests.apiserver.differential.crds.objects import EMBEDDED, INT_OR_STRING
+from tests.apiserver.differential.crds.upstream_bugs import depends_on_bug
 
 RULES = "x-kubernetes-validations"
 

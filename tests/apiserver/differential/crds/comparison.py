@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from apiserver.client import Object, Transport
 from apiserver.errors import ServerUnreachableError
-from tests.apiserver.differential.differences import Difference, compare
-from tests.apiserver.differential.scenarios import Request, Scenario, repaired
-from tests.apiserver.differential.servers import Response, Session
+from tests.apiserver.differential.crds.differences import Difference, compare
+from tests.apiserver.differential.crds.scenarios import Request, Scenario, repaired
+from tests.apiserver.differential.crds.servers import Response, Session
 
 SPOILED_CRDS = 12
 """The number of slightly invalid CRDs in a scenario."""

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections import Counter
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from tests.apiserver.differential.scenarios import Request
-from tests.apiserver.differential.servers import Cause, Response
+from tests.apiserver.differential.crds.scenarios import Request
+from tests.apiserver.differential.crds.servers import Cause, Response
+from tests.apiserver.differential.fields import differing_fields
 
 EXPLAINED = {
     "not imitated: managedFields name an item -0, or round its number beyond 2^53": (
@@ -21,7 +21,6 @@ EXPLAINED = {
 }
 """The reasons of known differences. Each has a regular expression for "VERB VERSION: DETAIL"."""
 
-_ABSENT = "(absent)"
 _VARIABLE_PARTS = re.compile(r'"(?:[^"\\]|\\.)*"|\'[^\']*\'|\S*[.\[]\S*|-?\d+|(?<=rule:).*|\n.*', re.DOTALL)
 
 
@@ -46,7 +45,7 @@ def compare(request: Request, real: Response, ours: Response) -> Difference | No
     subject = "CRD" if not request.name else "apply" if request.verb.startswith("apply") else "object"
     summary = f"{subject}: real {real.code}, ours {ours.code}"
     if real.content is not None and ours.content is not None and real.code == ours.code:
-        fields = list(_differing_fields(real.content, ours.content, ""))
+        fields = list(map(str, differing_fields(real.content, ours.content)))
         if not fields:
             return None
         where = re.match(r"(\.metadata)?\.[^.\[:]*", fields[0])
@@ -80,17 +79,6 @@ def _key(request: Request, cause: Cause) -> tuple[object, ...]:
     if request.name and cause.reason == "FieldValueForbidden":
         return cause
     return cause.field, cause.reason, bool(request.name) and "failed rule: " in cause.message
-
-
-def _differing_fields(real: Any, ours: Any, path: str) -> Iterator[str]:
-    if isinstance(real, dict) and isinstance(ours, dict):
-        for key in sorted(real.keys() | ours.keys()):
-            yield from _differing_fields(real.get(key, _ABSENT), ours.get(key, _ABSENT), f"{path}.{key}")
-    elif isinstance(real, list) and isinstance(ours, list) and len(real) == len(ours):
-        for at, pair in enumerate(zip(real, ours, strict=True)):
-            yield from _differing_fields(*pair, f"{path}[{at}]")
-    elif real != ours or isinstance(real, bool) != isinstance(ours, bool):
-        yield f"{path}: real {json.dumps(real)}, ours {json.dumps(ours)}"
 
 
 def _generalize(message: str) -> str:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from urllib.parse import parse_qsl
 
 from apiserver.client import Object, Transport
-from tests.apiserver.differential.scenarios import GROUP, Request
+from tests.apiserver.differential.crds.scenarios import GROUP, Request
 from tests.apiserver.server.parity.api import CRDS
 from tests.waiting import WAIT_S
 

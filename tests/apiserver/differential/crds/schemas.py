@@ -7,7 +7,7 @@ from copy import deepcopy
 
 from apiserver.client import Object
 from tests.apiserver.differential.choices import FORMATS, Choices
-from tests.apiserver.differential.objects import (
+from tests.apiserver.differential.crds.objects import (
     EMBEDDED,
     INT_OR_STRING,
     LIST_KEYS,

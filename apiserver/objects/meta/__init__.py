@@ -10,6 +10,7 @@ table                                                        tables for `kubectl
 structural/                                                  structural schemas of CRDs
 cel/                                                         the Common Expression Language
 lines, offloading, result_cache                              split streams into lines, run long work in threads, cache results
+deadlines                                                    the deadline of a write
 
 Only `add_zero_values`, `decode_typed`, `decode_changed` and `set_field` change their arguments.
 """
@@ -76,6 +77,7 @@ from apiserver.objects.meta.codec import (
     sorted_json,
     summarize_body,
 )
+from apiserver.objects.meta.deadlines import DEADLINE, Deadline, check_deadline, deadline_exceeded, remaining_s
 from apiserver.objects.meta.field_set import Node as FieldNode
 from apiserver.objects.meta.field_set import difference, set_of_path
 from apiserver.objects.meta.field_set import has as has_field

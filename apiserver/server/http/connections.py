@@ -5,7 +5,7 @@ aiohttp parses HTTP/1.1, rejects malformed requests, and queues pipelined ones. 
 Timeouts are checked once a second for all connections: a request that takes too long gets 504, and a connection that
 sends no request, or does not read its response, is closed. A watch is closed when WATCH_BUFFER_BYTES are buffered for
 its client. If more than MAX_UNREAD_BYTES are buffered for all clients together, the connections with the largest buffers are
-closed. When a client disconnects, its request is cancelled, but a write that has begun is completed (see pipeline.py).
+closed. When a client disconnects, its request is cancelled, unless it is a write that has reached the store (see pipeline.py).
 
 Upstream: Go's net/http server, as configured in apiserver/pkg/server/secure_serving.go.
 """

@@ -22,7 +22,8 @@ from uuid import uuid4
 from aiohttp import StreamReader, web
 from multidict import CIMultiDict
 
-from apiserver.errors import StatusError, bad_request, timeout
+from apiserver.errors import StatusError, bad_request
+from apiserver.objects.meta import deadline_exceeded
 from apiserver.server.http.parsing import BodyReader, ParsedUrl, RequestConnection, read_headers, read_url
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request, request_timeout_s
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, BodyStream, Response, status_response, warning_values
@@ -166,8 +167,7 @@ class Exchange:
                     response = await _compress(response)
                 return response
         except TimeoutError:
-            message = "Timeout: request did not complete within requested timeout - context deadline exceeded"
-            return status_response(timeout(message))
+            return status_response(deadline_exceeded())
 
     def _read(self, url: ParsedUrl) -> Request:
         connection = self._connection

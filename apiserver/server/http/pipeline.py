@@ -21,7 +21,7 @@ from typing import Protocol
 from apiserver.errors import no_such_resource, service_unavailable, too_large
 from apiserver.features import CURRENT_FEATURES
 from apiserver.objects.kinds import Catalog, Resource
-from apiserver.objects.meta import MAX_BODY_BYTES
+from apiserver.objects.meta import DEADLINE, MAX_BODY_BYTES, Deadline
 from apiserver.server.auth import AuthChain
 from apiserver.server.http.access import authenticate_and_authorize, try_authenticate_and_authorize
 from apiserver.server.http.discovery import (
@@ -42,7 +42,7 @@ from apiserver.server.http.request_counts import (
     request_variant,
     resource_labels,
 )
-from apiserver.server.http.requests import Request, RequestTarget
+from apiserver.server.http.requests import Request, RequestTarget, write_timeout_s
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_pretty
 from apiserver.server.http.routes import find_handler, find_target
 from apiserver.server.registry import Registry, set_write_author
@@ -176,27 +176,31 @@ class Pipeline:
         return await self._await_write(request, seat)
 
     async def _await_write(self, request: Request, seat: Seat) -> Response:
-        """Waits for a write, which is completed even if the client disconnects or the request times out.
+        """Waits for a write. If the client disconnects or the request times out, the write's deadline expires.
 
-        An object and the IPs that were reserved for it must stay consistent. The store's timeouts bound how long this
-        takes.
+        Its task is not cancelled: an object and the IPs that were reserved for it must stay consistent. The store's
+        timeouts bound how long a write takes that has passed its last check of the deadline.
         """
         result: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
-        self._writes[result] = asyncio.create_task(self._write(request, seat, result))
+        deadline = Deadline(write_timeout_s(request))
+        self._writes[result] = asyncio.create_task(self._write(request, seat, deadline, result))
         try:
             return await result  # works like asyncio.shield, at half the cost
         except asyncio.CancelledError:
-            # The response may have arrived just before the cancellation. Nobody else would release its stream.
-            if not result.cancelled():
+            if result.cancelled():
+                deadline.cancel()
+            else:  # the response has arrived just before, and nobody else would release its stream
                 result.result().close()
             raise
 
-    async def _write(self, request: Request, seat: Seat, result: asyncio.Future[Response]) -> None:
+    async def _write(self, request: Request, seat: Seat, deadline: Deadline, result: asyncio.Future[Response]) -> None:
         agent, manager = request.headers.get("user-agent", ""), request.query.get("fieldManager", "")
-        # This is a context variable, so it is set in the write's own task and ends with it.
+        # These are context variables, so they are set in the write's own task and end with it.
         set_write_author(request.user.name, agent, manager, request.info.subresource)
+        DEADLINE.set(deadline)
         try:
             response = await self._dispatch(request, seat)
+            deadline.lift()
             if result.cancelled():
                 response.close()
             else:
@@ -204,6 +208,7 @@ class Pipeline:
         finally:
             del self._writes[result]
             if not result.done():
+                deadline.cancel()  # for the threads that still work on it
                 result.set_result(_abort_write())
 
     async def drain_writes(self, grace_s: float) -> None:

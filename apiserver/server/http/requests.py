@@ -22,6 +22,8 @@ from apiserver.server.http.query import parse_bool
 
 REQUEST_TIMEOUT_S = 60.0
 """The default of kube-apiserver's --request-timeout, after which the status is 504. A client may request less."""
+WRITE_TIMEOUT_S = 34.0
+"""Upstream's requestTimeoutUpperBound, for the write of one object. All its webhooks share this time."""
 NAMESPACES = "namespaces"
 OTHER_VERB = ""
 """The verb for HTTP methods that have no Kubernetes verb, such as OPTIONS. Only the RBAC wildcard "*" allows it."""
@@ -172,6 +174,12 @@ def request_timeout_s(query: Mapping[str, str]) -> float:
     if seconds is None:
         raise bad_request(f'invalid timeout specified in the request URL - time: invalid duration "{value}"')
     return min(seconds, REQUEST_TIMEOUT_S) if seconds > 0 else REQUEST_TIMEOUT_S
+
+
+def write_timeout_s(request: Request) -> float:
+    """Returns the seconds until the deadline of a write whose `timeout` is valid."""
+    limit_s = REQUEST_TIMEOUT_S if request.info.verb == "deletecollection" else WRITE_TIMEOUT_S
+    return min(limit_s, request_timeout_s(request.query)) if "timeout" in request.query else limit_s
 
 
 class RequestTarget(NamedTuple):

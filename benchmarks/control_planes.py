@@ -15,11 +15,11 @@ import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager
 from pathlib import Path
 
 from apiserver.client import Client, HttpTransport, load_kubeconfig
-from benchmarks.servers import START_TIMEOUT_S, cpu_s, etcd_server, free_port, memory_dir, rss_mb, stop
+from benchmarks.servers import START_TIMEOUT_S, Server, cpu_s, etcd_server, free_port, memory_dir, rss_mb, stop
 from kvcluster.security.pki import issue_client, issue_serving, make_ca, write_pair
 
 
@@ -81,15 +81,18 @@ def up(nodes: int, *flags: str, python: str = sys.executable) -> Iterator[Contro
 
 
 @contextmanager
-def kubernetes(*api_flags: str, only_api: bool = False) -> Iterator[ControlPlane]:
+def kubernetes(
+    *api_flags: str, only_api: bool = False, start_store: Callable[[], AbstractContextManager[Server]] = etcd_server
+) -> Iterator[ControlPlane]:
     """Runs kube-apiserver, kube-controller-manager and kube-scheduler, without nodes.
 
     Args:
         api_flags: More flags for kube-apiserver.
         only_api: Whether to run only kube-apiserver.
+        start_store: The function that runs its store.
     """
     port = free_port()
-    with etcd_server() as store, memory_dir() as directory:
+    with start_store() as store, memory_dir() as directory:
         _write_files(directory, f"https://127.0.0.1:{port}")
         flags = {
             "kube-apiserver": f"""

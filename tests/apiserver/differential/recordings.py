@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import lzma
+import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ def save(path: Path, rows: Iterable[Any], *, append: bool = False, preset: int =
         file.writelines(json.dumps(row, separators=(",", ":")) + "\n" for row in rows)
 
 
-def load(path: Path) -> Iterator[Any]:
+def load(path: Path, only: str = "") -> Iterator[Any]:
+    """Yields the rows. `only` is a regular expression for the first string of a row, which is tested before it is parsed."""
     with lzma.open(path, "rt", encoding="utf-8") as file:
-        yield from map(json.loads, file)
+        yield from (json.loads(line) for line in file if not only or re.search(only, line.split('"', 2)[1]))

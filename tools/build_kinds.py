@@ -49,7 +49,9 @@ def build(packages: Path) -> None:
         served[version] = resources.build(resources.read_classes(models / "lightkube/resources"), by_hand)
         kinds = [f"{schemas.package_of(name)}.{entry['kind']}" for name, entry in served[version].items()]
         (path,) = packages.glob(f"kubernetes_validate/kubernetes-json-schema/v{version}.*-local/_definitions.json")
-        types[version] = schemas.build(json.loads(path.read_text())["$defs"], kinds, wire, present, go.go_names)
+        former = by_hand["formerlyPresent"].get(version, {})
+        always = present | {name: present[name] + fields for name, fields in former.items()}
+        types[version] = schemas.build(json.loads(path.read_text())["$defs"], kinds, wire, always, go.go_names)
     write(MESSAGES, release, "messages", schemas.split_messages(dict(sorted(wire.items())), types))
     write(RESOURCES, release, "resources", served)
     write(SCHEMAS, release, "types", types)

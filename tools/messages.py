@@ -36,7 +36,8 @@ class GoMessages:
 
     Attributes:
         messages: {message: {field: "number type"}}.
-        present: The fields of each message that are structs, so that JSON always has them.
+        present: The fields of each message that JSON always has: structs, and fields without omitempty. A pointer is
+            written `*name`.
         go_names: {message: {field: Go type name}}, for strings, lists and maps of a named type, such as v1.Protocol.
     """
 
@@ -75,13 +76,9 @@ class GoMessages:
             if not name:
                 name = go_name[0].lower() + go_name[1:]
                 type_spec = f"inline {type_spec}" if field.kind == STRUCT else type_spec
-            elif field.kind == STRUCT and "omitzero" not in options:
-                present.append(name)
-            elif (
-                field.kind != POINTER
-                and type_spec in {*SCALARS.values(), "bytes"}
-                and {"omitempty", "omitzero"} & {*options}
-            ):
+            elif "omitzero" not in options and (field.kind == STRUCT or "omitempty" not in options):
+                present.append(f"*{name}" if field.kind == POINTER else name)
+            elif field.kind != POINTER and type_spec in {*SCALARS.values(), "bytes"}:
                 type_spec += "?"
             while field.kind == POINTER:
                 field = self._binary.type_at(field.elem) or field

@@ -130,7 +130,7 @@ def build(
             for field, type_spec in messages.get(message, {}).items()
             if type_spec.endswith("?")
         }
-        structs = {field for message in embedded for field in present.get(message, ())}
+        always = {field for message in embedded for field in present.get(message, ())}
         named = {
             field: type_spec
             for message in embedded
@@ -141,7 +141,8 @@ def build(
         rest = {
             "r": type_schema.get("required"),
             "a": 1 if type_schema.get("x-kubernetes-map-type") == "atomic" else None,
-            "p": sorted(field for field in structs if names_in(str(fields.get(field)))),
+            "p": [field for field in fields if field in always or f"*{field}" in always],
+            "n": [field for field in fields if f"*{field}" in always],
             "z": sorted(zeros & {*fields}),
             "g": dict(sorted(named.items())),
             "e": dict(sorted(prefixes.items())),

@@ -45,7 +45,7 @@ def _match(rule: Object, pod: Object) -> str:
             code = ((status.get("state") or {}).get("terminated") or {}).get("exitCode")
             if not code or (codes.get("containerName") or status["name"]) != status["name"]:
                 continue
-            if (code in codes.get("values", ())) == (codes.get("operator") == "In"):
+            if (code in (codes.get("values") or ())) == (codes.get("operator") == "In"):
                 return f"Container {status['name']} for pod {key_of(pod)} failed with exit code {code}"
         return ""
     held = {c["type"]: c.get("status") for c in (pod.get("status") or {}).get("conditions") or ()}

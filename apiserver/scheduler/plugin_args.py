@@ -73,7 +73,7 @@ def _inter_pod_affinity(args: Object, path: str) -> Causes:
 def _node_affinity(args: Object, path: str) -> Causes:
     """Validates like nodeaffinity.NewNodeSelector, which is more lenient than the validation of pods."""
     affinity, path = args.get("addedAffinity", {}), child(path, "addedAffinity")
-    for index, term in enumerate(affinity.get(REQUIRED, {}).get("nodeSelectorTerms", ())):
+    for index, term in enumerate(affinity.get(REQUIRED, {}).get("nodeSelectorTerms") or ()):
         yield from _node_term(term, f"{path}.{REQUIRED}.nodeSelectorTerms[{index}]")
     for index, preferred in enumerate(affinity.get(PREFERRED, ())):
         if preferred.get("weight"):

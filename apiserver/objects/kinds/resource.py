@@ -52,7 +52,19 @@ from apiserver.features import DEFAULT_VERSION
 from apiserver.objects.kinds import strategy
 from apiserver.objects.kinds.schemas import types_of
 from apiserver.objects.kinds.tables import ONLY_NAME
-from apiserver.objects.meta import Column, FieldNode, FieldSelector, Object, Shape, Type, join_api_version, shape_of
+from apiserver.objects.meta import (
+    Column,
+    FieldNode,
+    FieldSelector,
+    Object,
+    Shape,
+    Type,
+    after_protobuf,
+    join_api_version,
+    shape_of,
+    spelled_like,
+    with_zero_values,
+)
 
 ALL_VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "update", "watch")
 
@@ -215,10 +227,18 @@ class Resource:
         return self.stored if self.uses_hub_hooks else self
 
     def to_hub(self, obj: Object) -> Object:
-        return obj if self.hub is None else self.hub.to_hub(obj)
+        return obj if self.hub is None else with_zero_values(self.hub.to_hub(obj), self.hub.resource.schema)
 
     def from_hub(self, obj: Object) -> Object:
-        return obj if self.hub is None else self.hub.from_hub(obj)
+        return obj if self.hub is None else with_zero_values(self.hub.from_hub(obj), self.schema)
+
+    def as_stored(self, obj: Object, old: Object | None = None) -> Object:
+        """Returns the object as kube-apiserver reads it back from its store. `old` is the stored object, if any."""
+        return after_protobuf(obj, self.schema, old)
+
+    def as_compared(self, old: Object, obj: Object) -> Object:
+        """Returns the stored object for the hooks of an update, which compare it with `obj` (meta/spelling.py)."""
+        return old if self.is_custom else spelled_like(old, obj, self.schema)
 
     @cached_property
     def schema(self) -> Type:

@@ -64,9 +64,6 @@ def default_fields(values: Mapping[str, Any]) -> Callable[[Object], None]:
     return set_fields
 
 
-default_spec = default_fields({"spec": {}})
-
-
 def initial_status(status: Object) -> Callable[[Object], None]:
     """Returns a prepare_create hook that sets this status."""
 
@@ -91,16 +88,6 @@ def replace_status(obj: Object, old: Object) -> None:
     for key, value in old.items():
         if key not in _NOT_SPEC:
             obj[key] = value
-
-
-def replace_status_with(always: Object) -> Callable[[Object, Object], None]:
-    """Returns a prepare_status_update hook that adds the fields of `always` if the client omits them."""
-
-    def prepare(obj: Object, old: Object) -> None:
-        replace_status(obj, old)
-        obj["status"] = {**deep_copy(always), **(obj.get("status") or {})}
-
-    return prepare
 
 
 def replace_only_status(obj: Object, old: Object) -> None:

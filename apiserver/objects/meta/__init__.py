@@ -2,6 +2,7 @@
 
 objects, times, quantity, names, addresses, urls, selectors, causes, cron   field values and field errors
 codec, yaml_reader, yaml_writer, schema, typed               decode and encode JSON and YAML, and check the types of fields
+zero_values, spelling                                        Go's zero values, and semantic equality
 patches, strategic                                           apply the patches of PATCH requests
 managed_fields, field_set, shape, compare, apply_merge       server-side apply
 field_versions                                               field ownership across API versions
@@ -12,7 +13,7 @@ cel/                                                         the Common Expressi
 lines, offloading, result_cache                              split streams into lines, run long work in threads, cache results
 deadlines                                                    the deadline of a write
 
-Only `add_zero_values`, `decode_typed`, `decode_changed` and `set_field` change their arguments.
+Only `decode_typed`, `decode_changed` and `set_field` change their arguments.
 """
 
 from __future__ import annotations
@@ -158,6 +159,7 @@ from apiserver.objects.meta.selectors import (
     parse_label_selector,
 )
 from apiserver.objects.meta.shape import Shape, shape_of
+from apiserver.objects.meta.spelling import spelled_like
 from apiserver.objects.meta.strategic import strategic_merge
 from apiserver.objects.meta.table import (
     INCLUDE_METADATA,
@@ -179,7 +181,8 @@ from apiserver.objects.meta.times import (
     parse_duration,
     parse_time,
 )
-from apiserver.objects.meta.typed import DecodeError, add_zero_values, decode_changed, decode_typed
+from apiserver.objects.meta.typed import DecodeError, decode_changed, decode_typed
+from apiserver.objects.meta.zero_values import after_protobuf, with_zero_values
 from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:

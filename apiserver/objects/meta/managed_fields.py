@@ -36,7 +36,7 @@ from apiserver.objects.meta.field_set import (
 from apiserver.objects.meta.field_versions import FieldVersion, FindVersion, prune, wrap_errors
 from apiserver.objects.meta.objects import Object
 from apiserver.objects.meta.result_cache import ResultCache
-from apiserver.objects.meta.shape import Shape, fields_of_new
+from apiserver.objects.meta.shape import Shape
 
 APPLY, UPDATE = "Apply", "Update"
 UNKNOWN_MANAGER = "unknown"
@@ -252,16 +252,25 @@ def _compare_others(
 _specs: ResultCache[Node] = ResultCache()
 
 
+def _fields_of_new(shape: Shape, obj: Object) -> Node:
+    """Returns the fields in which an object differs from the zero value of its type.
+
+    So nobody owns a field that is always present, only the fields in it: `{"f:spec": {"f:x": {}}}` has no `.` for the spec.
+    """
+    type_ = shape.type
+    return compare(shape, {name: type_.zero_of(name) for name in type_.present if name in obj}, obj)[0]
+
+
 def _fields_of(shape: Shape, obj: Object) -> Node:
-    """Returns `fields_of_new`, cached for each spec of a built-in kind. The shapes of custom resources can change."""
+    """Returns `_fields_of_new`, cached for each spec of a built-in kind. The shapes of custom resources can change."""
     spec = obj.get("spec")
-    if type(spec) is not dict or not spec or not shape.present:
-        return sort_field_set(fields_of_new(shape, obj))
+    if type(spec) is not dict or not spec or not shape.type.present:
+        return sort_field_set(_fields_of_new(shape, obj))
     key = _specs.key_of(shape, spec)
     known = _specs.find(key)
     if known is None:
-        known = _specs.put(key, sort_field_set(fields_of_new(shape, {"spec": spec})))
-    rest = sort_field_set(fields_of_new(shape, {name: value for name, value in obj.items() if name != "spec"}))
+        known = _specs.put(key, sort_field_set(_fields_of_new(shape, {"spec": spec})))
+    rest = sort_field_set(_fields_of_new(shape, {name: value for name, value in obj.items() if name != "spec"}))
     return dict(sorted({**rest, **known}.items()))
 
 
@@ -311,7 +320,7 @@ def decode_stored_entries(entries: Any) -> Managed:
 
 def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: WriteContext) -> Managed:
     managed, others = _find_other_versions(shape, old, managed, writer)
-    if not shape.present:  # only the shapes of custom resources change
+    if not shape.type.present:  # only the shapes of custom resources change
         managed = _adapt_to_schemas(shape, managed, others)
     if others:
         for api_version, (changed, removed) in _compare_others(others, new, managed, writer).items():
@@ -392,7 +401,7 @@ def apply_configuration(
     known, others = _find_other_versions(shape, bare, stored, writer)
     managed = _adapt_to_schemas(shape, known, others)
     if not stored and live:
-        fields = sort_field_set(_strip_server_fields(writer.writable(fields_of_new(shape, live))))
+        fields = sort_field_set(_strip_server_fields(writer.writable(_fields_of_new(shape, live))))
         before = writer._replace(name=BEFORE_FIRST_APPLY).manager(UPDATE)
         managed = {before: Owned(fields, writer.now, writer.api_version)} if fields else {}
     try:

@@ -9,7 +9,8 @@ Types are built lazily from a compact table of this form:
         "z": ["nodeName"],                                        fields that are omitted if they are "", 0 or false
         "g": {"protocol": "v1.Protocol"},                         Go's names of types that are strings, lists or maps
         "e": {"emptyDir": "VolumeSource"},                        the embedded Go structs that contain the field
-        "p": ["metadata"],                                        fields that are always present: they are not pointers in Go
+        "p": ["containers"],                                      fields that are always present, at least with their zero value
+        "n": ["selector"],                                        those of them that are pointers in Go: their zero value is null
         "a": 1}}                                                  atomic: has one owner in server-side apply
 
 A type is written `string`, `bytes`, `int32`, `int64`, `double`, `boolean`, `quantity`, `time`, `microtime`,
@@ -48,6 +49,7 @@ PRIMITIVES = (
     STRING, BYTES, INT32, INT64, DOUBLE, BOOLEAN, QUANTITY, TIME, MICRO_TIME, INT_OR_STRING, RAW,
 )  # fmt: skip
 
+_ZEROS = {STRING: "", INT32: 0, INT64: 0, DOUBLE: 0, BOOLEAN: False, QUANTITY: "0", INT_OR_STRING: 0}
 _GO_NAMES = {
     BYTES: "[]uint8",
     DOUBLE: "float64",
@@ -73,7 +75,7 @@ class Type:
 
     __slots__ = (
         "decode", "drops_zero", "fields", "go_name", "is_atomic", "item", "keeps_empty", "kind", "list_map_keys",
-        "list_type", "name", "present", "required",
+        "list_type", "name", "pointers", "present", "required",
     )  # fmt: skip
 
     def __init__(self, kind: str, name: str, go_name: str, item: Type | None = None) -> None:
@@ -84,7 +86,8 @@ class Type:
         self.fields: dict[str, Field] = {}
         self.required: frozenset[str] = frozenset()
         self.drops_zero: frozenset[str] = frozenset()  # fields that are omitted if they are "", 0 or false
-        self.present: frozenset[str] = frozenset()  # fields that are always present
+        self.present: tuple[str, ...] = ()  # fields that are always present
+        self.pointers: tuple[str, ...] = ()  # those of them that are pointers in Go
         self.keeps_empty = False  # whether decoding keeps optional lists and maps that are empty
         self.is_atomic = False
         self.list_type = ""  # only for a list inside a list or map; otherwise see Field.list_type
@@ -93,6 +96,16 @@ class Type:
 
     def __repr__(self) -> str:
         return f"Type({self.name})"
+
+    def zero(self) -> Any:
+        """Returns Go's zero value of this type, as JSON. Lists, maps and times are null."""
+        if self.kind is STRUCT:
+            return {name: self.zero_of(name) for name in self.present}
+        return _ZEROS.get(self.kind)
+
+    def zero_of(self, name: str) -> Any:
+        """Returns the zero value of a field that is always present."""
+        return None if name in self.pointers else self.fields[name].type.zero()
 
 
 class Field:
@@ -160,6 +173,7 @@ class Types:
             made.fields[field].embedded = tuple(structs.split("."))
         made.required = frozenset(entry.get("r", ()))
         made.drops_zero = frozenset(entry.get("z", ()))
-        made.present = frozenset(entry.get("p", ()))
+        made.present = tuple(entry.get("p", ()))
+        made.pointers = tuple(entry.get("n", ()))
         made.is_atomic = bool(entry.get("a"))
         return made

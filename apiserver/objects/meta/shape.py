@@ -9,9 +9,6 @@ DEDUCED     without a schema: maps are granular, all other values are leaves
 
 A *label* is a serialized path element of a field set, such as `f:spec` or `k:{"name":"c"}`.
 
-Some fields are always present, because they are not pointers in Kubernetes' Go types. No manager owns such a field, only the
-fields in it: `{"f:spec": {"f:x": {}}}`, without a `.` for the spec. Custom resources have no such fields.
-
 Upstream: structured-merge-diff's package schema.
 """
 
@@ -51,7 +48,6 @@ class Shape:
         fields: The shapes of the fields of a struct. An atomic value has `fields` and `item` only for its validation.
         item: The shape of items, and of fields that a STRUCT does not name.
         steps: The label and the shape of each field.
-        present: The fields that are always present.
         labels: A cache of the labels of items, such as `k:{"name":"c"}`.
         fitting: The JSON of the fields that `fits_shape` has accepted.
         usual_class: The Python class of most valid values, or None.
@@ -59,7 +55,7 @@ class Shape:
     """
 
     __slots__ = (
-        "fields", "fitting", "item", "keys", "key_defaults", "kind", "labels", "name", "present", "scalar_class", "steps",
+        "fields", "fitting", "item", "keys", "key_defaults", "kind", "labels", "name", "scalar_class", "steps",
         "type", "usual_class",
     )  # fmt: skip
 
@@ -75,7 +71,6 @@ class Shape:
         self.key_defaults: dict[str, Any] = {}
         self.fitting: SizedCache[bool] = SizedCache()
         self.labels: dict[Any, str] = {}
-        self.present: dict[str, Shape] = {}
         self.steps: dict[str, tuple[str, Shape]] = {}
 
     def __repr__(self) -> str:
@@ -129,20 +124,18 @@ _shapes: _ShapeCache = {}
 def shape_of(type_: Type, *, is_custom: bool = False) -> Shape:
     """Returns the shape of an object's type. The shape of a custom resource (`is_custom`) is not cached."""
     if not is_custom:
-        return _shape(type_, None, _shapes, root=True)
+        return _shape(type_, None, _shapes)
     metadata = type_.fields.get("metadata")
     if metadata is not None:  # metadata is a built-in type, so its shape is cached
         _shape(metadata.type, metadata, _shapes, is_custom=True)
     return _shape(type_, None, {}, is_custom=True)
 
 
-def _shape(
-    type_: Type, field: Field | None, shapes: _ShapeCache, *, is_custom: bool = False, root: bool = False
-) -> Shape:
+def _shape(type_: Type, field: Field | None, shapes: _ShapeCache, *, is_custom: bool = False) -> Shape:
     """Builds the shape of a type. New shapes are cached in `shapes`; lookups also use the built-in cache."""
     source = field if field is not None else type_
     list_type, keys = source.list_type, source.list_map_keys
-    identity = (id(type_), list_type, keys, is_custom, root)
+    identity = (id(type_), list_type, keys, is_custom)
     known = shapes.get(identity) or _shapes.get(identity)
     if known is not None:
         return known[0]
@@ -152,10 +145,7 @@ def _shape(
     shapes[identity] = shape, type_
     if type_.kind is STRUCT_TYPE:
         for name, inner in type_.fields.items():
-            present = root and name in type_.present
-            shape.fields[name] = _shape(inner.type, inner, shapes, is_custom=is_custom, root=present)
-            if present or (root and name in type_.required):
-                shape.present[name] = shape.fields[name]
+            shape.fields[name] = _shape(inner.type, inner, shapes, is_custom=is_custom)
         if type_.item is not None:
             shape.item = _shape(type_.item, None, shapes, is_custom=is_custom)
     elif type_.item is not None:
@@ -216,26 +206,4 @@ def _items_added(shape: Shape, items: list[Any]) -> Node:
     node: Node = {SELF: LEAF_NODE}
     for member in items:
         node[shape.label_of(member)] = LEAF_NODE if item is None else field_set_of(item, member)
-    return node
-
-
-def fields_of_new(shape: Shape, obj: dict[str, Any]) -> Node:
-    """Returns the field set of a new object, without fields that are always present."""
-    steps, present = shape.steps, shape.present
-    node: Node = {}
-    for key, value in obj.items():
-        inside = present.get(key)
-        if inside is not None:
-            if inside.kind == STRUCT:
-                inner = fields_of_new(inside, value)
-                if inner:
-                    node[f"f:{key}"] = inner
-                continue
-            if not value and type(value) is not dict and type(value) is not list:
-                continue  # the zero value of a field that is always present
-        label, below = steps.get(key) or shape.find_step(key)
-        made = field_set_of(below, value)
-        if inside is not None and made:
-            made = {name: node for name, node in made.items() if name != SELF}
-        node[label] = made
     return node

@@ -1,7 +1,8 @@
 """Typed decoding: checks an object's field types and converts it to canonical form, like kube-apiserver's decoder.
 
-The canonical form has no unknown fields, nulls, optional empty lists and maps, or zero values that Go omits. Quantities and times
-are in canonical form. A type mismatch is an error; unknown fields are returned to the caller.
+The canonical form is what Go would encode. It has no unknown fields, and no nulls, empty lists and maps or zero values in
+fields with `omitempty`. It has all other fields, at least with their zero value (zero_values.py). Quantities and times are in
+canonical form. A type mismatch is an error; unknown fields are returned to the caller.
 
     unknown = decode_typed(pod, find_type("core.v1.Pod"))        # ["spec.bogus", "spec.containers[0].x"]
 
@@ -55,6 +56,7 @@ _INT32_RANGE = (-(2**31), 2**31 - 1)
 _INT64_RANGE = (-(2**63), 2**63 - 1)
 _GO_KINDS = {str: "string", bool: "bool", int: "int64", float: "float64", list: "slice", dict: "map"}
 _GO_NAMES = {STRING: "string", BOOLEAN: "bool", INT32: "int32", INT64: "int64", DOUBLE: "float64"}
+_ZERO_TIMES = ("0001-01-01T00:00:00Z", "0001-01-01T00:00:00.000000Z")
 _BASE64 = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/")
 
 
@@ -183,8 +185,8 @@ def decode_changed(obj: dict[str, Any], type_: Type, known: dict[str, Any]) -> l
     if type_.decode is not None:
         return _decode_changed_custom(obj, type_, known)
     levels: list[_Level] = []
-    unknown = decode_typed(_changes(obj, known, _LEVELS, levels), type_)
-    for whole, changed, names, nested in levels:
+    unknown = decode_typed(_changes(obj, type_, known, _LEVELS, levels), type_)
+    for whole, whole_type, changed, names, nested in levels:
         for name in names:
             if name in changed:
                 whole[name] = changed[name]
@@ -192,7 +194,10 @@ def decode_changed(obj: dict[str, Any], type_: Type, known: dict[str, Any]) -> l
                 del whole[name]
         for name in nested:
             if name not in changed and not whole[name]:
-                del whole[name]  # empty now, and not required
+                del whole[name]  # empty now, and omitted
+        for name in whole_type.present:
+            if name not in whole:
+                whole[name] = whole_type.zero_of(name)
     return unknown
 
 
@@ -205,11 +210,13 @@ def _decode_changed_custom(obj: dict[str, Any], type_: Type, known: dict[str, An
     return unknown
 
 
-_Level = tuple[dict[str, Any], dict[str, Any], list[str], list[str]]
-"""One level of a diff: (object, its changed fields, names of changed values, names of nested levels)."""
+_Level = tuple[dict[str, Any], Type, dict[str, Any], list[str], list[str]]
+"""One level of a diff: (object, its type, its changed fields, names of changed values, names of nested levels)."""
 
 
-def _changes(obj: dict[str, Any], known: dict[str, Any], depth: int, levels: list[_Level]) -> dict[str, Any]:
+def _changes(
+    obj: dict[str, Any], type_: Type, known: dict[str, Any], depth: int, levels: list[_Level]
+) -> dict[str, Any]:
     changed: dict[str, Any] = {}
     names: list[str] = []
     nested: list[str] = []
@@ -217,8 +224,8 @@ def _changes(obj: dict[str, Any], known: dict[str, Any], depth: int, levels: lis
         before = known.get(key)
         if value is before and value is not None:
             continue
-        if depth > 1 and type(value) is dict and type(before) is dict:
-            inner = _changes(value, before, depth - 1, levels)
+        if depth > 1 and type(value) is dict and type(before) is dict and key in type_.fields:
+            inner = _changes(value, type_.fields[key].type, before, depth - 1, levels)
             if inner or len(value) != len(before):
                 changed[key] = inner
                 nested.append(key)
@@ -228,7 +235,7 @@ def _changes(obj: dict[str, Any], known: dict[str, Any], depth: int, levels: lis
             names.append(key)
             continue
         obj[key] = before  # so that later steps can compare it by identity
-    levels.append((obj, changed, names, nested))
+    levels.append((obj, type_, changed, names, nested))
     return changed
 
 
@@ -270,11 +277,14 @@ def _decode_struct(obj: Any, type_: Type, path: _Path, owner: Type, unknown: lis
             if made is not value:
                 obj[key] = made
             if not made:
-                is_optional_collection = (kind is LIST or kind is MAP) and key not in type_.required
-                if (is_optional_collection and not type_.keeps_empty) or key in drops_zero:
+                is_optional_collection = (kind is LIST or kind is MAP) and key not in type_.present
+                if (is_optional_collection and not type_.keeps_empty) or key in drops_zero or made is None:
                     dropped.append(key)
     for key in dropped:
         del obj[key]
+    for key in type_.present:
+        if key not in obj:
+            obj[key] = type_.zero_of(key)
     return obj
 
 
@@ -307,27 +317,10 @@ def _decode_map(value: Any, type_: Type, path: _Path, owner: Type, unknown: list
     return value
 
 
-def add_zero_values(obj: dict[str, Any], type_: Type) -> None:
-    """Adds the structs and required scalars that Go encodes even if they have their zero value, in place."""
-    for name, field in type_.fields.items():
-        if name in type_.present and field.type.kind is STRUCT:
-            add_zero_values(obj.setdefault(name, {}), field.type)
-        elif name in type_.required and name not in type_.drops_zero and field.type.kind in (STRING, INT32, INT64):
-            obj.setdefault(name, _zero(field.type))
-
-
 def _zero(type_: Type) -> Any:
-    """Returns Go's zero value, which replaces null in a list or map."""
+    """Returns the value that replaces null in a list or map."""
     kind = type_.kind
-    if kind in (STRUCT, MAP):
-        return {}
-    if kind is LIST:
-        return []
-    if kind in (INT32, INT64, DOUBLE, INT_OR_STRING):
-        return 0
-    if kind is BOOLEAN:
-        return False
-    return "0" if kind is QUANTITY else "" if kind in (STRING, BYTES) else None
+    return {} if kind is MAP else [] if kind is LIST else "" if kind is BYTES else type_.zero()
 
 
 def _decode_plain(*classes: type) -> Callable[[Any, Type, _Path, Type, list[str]], Any]:
@@ -367,9 +360,10 @@ def _decode_time(value: Any, type_: Type, path: _Path, owner: Type, unknown: lis
     if type(value) is not str:
         raise _MismatchError(value, type_, path, "string")
     try:
-        return canonical_time(value) if type_.kind is TIME else canonical_micro_time(value)
+        text = canonical_time(value) if type_.kind is TIME else canonical_micro_time(value)
     except ValueError as problem:
         raise DecodeError(str(problem)) from None
+    return None if text in _ZERO_TIMES else text
 
 
 def _decode_int_or_string(value: Any, type_: Type, path: _Path, owner: Type, unknown: list[str]) -> Any:

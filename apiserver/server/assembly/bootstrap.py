@@ -104,6 +104,7 @@ def _encode(resource: Resource, obj: Object, uid: str, now: str, options: WriteO
 
 
 def _build_template(resource: Resource, obj: Object, options: WriteOptions) -> bytes:
+    has_status = "status" in obj
     obj = _decode(resource, obj)
     fill_system_fields(resource, obj, obj["metadata"].get("namespace", ""), _UID, _NOW)
     resource.defaults(obj)
@@ -112,9 +113,9 @@ def _build_template(resource: Resource, obj: Object, options: WriteOptions) -> b
     resource.prepare_create(obj)
     if resource.set_timestamps is not None:
         resource.set_timestamps(obj, None, _NOW)
-    if status is not None:
+    if has_status:
         obj["status"] = status
-    return encode_value(obj)
+    return encode_value(resource.as_stored(obj))
 
 
 async def store_new(registry: Registry, objects: Iterable[tuple[Resource, str, Object]]) -> int:

@@ -47,6 +47,7 @@ from apiserver.objects.meta import (
     strategic_merge,
     summarize_body,
     too_long,
+    with_zero_values,
     yaml_weight,
 )
 from apiserver.objects.meta import invalid as invalid_value
@@ -175,7 +176,7 @@ async def read_object(
     if media == PROTOBUF:
         obj = await offload(len(request.body), _decode, request.body, resource.schema_name, resource.kind)
         check_type_meta(obj, resource.group, resource.version, resource.kind)
-        obj.setdefault("metadata", {})
+        obj = with_zero_values(obj, resource.schema)
     else:
         decode = partial(
             decode_body, resource, request.body, yaml=media == YAML, field_validation=field_validation, known=known
@@ -198,12 +199,11 @@ async def read_subresource_body(
     """
     _, version, kind = schema_name.split(".")
     media = body_media(request.headers.get("content-type", ""))
-    weight = _decode_cost(request.body, media)
+    weight, schema = _decode_cost(request.body, media), find_type(schema_name)
     if media == PROTOBUF:
         obj = await offload(weight, _decode, request.body, schema_name, kind)
         check_type_meta(obj, group, version, kind, other_versions)
-        return obj
-    schema = find_type(schema_name)
+        return with_zero_values(obj, schema)
     decoded = await offload(
         weight, decode_body_of, request.body, schema, group, version, kind,
         yaml=media == YAML, field_validation=field_validation, other_versions=other_versions,

@@ -15,7 +15,7 @@ from typing import ParamSpec, TypeVar
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
 from apiserver.objects.kinds import Resource, decode_object
-from apiserver.objects.meta import FieldVersion, Object, add_zero_values, check_typed, deep_copy, offload, sorted_json
+from apiserver.objects.meta import FieldVersion, Object, check_typed, deep_copy, offload, sorted_json
 from apiserver.server.registry.resources import ServedResources
 
 P = ParamSpec("P")
@@ -120,5 +120,4 @@ async def run_with_conversions(size_bytes: int, function: Callable[P, T], *argum
 def _with_zero_values(resource: Resource, obj: Object) -> Object:
     """Adds to a partial object the zero values that its Go type would have. Pruning keeps fields with such values."""
     decode_object(obj, resource.schema, resource.version, resource.kind, field_validation="Ignore")
-    add_zero_values(obj, resource.schema)
     return obj

@@ -313,6 +313,8 @@ class Registry(ServedResources):
         )  # fmt: skip
         steps = self._chain[UPDATE, resource, subresource]
         await mutate(steps.mutate, attributes)
+        if not subresource:
+            old = resource.as_compared(old, obj)
         if not write.is_internal:
             # After admission, so that a webhook cannot change what this subresource may not; and before the generation
             # is decided, so that a discarded change does not raise it.
@@ -411,6 +413,7 @@ class Registry(ServedResources):
             resource.prune(attributes.obj)
         old = None if before is None else before.origin or before
         obj = attributes.obj if resource.hub is None else await self.to_stored(resource, attributes.obj)
+        obj = resource.stored.as_stored(obj, attributes.old if old is before else None)
         if old is None:
             if options.dry_run:
                 store = self.store(resource)

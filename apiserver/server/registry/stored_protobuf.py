@@ -38,6 +38,7 @@ def convert_stored(catalog: Catalog, value: bytes) -> bytes | None:
     except (ProtobufError, StatusError):
         return None
     obj = {"kind": resource.kind, "apiVersion": resource.api_version, "metadata": {}, **obj}
+    obj = resource.as_stored(obj)
     if resource.hub is not None:
         obj = resource.to_hub(obj)
     resource.rules.defaults(obj)

@@ -130,15 +130,11 @@ def _default(crd: Object) -> None:
 
 
 def _prepare_create(crd: Object) -> None:
-    crd["status"] = {
-        "conditions": None,
-        "acceptedNames": {"plural": "", "kind": ""},
-        "storedVersions": _storage_versions(crd),
-    }
+    crd["status"] = {"storedVersions": _storage_versions(crd)}
 
 
 def _prepare_update(crd: Object, old: Object) -> None:
-    status = {"conditions": None, **(old.get("status") or {})}
+    status = dict(old.get("status") or {})
     stored = list(status.get("storedVersions") or [])
     status["storedVersions"] = stored + [name for name in _storage_versions(crd) if name not in stored]
     crd["status"] = status
@@ -166,7 +162,7 @@ def _validate(crd: Object) -> list[Cause]:
 
     causes = validate_metadata(crd["metadata"], _check_name(crd), namespaced=False)
     causes += validate_spec(crd.get("spec") or {})
-    causes += _validate_stored_versions(crd["spec"], crd["status"]) if "status" in crd else ()
+    causes += _validate_stored_versions(crd["spec"], crd["status"])
     causes += _validate_approval(crd)
     return causes
 

@@ -38,8 +38,10 @@ def _set_timestamps(service: Object, old: Object | None, now: str) -> None:
     """Sets missing condition timestamps. Works on a copy, because the status may be shared with the old object."""
     status = service.get("status") or {}
     conditions = status.get("conditions") or ()
-    if any("lastTransitionTime" not in condition for condition in conditions):
-        stamped = [{"lastTransitionTime": now, **condition} for condition in conditions]
+    if not all(condition.get("lastTransitionTime") for condition in conditions):
+        stamped = [
+            {**condition, "lastTransitionTime": condition.get("lastTransitionTime") or now} for condition in conditions
+        ]
         service["status"] = {**status, "conditions": stamped}
 
 

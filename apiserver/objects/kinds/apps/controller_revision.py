@@ -8,7 +8,6 @@ from __future__ import annotations
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import immutable_fields, not_negative
-from apiserver.objects.kinds.strategy import default_fields
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, table_of
 from apiserver.objects.meta import Object, missing
 
@@ -39,7 +38,6 @@ RESOURCE = declare(
         column("Revision", "revision", 0),
         AGE,
     ),
-    prepare_create=default_fields({"revision": 0}),
     validate=_validate,
     validate_update=immutable_fields("data"),
 )

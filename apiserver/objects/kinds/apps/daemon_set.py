@@ -16,7 +16,7 @@ from apiserver.objects.kinds.fields import (
 )
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_long_running_template
 from apiserver.objects.kinds.selectors import parse_selector
-from apiserver.objects.kinds.strategy import keep_status, replace_status_with, set_missing
+from apiserver.objects.kinds.strategy import empty_status, keep_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, format_labels, table_of, workload_columns
 from apiserver.objects.kinds.workloads import (
     ON_DELETE,
@@ -29,7 +29,6 @@ from apiserver.objects.meta import EVERYTHING, NOTHING, Object, invalid, missing
 
 TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
 """Annotation with the template generation. It replaces a field of old API versions."""
-_EMPTY_STATUS = {"currentNumberScheduled": 0, "numberMisscheduled": 0, "desiredNumberScheduled": 0, "numberReady": 0}
 
 
 def _default(daemon_set: Object) -> None:
@@ -42,12 +41,13 @@ def _default(daemon_set: Object) -> None:
     if update["type"] == ROLLING_UPDATE:
         rolling = update.setdefault("rollingUpdate", {})
         rolling.setdefault("maxUnavailable", 1)
-        rolling.setdefault("maxSurge", 0)
+    if "rollingUpdate" in update:  # with any type, because these are no pointers in upstream's internal type
+        update["rollingUpdate"] = {"maxUnavailable": 0, "maxSurge": 0, **update["rollingUpdate"]}
     spec.setdefault("revisionHistoryLimit", 10)
 
 
 def _prepare_create(daemon_set: Object) -> None:
-    daemon_set["status"] = dict(_EMPTY_STATUS)
+    empty_status(daemon_set)
     daemon_set["metadata"].setdefault("annotations", {})[TEMPLATE_GENERATION] = "1"
 
 
@@ -119,7 +119,6 @@ RESOURCE = declare(
     prepare_update=_prepare_update,
     validate=_validate,
     validate_update=immutable_fields("spec.selector"),
-    prepare_status_update=replace_status_with(_EMPTY_STATUS),
     validate_status=status_counts_validator(
         "currentNumberScheduled", "numberMisscheduled", "desiredNumberScheduled", "numberReady", "observedGeneration",
         "updatedNumberScheduled", "numberAvailable", "numberUnavailable", "collisionCount",

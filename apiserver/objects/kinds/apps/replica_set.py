@@ -10,7 +10,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import fields_not_negative, immutable_fields
 from apiserver.objects.kinds.pod_template.template import default_pod_template
 from apiserver.objects.kinds.resource import ScalePaths
-from apiserver.objects.kinds.strategy import initial_status, replace_status_with
+from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of, workload_columns
 from apiserver.objects.kinds.workloads import (
     status_counts_validator,
@@ -34,9 +34,6 @@ def _validate(replica_set: Object) -> list[Cause]:
     )
 
 
-_EMPTY_STATUS = {"replicas": 0}
-prepare_create = initial_status(_EMPTY_STATUS)
-prepare_status_update = replace_status_with(_EMPTY_STATUS)
 validate_status = status_counts_validator(
     "replicas",
     "fullyLabeledReplicas",
@@ -60,10 +57,9 @@ RESOURCE = declare(
     tracks_generation=True,
     scale=ScalePaths(),
     defaults=_default,
-    prepare_create=prepare_create,
+    prepare_create=empty_status,
     validate=_validate,
     validate_update=immutable_fields("spec.selector"),
-    prepare_status_update=prepare_status_update,
     validate_status=validate_status,
     warn=warnings_for_template(names_pods=True),
 )

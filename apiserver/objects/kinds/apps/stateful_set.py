@@ -25,7 +25,7 @@ from apiserver.objects.kinds.fields import (
 )
 from apiserver.objects.kinds.pod_template.template import default_pod_template, is_spec_new_or_changed
 from apiserver.objects.kinds.resource import ScalePaths
-from apiserver.objects.kinds.strategy import initial_status, replace_status_with, set_missing
+from apiserver.objects.kinds.strategy import empty_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, READY, container_columns, nested, table_of
 from apiserver.objects.kinds.workloads import (
     ON_DELETE,
@@ -35,8 +35,6 @@ from apiserver.objects.kinds.workloads import (
     warnings_for_template,
 )
 from apiserver.objects.meta import Object, check_dns1123_label, forbidden, invalid, missing, not_supported
-
-_EMPTY_STATUS = {"replicas": 0, "availableReplicas": 0}
 
 
 def _default(stateful_set: Object) -> None:
@@ -164,8 +162,7 @@ RESOURCE = declare(
     tracks_generation=True,
     scale=ScalePaths(),
     defaults=_default,
-    prepare_create=initial_status(_EMPTY_STATUS),
-    prepare_status_update=replace_status_with(_EMPTY_STATUS),
+    prepare_create=empty_status,
     validate=_validate,
     validate_update=_validate_update,
     validate_status=status_counts_validator(

@@ -52,7 +52,6 @@ def cpu_metric(percent: int | None = None) -> Object:
 
 def _default(hpa: Object) -> None:
     spec = hpa.setdefault("spec", {})
-    spec.setdefault("scaleTargetRef", {})
     spec.setdefault("minReplicas", 1)
     if not spec.get("metrics"):
         spec["metrics"] = [cpu_metric()]
@@ -62,9 +61,6 @@ def _default(hpa: Object) -> None:
         up.setdefault("stabilizationWindowSeconds", 0)
         _default_rules(up, ("Pods", 4, 15), ("Percent", 100, 15))
         _default_rules(behavior.setdefault("scaleDown", {}), ("Percent", 100, 15))
-    status = hpa.setdefault("status", {})
-    status.setdefault("desiredReplicas", 0)
-    status.setdefault("currentMetrics", None)
 
 
 def _default_rules(rules: Object, *policies: tuple[str, int, int]) -> None:
@@ -76,7 +72,7 @@ def _default_rules(rules: Object, *policies: tuple[str, int, int]) -> None:
 
 
 def _prepare_create(hpa: Object) -> None:
-    hpa["status"] = {"desiredReplicas": 0, "currentMetrics": None}
+    hpa["status"] = {}
     if not is_enabled("HPAGeneration"):
         hpa["metadata"].pop("generation", None)
 

@@ -39,8 +39,6 @@ def _from_v2(hpa: Object) -> Object:
     if cpu is not None:
         spec["targetCPUUtilizationPercentage"] = cpu["resource"]["target"]["averageUtilization"]
     v1_status = {field: status[field] for field in _STATUS_FIELDS if field in status}
-    v1_status.setdefault("currentReplicas", 0)
-    v1_status.setdefault("desiredReplicas", 0)
     used = next((metric for metric in current if _is_cpu(metric, "current")), None)
     if used is not None:
         v1_status["currentCPUUtilizationPercentage"] = used["resource"]["current"]["averageUtilization"]

@@ -8,7 +8,6 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import not_negative
-from apiserver.objects.kinds.strategy import default_spec
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, invalid
 
@@ -27,6 +26,5 @@ RESOURCE = declare(
     unconditional_update=False,
     create_on_update=True,
     shares_fields=True,
-    defaults=default_spec,
     validate=_validate,
 )

@@ -17,25 +17,10 @@ from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.tables import NAME, Table, name_of
 from apiserver.objects.meta import Column, Object, age, invalid, missing
 
-# Fields that are always present.
-_ALWAYS_PRESENT: Object = {
-    "firstTimestamp": None,
-    "lastTimestamp": None,
-    "eventTime": None,
-    "reportingComponent": "",
-    "reportingInstance": "",
-}
 _IMMUTABLE_FIELDS = (
     "involvedObject", "reason", "message", "source", "firstTimestamp", "lastTimestamp", "count", "reportingComponent",
     "reportingInstance", "action", "related", "type", "eventTime",
 )  # fmt: skip
-
-
-def _default(event: Object) -> None:
-    event.setdefault("involvedObject", {})
-    event.setdefault("source", {})
-    for field, value in _ALWAYS_PRESENT.items():
-        event.setdefault(field, value)
 
 
 def validate_common_event_fields(event: Object, controller: str) -> Causes:
@@ -127,7 +112,6 @@ RESOURCE = declare(
         "source": lambda event: (event.get("source") or {}).get("component") or event.get("reportingComponent") or "",
         "type": field_reader("type"),
     },
-    defaults=_default,
     validate=lambda event: validate_common_event_fields(event, "reportingComponent"),
     validate_update=_validate_update,
 )

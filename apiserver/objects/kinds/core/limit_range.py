@@ -29,8 +29,7 @@ def _default(limit_range: Object) -> None:
     metadata, spec = limit_range["metadata"], limit_range.setdefault("spec", {})
     if not metadata.get("name") and metadata.get("uid"):
         metadata["name"] = metadata["uid"]  # no other kind may be created without a name
-    spec["limits"] = spec.get("limits") or None
-    for item in spec["limits"] or ():
+    for item in spec.get("limits") or ():
         if item.get("type") != "Container":
             continue
         default = {**(item.get("max") or {}), **(item.get("default") or {})}

@@ -24,12 +24,6 @@ from apiserver.objects.kinds.resource_lists import accept_any_name, resource_lis
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, column, nested, table_of, wide
 from apiserver.objects.meta import Object, duplicate, forbidden, invalid
 
-_INFO = (
-    "machineID", "systemUUID", "bootID", "kernelVersion", "osImage", "containerRuntimeVersion", "kubeletVersion",
-    "kubeProxyVersion", "operatingSystem", "architecture",
-)  # fmt: skip
-
-
 _FEATURE = re.compile("[A-Z][A-Za-z0-9]*(/[A-Za-z0-9]+)*")
 _FEATURE_MESSAGE = (
     "must start with an UpperCamelCase segment, with subsequent segments separated by '/' (e.g., MyFeature or "
@@ -44,10 +38,6 @@ def _default(node: Object) -> None:
     round_quantities(status.get("allocatable"))
     if "capacity" in status:
         status["allocatable"] = {**status["capacity"], **(status.get("allocatable") or {})}
-    status.setdefault("daemonEndpoints", {}).setdefault("kubeletEndpoint", {}).setdefault("Port", 0)
-    info = status.setdefault("nodeInfo", {})
-    for field in _INFO:
-        info.setdefault(field, "")
 
 
 def _align_pod_cidrs(node: Object) -> None:

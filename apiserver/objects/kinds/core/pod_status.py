@@ -37,26 +37,14 @@ _NO_RESOURCE = (
 )
 
 
-_ALWAYS_PRESENT: dict[str, Object] = {
-    "conditions": {"lastProbeTime": None, "lastTransitionTime": None},
-    "initContainerStatuses": {"state": {}, "lastState": {}},
-    "containerStatuses": {"state": {}, "lastState": {}},
-    "ephemeralContainerStatuses": {"state": {}, "lastState": {}},
-}
-"""Fields that every entry of these lists has, even if unset, because they are structs in the Go types."""
-
-
 def complete_status(status: Object, old: Object) -> Object:
-    """Returns a copy of the status, completed with the `_ALWAYS_PRESENT` fields and the fields a write cannot clear.
+    """Returns a copy of the status, completed with the fields of `old` that a write cannot clear.
 
-    The latter are taken from `old`. `status` is not mutated, because the stored pod or a client may share it.
+    `status` is not mutated, because the stored pod or a client may share it.
     """
     status = dict(status)
-    for field, always in _ALWAYS_PRESENT.items():
-        if status.get(field):
-            entries, status[field] = status[field], []
-            for entry in entries:  # hot path: a comprehension would cost a function call
-                status[field].append(entry if entry.keys() >= always.keys() else {**always, **entry})
+    if status.get("conditions"):
+        status["conditions"] = list(status["conditions"])
     for field in ("qosClass", "observedGeneration"):
         if field in old and not status.get(field):
             status[field] = old[field]

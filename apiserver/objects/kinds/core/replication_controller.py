@@ -12,6 +12,7 @@ from apiserver.objects.kinds.fields import not_negative
 from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_long_running_template
 from apiserver.objects.kinds.resource import ScalePaths, field_reader
+from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import container_columns, format_labels, table_of, wide
 from apiserver.objects.kinds.workloads import validate_labels_match, warnings_for_template
 from apiserver.objects.meta import Object, check_long_name, label_selector_of, missing
@@ -55,9 +56,8 @@ RESOURCE = declare(
     check_name=check_long_name,
     field_labels={"status.replicas": field_reader("status", "replicas", default="0")},
     defaults=_default,
-    prepare_create=replica_set.prepare_create,
+    prepare_create=empty_status,
     validate=_validate,
-    prepare_status_update=replica_set.prepare_status_update,
     validate_status=replica_set.validate_status,
     warn=warnings_for_template(names_pods=True),
 )

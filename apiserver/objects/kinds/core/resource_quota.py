@@ -12,7 +12,7 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import as_go_struct
 from apiserver.objects.kinds.resource_lists import is_standard_for_quota, quota_resource_name, resource_list
-from apiserver.objects.kinds.strategy import default_spec, empty_status
+from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, invalid, missing
 
@@ -111,7 +111,6 @@ RESOURCE = declare(
         AGE,
     ),
     returns_deleted=True,
-    defaults=default_spec,
     prepare_create=empty_status,
     validate=_validate,
     validate_update=_validate_update,

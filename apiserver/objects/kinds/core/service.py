@@ -43,7 +43,7 @@ from apiserver.objects.kinds.load_balancers import (
 )
 from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.resource import field_reader
-from apiserver.objects.kinds.strategy import replace_status_with, set_missing
+from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, format_labels, nested, table_of, wide
 from apiserver.objects.meta import (
     Object,
@@ -326,7 +326,6 @@ RESOURCE = declare(
     check_name=check_service_name,
     defaults=_default,
     prepare_create=_prepare_create,
-    prepare_status_update=replace_status_with({"loadBalancer": {}}),
     prepare_update=prepare_update,
     validate=_validate,
     validate_update=validate_update,

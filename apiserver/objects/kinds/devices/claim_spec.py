@@ -45,7 +45,6 @@ def _device_requests(spec: Object) -> Iterator[Object]:
 
 
 def default_claim(spec: Object) -> None:
-    spec.setdefault("devices", {}).setdefault("requests", None)
     for device_request in _device_requests(spec):
         if not device_request.get("allocationMode"):
             device_request["allocationMode"] = "ExactCount"

@@ -17,7 +17,6 @@ from apiserver.objects.kinds.devices.rules import (
     selectors_size,
 )
 from apiserver.objects.kinds.resource_lists import is_extended_name
-from apiserver.objects.kinds.strategy import default_spec
 from apiserver.objects.kinds.tables import ONLY_AGE, nested
 from apiserver.objects.meta import Object, check_long_name, invalid, too_long
 
@@ -39,7 +38,6 @@ RESOURCE = declare(
     table=ONLY_AGE,
     tracks_generation=True,
     check_name=check_long_name,
-    defaults=default_spec,
     validate=_validate,
     validation_cost=lambda device_class: COMPILE_WEIGHT * selectors_size([nested(device_class, "spec")]),
 )

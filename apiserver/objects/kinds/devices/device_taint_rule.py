@@ -9,7 +9,7 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.devices.rules import pool_name, taint
 from apiserver.objects.kinds.fields import conditions, csi_driver, dns_label, too_many
-from apiserver.objects.kinds.strategy import default_fields, empty_status, replace_only_status
+from apiserver.objects.kinds.strategy import empty_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, nested, table_of
 from apiserver.objects.meta import Column, Object, age, find_field
 
@@ -62,7 +62,6 @@ RESOURCE = declare(
     ),
     tracks_generation=True,
     status_reset_fields={"f:spec": {}, "f:metadata": {}},
-    defaults=default_fields({"spec.taint": {}}),
     prepare_create=empty_status,
     prepare_status_update=replace_only_status,
     set_timestamps=_set_timestamps,

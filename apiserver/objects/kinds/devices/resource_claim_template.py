@@ -16,7 +16,6 @@ from apiserver.objects.meta import Object
 
 def _default(template: Object) -> None:
     spec = template.setdefault("spec", {})
-    spec.setdefault("metadata", {})
     default_claim(spec.setdefault("spec", {}))
 
 

@@ -35,16 +35,6 @@ _NOT_OF_DEVICE = (
 )
 
 
-def _default(resource_slice: Object) -> None:
-    spec = nested(resource_slice, "spec")
-    holders = [(counter_set, "counters") for counter_set in spec.get("sharedCounters") or ()]
-    for device in spec.get("devices") or ():
-        holders += [(device, "capacity"), *((used, "counters") for used in device.get("consumesCounters") or ())]
-    for holder, field in holders:
-        for entry in nested(holder, field).values():
-            entry.setdefault("value", "0")
-
-
 def _validate(resource_slice: Object) -> list[Cause]:
     spec = nested(resource_slice, "spec")
     causes = csi_driver(spec.get("driver", ""), "spec.driver") + _validate_pool(nested(spec, "pool"), "spec.pool")
@@ -154,7 +144,6 @@ RESOURCE = declare(
         "spec.driver": field_reader("spec", "driver"),
         "spec.pool.name": field_reader("spec", "pool", "name"),
     },
-    defaults=_default,
     set_timestamps=_set_timestamps,
     validate=_validate,
     validate_update=immutable_fields("spec.pool.name", "spec.driver", "spec.nodeName"),

@@ -31,11 +31,9 @@ _MAX_ENDPOINTS, _MAX_ADDRESSES, _MAX_PORTS, _MAX_HINTS = 1000, 100, 20000, 8
 
 
 def _default(endpoint_slice: Object) -> None:
-    for port in endpoint_slice.setdefault("ports", None) or ():
+    for port in endpoint_slice.get("ports") or ():
         port.setdefault("name", "")
         port.setdefault("protocol", "TCP")
-    for endpoint in endpoint_slice.setdefault("endpoints", None) or ():
-        endpoint.setdefault("conditions", {})
 
 
 def _generation_changed(endpoint_slice: Object, old: Object) -> bool:

@@ -39,13 +39,10 @@ def _to_core(event: Object) -> Object:
 
 def _from_core(event: Object) -> Object:
     event |= {name: event.pop(core_name) for name, core_name in _NAMES if core_name in event}
+    for name in ("reportingController", "reportingInstance"):  # only this group omits them if they are empty
+        if not event.get(name):
+            event.pop(name, None)
     return event | {"apiVersion": "events.k8s.io/v1"}
-
-
-def _default(event: Object) -> None:
-    core = _to_core(event)
-    CORE_EVENTS.defaults(core)
-    event |= _from_core(core)
 
 
 def _validate(event: Object) -> Causes:
@@ -93,7 +90,6 @@ RESOURCE = declare(
     create_on_update=True,
     is_garbage_collected=False,
     hub=HubConversion(CORE_EVENTS, _to_core, _from_core, has_own_strategy=True),
-    defaults=_default,
     validate=_validate,
     validate_change=_validate_change,
     field_labels={

@@ -24,7 +24,8 @@ def _default(level: Object) -> None:
     spec = level.setdefault("spec", {})
     for type_, shares in (("exempt", 0), ("limited", 30)):
         if spec.get(type_) is not None:
-            spec[type_].setdefault("nominalConcurrencyShares", shares)
+            if spec[type_].get("nominalConcurrencyShares") is None:
+                spec[type_]["nominalConcurrencyShares"] = shares
             spec[type_].setdefault("lendablePercent", 0)
     queuing = nested(nested(nested(level, "spec"), "limited"), "limitResponse").get("queuing")
     if queuing is not None:

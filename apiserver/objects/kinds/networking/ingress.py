@@ -27,7 +27,7 @@ from apiserver.objects.kinds.load_balancers import (
     validate_load_balancer_entry,
     warnings_for_load_balancer,
 )
-from apiserver.objects.kinds.strategy import default_fields, initial_status
+from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, SHOWN, column, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, invalid, missing, not_supported
 
@@ -184,8 +184,7 @@ RESOURCE = declare(
         AGE,
     ),
     tracks_generation=True,
-    defaults=default_fields({"spec": {}, "status.loadBalancer": {}}),
-    prepare_create=initial_status({"loadBalancer": {}}),
+    prepare_create=empty_status,
     validate=_validate,
     validate_status=_validate_status,
     warn=_warn,

@@ -14,8 +14,8 @@ from apiserver.objects.meta import Object, forbidden, missing, not_supported, to
 
 def _default(ingress_class: Object) -> None:
     parameters = ingress_class.setdefault("spec", {}).get("parameters")
-    if parameters is not None:
-        parameters.setdefault("scope", "Cluster")
+    if parameters is not None and parameters.get("scope") is None:
+        parameters["scope"] = "Cluster"
 
 
 def _validate(ingress_class: Object) -> list[Cause]:

@@ -8,7 +8,6 @@ from __future__ import annotations
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import check_all, immutable_fields
-from apiserver.objects.kinds.strategy import default_spec
 from apiserver.objects.kinds.tables import NAME, NONE, column, nested, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, ip_error, missing
 
@@ -47,7 +46,6 @@ RESOURCE = declare(
         ),
     ),
     check_name=_check_name,
-    defaults=default_spec,
     validate=_validate,
     validate_update=immutable_fields("spec.parentRef"),
 )

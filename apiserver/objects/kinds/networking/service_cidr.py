@@ -9,20 +9,19 @@ from apiserver.errors import Cause
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import unchanged
-from apiserver.objects.kinds.strategy import default_spec, empty_status, keep_status, replace_only_status
+from apiserver.objects.kinds.strategy import empty_status, keep_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
 from apiserver.objects.meta import Object, cidr_error, invalid, missing, parse_cidr
 
 
 def _prepare_create(service_cidr: Object) -> None:
-    if "status" not in service_cidr or is_enabled("ServiceCIDRStatusFieldWiping"):
+    if is_enabled("ServiceCIDRStatusFieldWiping"):
         empty_status(service_cidr)
 
 
 def _prepare_update(service_cidr: Object, old: Object) -> None:
     if is_enabled("ServiceCIDRStatusFieldWiping"):
         keep_status(service_cidr, old)
-    service_cidr.setdefault("status", {})
 
 
 def _validate(service_cidr: Object) -> list[Cause]:
@@ -55,7 +54,6 @@ def _validate_update(service_cidr: Object, old: Object) -> list[Cause]:
 RESOURCE = declare(
     "networking.k8s.io/v1 servicecidrs",
     table=table_of(NAME, column("CIDRs", "spec.cidrs", show=",".join), AGE),
-    defaults=default_spec,
     prepare_create=_prepare_create,
     prepare_update=_prepare_update,
     prepare_status_update=replace_only_status,

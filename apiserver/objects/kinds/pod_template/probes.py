@@ -31,7 +31,7 @@ def default_probe(probe: Object) -> None:
     set_missing(probe, "failureThreshold", 3)
     default_handler(probe)
     if "grpc" in probe:
-        probe["grpc"].setdefault("service", "")
+        set_missing(probe["grpc"], "service", "")
 
 
 def default_handler(handler: Object) -> None:

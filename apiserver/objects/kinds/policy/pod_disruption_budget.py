@@ -10,7 +10,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import as_go_struct, at_most_100_percent, choice, conditions, int_or_percent
 from apiserver.objects.kinds.selectors import label_selector
-from apiserver.objects.kinds.strategy import initial_status
+from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.kinds.workloads import status_counts_validator
 from apiserver.objects.meta import Object, invalid
@@ -74,7 +74,7 @@ RESOURCE = declare(
     tracks_generation=True,
     unconditional_update=False,
     defaults=_default,
-    prepare_create=initial_status(dict.fromkeys(_COUNTS, 0)),
+    prepare_create=empty_status,
     validate=_validate,
     validate_status=_validate_status,
 )

@@ -9,7 +9,7 @@ from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import check_each
 from apiserver.objects.kinds.metadata import check_path_segment
-from apiserver.objects.kinds.rbac.role import default_role, validate_rules
+from apiserver.objects.kinds.rbac.role import validate_rules
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.meta import Object, missing
 
@@ -29,6 +29,5 @@ RESOURCE = declare(
     "rbac.authorization.k8s.io/v1 clusterroles",
     check_name=check_path_segment,
     create_on_update=True,
-    defaults=default_role,
     validate=_validate,
 )

@@ -11,11 +11,6 @@ from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.meta import Object, invalid, missing
 
 
-def default_role(role: Object) -> None:
-    """Sets `rules` to an explicit null if the role has none."""
-    role.setdefault("rules", None)
-
-
 def validate_rules(role: Object, *, namespaced: bool) -> Causes:
     for index, rule in enumerate(role.get("rules") or ()):
         path, urls = f"rules[{index}]", rule.get("nonResourceURLs")
@@ -38,6 +33,5 @@ RESOURCE = declare(
     "rbac.authorization.k8s.io/v1 roles",
     check_name=check_path_segment,
     create_on_update=True,
-    defaults=default_role,
     validate=lambda role: validate_rules(role, namespaced=True),
 )

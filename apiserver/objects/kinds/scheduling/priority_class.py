@@ -46,7 +46,7 @@ RESOURCE = declare(
         column("PreemptionPolicy", "preemptionPolicy"),
     ),
     tracks_generation=True,
-    defaults=default_fields({"preemptionPolicy": "PreemptLowerPriority", "value": 0}),
+    defaults=default_fields({"preemptionPolicy": "PreemptLowerPriority"}),
     validate=_validate,
     validate_update=_validate_update,
 )

@@ -16,13 +16,6 @@ from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, duplicate, invalid, missing
 
 
-def _default(node: Object) -> None:
-    """Sets `drivers` to an explicit null if the node has none."""
-    spec = node.setdefault("spec", {})
-    if not spec.get("drivers"):
-        spec["drivers"] = None
-
-
 def _prepare_create(node: Object) -> None:
     if is_enabled("CSINodeStatus"):
         empty_status(node)
@@ -62,7 +55,6 @@ RESOURCE = declare(
     table=table_of(NAME, column("Drivers", "spec.drivers", type="integer", show=len), AGE),
     unconditional_update=False,
     returns_deleted=True,
-    defaults=_default,
     prepare_create=_prepare_create,
     validate=_validate,
     validate_update=_validate_update,

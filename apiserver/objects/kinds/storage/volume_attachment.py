@@ -10,7 +10,7 @@ from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.persistent_volume import validate_inline_volume
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import csi_driver, dns_subdomain, immutable_fields
-from apiserver.objects.kinds.strategy import default_fields, initial_status, replace_only_status
+from apiserver.objects.kinds.strategy import empty_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
 from apiserver.objects.meta import Object, forbidden, missing, too_long
 
@@ -52,8 +52,7 @@ RESOURCE = declare(
     unconditional_update=False,
     returns_deleted=True,
     status_reset_fields={"f:spec": {}, "f:metadata": {}},
-    defaults=default_fields({"spec.source": {}, "status.attached": False}),
-    prepare_create=initial_status({"attached": False}),
+    prepare_create=empty_status,
     prepare_status_update=replace_only_status,
     validate=_validate,
     validate_update=immutable_fields("spec"),

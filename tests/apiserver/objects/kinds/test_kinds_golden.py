@@ -65,7 +65,7 @@ def _create(interaction: dict[str, Any], uid: str = "") -> dict[str, Any]:
     causes = resource.validate(_admitted(resource, obj))
     if causes:
         raise invalid(resource.group, resource.kind, metadata.get("name", ""), causes)
-    return served.from_hub(obj)
+    return served.from_hub(resource.as_stored(obj))
 
 
 # These functions remove what other server components have set in the recorded responses.

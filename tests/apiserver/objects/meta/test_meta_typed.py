@@ -25,10 +25,13 @@ TABLE = {
             "precisely": "microtime",
             "port": "int-or-string",
             "parts": "[x.v1.ThingSpec]",
-            "needed": "[string]",
             "labels": "{string}",
         },
-        "r": ["needed"],
+    },
+    "x.v1.Rule": {
+        "f": {"verbs": "[string]", "limit": "int32", "divisor": "quantity", "since": "time", "spec": "x.v1.ThingSpec"},
+        "p": ["verbs", "limit", "divisor", "since", "spec"],
+        "n": ["limit"],
     },
 }
 # Read from JSON, like the table of the real types, so that no string in it is the same object as a constant.
@@ -53,7 +56,6 @@ def test_canonical_form():
         "name": None,
         "labels": {},
         "parts": [{"amount": "1024Ki", "parts": []}, None],
-        "needed": [],
     }
     assert decode(spec) == (
         {
@@ -63,10 +65,15 @@ def test_canonical_form():
             "precisely": "2026-01-02T03:04:05.000000Z",
             "data": {"a": "aGk="},
             "parts": [{"amount": "1Mi"}, {}],
-            "needed": [],
         },
         [],
     )
+
+
+def test_fields_that_are_always_present_get_their_zero_value():
+    rule = {"verbs": [], "divisor": None, "since": "0001-01-01T00:00:00Z"}
+    decode_typed(rule, TYPES.get("x.v1.Rule"))
+    assert rule == {"verbs": [], "limit": None, "divisor": "0", "since": None, "spec": {}}
 
 
 def test_unknown_fields_are_removed_and_reported():

@@ -1,0 +1,88 @@
+"""Go's zero values: the fields that the JSON of a built-in object has even if nobody has set them.
+
+kube-apiserver decodes an object into Go structs, and encodes those. A field is then written unless it is empty and has
+the tag `omitempty`, which has no effect on structs, times and quantities. The decoder (typed.py) adds these fields. The
+functions here add them to objects that the server has built or changed. They do not change their arguments, and their
+results share all complete subtrees with them.
+
+    with_zero_values({"name": "c"}, find_type("core.v1.Container"))        # {"name": "c", "resources": {}}
+
+Upstream: encoding/json, and the generated protobuf code of k8s.io/api.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Any, NamedTuple
+
+from apiserver.objects.meta.objects import Object
+from apiserver.objects.meta.schema import LIST, MAP, STRUCT, Type
+
+_NOTHING: Object = {}
+
+
+class _Plan(NamedTuple):
+    """The places in a struct that can lack a zero value. Other fields are not visited.
+
+    Attributes:
+        nested: For each field that contains such a struct: its plan, and whether the field is a STRUCT, LIST or MAP.
+        collections: The lists and maps that are always present.
+    """
+
+    type: Type
+    nested: dict[str, tuple[_Plan, str]]
+    collections: tuple[str, ...]
+
+
+def with_zero_values(obj: Object, type_: Type) -> Object:
+    """Returns the object with all fields that Go writes. A custom resource has no such fields."""
+    plan = _find_plan(type_) if type_.present else None
+    return obj if plan is None else _complete(obj, plan, False, _NOTHING)
+
+
+def after_protobuf(obj: Object, type_: Type, known: Object | None = None) -> Object:
+    """Returns the object as it is read back from protobuf: with its zero values, and null for an empty list or map.
+
+    Top-level fields that it shares with `known`, an earlier result, are skipped.
+    """
+    plan = _find_plan(type_) if type_.present else None
+    return obj if plan is None else _complete(obj, plan, True, known or _NOTHING)
+
+
+def _complete(obj: Object, plan: _Plan, drops_empty: bool, known: Object) -> Object:
+    type_, nested, collections = plan
+    result = obj
+    for name in obj:
+        if name in nested and (value := obj[name]) is not None and value is not known.get(name):
+            inner, kind = nested[name]
+            completed: Any = value
+            if kind is STRUCT:
+                completed = _complete(value, inner, drops_empty, _NOTHING)
+            else:
+                for key, item in enumerate(value) if kind is LIST else value.items():
+                    if (completed_item := _complete(item, inner, drops_empty, _NOTHING)) is not item:
+                        completed = completed.copy() if completed is value else completed
+                        completed[key] = completed_item
+            if completed is not value:
+                result = {**result, name: completed}
+    for name in type_.present:
+        if name not in obj:
+            result = {**result, name: type_.zero_of(name)}
+    if drops_empty:
+        for name in collections:
+            if not result[name] and result[name] is not None:
+                result = {**result, name: None}
+    return result
+
+
+@cache
+def _find_plan(type_: Type) -> _Plan | None:
+    """Returns the plan of a struct, or None if neither it nor any struct in it has a field that is always present."""
+    nested = {}
+    for name, field in type_.fields.items():
+        inner = field.type.item or field.type
+        # The only recursive type is the schema in a CRD, which has no zero values.
+        if inner.kind is STRUCT and inner is not type_ and (plan := _find_plan(inner)) is not None:
+            nested[name] = plan, field.type.kind
+    collections = tuple(name for name in type_.present if type_.fields[name].type.kind in (LIST, MAP))
+    return _Plan(type_, nested, collections) if nested or type_.present else None

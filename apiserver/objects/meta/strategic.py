@@ -8,6 +8,9 @@ Objects are merged and null removes a field, as in RFC 7386. A list is replaced,
     $setElementOrder/<list>: [...]              the order of the patch's items in the result
     $deleteFromPrimitiveList/<list>: [...]      removes these scalars
 
+A value that the object does not have yet is not merged: it loses its nulls and its maps with `$patch`, and the other
+directives in it become unknown fields. A value that replaces another one is taken as it is.
+
 In a merged list, the items in the patch have the order of the patch. All other items keep their order, and their
 positions relative to older items in the patch, so new items come first. The old object is not changed, but the result
 may share values with it.
@@ -24,8 +27,8 @@ from typing import Any
 import orjson
 
 from apiserver.errors import StatusError, bad_request
-from apiserver.objects.meta.codec import go_format
-from apiserver.objects.meta.schema import LIST, MAP, STRUCT, Field, Type
+from apiserver.objects.meta.codec import go_format, go_type
+from apiserver.objects.meta.schema import MAP, RAW, Field, Type
 
 _PATCH = "$patch"
 _RETAIN_KEYS = "$retainKeys"
@@ -41,43 +44,54 @@ def strategic_merge(obj: Mapping[str, Any], patch: Any, schema: Type | None) -> 
 
 
 def _merge_map(original: dict[str, Any], patch: dict[str, Any], type_: Type | None) -> dict[str, Any]:
-    directive = patch.get(_PATCH)
-    if directive is not None:
-        return _apply_map_directive(original, patch, type_, directive)
+    if _PATCH in patch:
+        return _apply_map_directive(patch)
     merged = dict(original)
     if _RETAIN_KEYS in patch:
         _retain_keys(merged, patch)
-    ordered: list[str] = []
+    directives: list[str] = []
     for key, value in patch.items():
-        if key[:1] == "$":
-            if key.startswith(_SET_ORDER):
-                ordered.append(key)
-            elif key.startswith(_DELETE_SCALARS):
-                _delete_scalars(merged, key[len(_DELETE_SCALARS) :], value)
-            elif key != _RETAIN_KEYS:
-                merged[key] = value  # not a directive: the decoder reports an unknown field
-        elif value is None:
+        if key[:1] == "$" and key.startswith((_RETAIN_KEYS, _SET_ORDER, _DELETE_SCALARS)):
+            directives.append(key)
+        elif value is None or (type(value) is dict and _PATCH in value and type(merged.get(key)) is not dict):
             merged.pop(key, None)
-        elif type(value) is dict or type(value) is list:
-            merged[key] = _merge_value(merged.get(key), value, type_, key)
-        else:
+        elif type(value) is not dict and type(value) is not list:
             merged[key] = value
-    for directive in ordered:
-        key = directive[len(_SET_ORDER) :]
-        _set_order(merged, original, patch, key, patch[directive], _lookup(type_, key)[0])
+        elif type(before := merged.get(key)) is not type(value):
+            merged[key] = _as_new(value)
+        else:
+            merged[key] = _merge_value(before, value, type_, key)
+    for directive in sorted(directives, reverse=True):  # the order is set first
+        name = directive.partition("/")[2]
+        if directive.startswith(_SET_ORDER):
+            _set_order(merged, original, patch, name, type_)
+        elif directive.startswith(_DELETE_SCALARS):
+            _delete_scalars(merged, name, patch[directive])
     return merged
 
 
-def _apply_map_directive(
-    original: dict[str, Any], patch: dict[str, Any], type_: Type | None, directive: Any
-) -> dict[str, Any]:
-    rest = {key: value for key, value in patch.items() if key != _PATCH}
-    if directive == "replace":
-        return _merge_map({}, rest, type_)
-    if directive == "delete":
+def _as_new(value: Any) -> Any:
+    """Returns a map or a list without null fields, and without the maps in it that have the directive `$patch`."""
+    if type(value) is list:
+        return [
+            _as_new(item) if type(item) is dict or type(item) is list else item
+            for item in value
+            if type(item) is not dict or _PATCH not in item
+        ]
+    kept = {}
+    for key, inner in value.items():
+        if type(inner) is list or (type(inner) is dict and _PATCH not in inner):
+            kept[key] = _as_new(inner)
+        elif inner is not None and type(inner) is not dict:
+            kept[key] = inner
+    return kept
+
+
+def _apply_map_directive(patch: dict[str, Any]) -> dict[str, Any]:
+    if patch[_PATCH] == "replace":
+        return {key: value for key, value in patch.items() if key != _PATCH}
+    if patch[_PATCH] == "delete":
         return {}
-    if directive == "merge":
-        return _merge_map(original, rest, type_)
     raise _unknown_directive(patch)
 
 
@@ -86,31 +100,35 @@ def _unknown_directive(patch: dict[str, Any]) -> StatusError:
 
 
 def _lookup(type_: Type | None, key: str) -> tuple[Field | None, Type | None]:
-    """Returns the Field and the type for a key. The Field is None unless `type_` is a struct with that key."""
+    """Returns the Field and the type for a key. The Field is None unless `type_` is a struct.
+
+    Raises 500, as kube-apiserver does, for an unknown field. So nested values of arbitrary JSON cannot be merged.
+    """
     if type_ is None:
         return None, None
-    if type_.kind == STRUCT:
-        field = type_.fields.get(key)
-        return (field, field.type) if field is not None else (None, None)
-    return None, type_.item if type_.kind == MAP else None
+    if type_.kind == MAP:
+        return None, type_.item
+    field = type_.fields.get(key)
+    if field is None:
+        name = "RawExtension" if type_.kind == RAW else type_.name.rpartition(".")[2]
+        raise StatusError(500, "", f'unable to find api field in struct {name} for the json field "{key}"')
+    return field, field.type
 
 
 def _merge_value(original: Any, patch: Any, owner: Type | None, key: str) -> Any:
-    """Merges a map or a list into the value of a key. `owner` is the type that has the key."""
+    """Merges two maps or two lists. `owner` is the type that has the key."""
     field, type_ = _lookup(owner, key)
     if type(patch) is dict:
-        if type(original) is not dict or (field is not None and field.patch_strategy == "replace"):
-            original = {}
-        return _merge_map(original, patch, type_)
-    if field is not None and field.merges and field.type.kind == LIST:
-        return _merge_list(original if type(original) is list else [], patch, field)
-    return patch
+        return patch if field is not None and field.patch_strategy == "replace" else _merge_map(original, patch, type_)
+    if field is None or not field.merges:
+        return patch
+    if field.merge_key:
+        return _merge_objects(original, patch, field)
+    return _merge_scalars(original, patch)
 
 
 def _retain_keys(merged: dict[str, Any], patch: dict[str, Any]) -> None:
     retain = patch[_RETAIN_KEYS]
-    if retain is None:
-        return
     if not isinstance(retain, list):
         raise bad_request("invalid patch format of retainKeys")
     retained = _indexes(retain)
@@ -122,9 +140,9 @@ def _retain_keys(merged: dict[str, Any], patch: dict[str, Any]) -> None:
 
 
 def _delete_scalars(merged: dict[str, Any], key: str, values: Any) -> None:
-    if not isinstance(values, list):
-        raise bad_request("invalid patch format of primitive list")
-    if isinstance(merged.get(key), list):
+    if values is None:
+        merged.pop(key, None)
+    elif isinstance(values, list) and isinstance(merged.get(key), list):
         deleted = _indexes(values)
         merged[key] = [value for value in merged[key] if _hashable(value) not in deleted]
 
@@ -148,26 +166,17 @@ def _indexes(values: Iterable[Any]) -> _Indexes:
     return indexes
 
 
-def _merge_list(original: list[Any], patch: list[Any], field: Field) -> list[Any]:
-    item = field.type.item
-    if item is not None and item.kind == STRUCT:
-        return _merge_objects(original, patch, field, item)
+def _merge_scalars(original: list[Any], patch: list[Any]) -> list[Any]:
     known, patched = _indexes(original), _indexes(patch)
-    union = original + [patch[index] for value, index in patched.items() if value not in known]
-    named = [value for value in union if _hashable(value) in patched]
-    unpatched = [value for value in union if _hashable(value) not in patched]
-    return _order(named, unpatched, patched, known)
+    unpatched = [original[index] for value, index in known.items() if value not in patched]
+    return _order([patch[index] for index in patched.values()], unpatched, patched, known)
 
 
-def _merge_objects(original: list[Any], patch: list[Any], field: Field, item: Type) -> list[Any]:
+def _merge_objects(original: list[Any], patch: list[Any], field: Field) -> list[Any]:
     """Merges a list of objects by their merge key. If an item is {"$patch": "replace"}, the patch replaces the list."""
-    key = field.merge_key
-    if not key:
-        raise bad_request(f"{field.name}: a list without a merge key cannot be merged")
+    key, item = field.merge_key, field.type.item
     if not all(isinstance(element, dict) for element in patch):
-        if original:
-            raise StatusError(500, "", f"list element types are not identical: {go_format([original, patch])}")
-        return patch  # the decoder rejects it
+        raise StatusError(500, "", f"list element types are not identical: {go_format([original, patch])}")
     kept, additions = list(original), []
     deleted: set[Any] = set()
     replaces = False
@@ -183,12 +192,12 @@ def _merge_objects(original: list[Any], patch: list[Any], field: Field, item: Ty
             raise StatusError(500, "", "merging lists cannot yet be specified in the patch")
         else:
             raise _unknown_directive(element)
-    if replaces or not original:  # items with equal keys are kept, too
-        return [_merge_map({}, element, item) for element in additions]
-    known = _indexes_by_key(original, key)
+    if replaces:  # items with equal keys are kept, next to each other
+        return _order([], additions, {}, _indexes_by_key(additions, key), key)
     if deleted:
-        kept = [value for value in kept if value[key] not in deleted]
-    index_of = _indexes_by_key(kept, key) if deleted else dict(known)
+        kept = [value for value in kept if _key_of(value, key) not in deleted]
+    known = _indexes_by_key(kept, key)
+    index_of = dict(known)
     patched: _Indexes = {}
     for element in additions:
         wanted = _key_of(element, key)
@@ -196,7 +205,7 @@ def _merge_objects(original: list[Any], patch: list[Any], field: Field, item: Ty
         position = index_of.get(wanted)
         if position is None:
             index_of[wanted] = len(kept)
-            kept.append(_merge_map({}, element, item))
+            kept.append(element)
         else:
             kept[position] = _merge_map(kept[position], element, item)
     if len(patched) == len(kept) and None not in patched:  # the patch has every item
@@ -227,28 +236,41 @@ def _key_of(value: Any, key: str) -> Any:
 
 
 def _set_order(
-    merged: dict[str, Any], original: dict[str, Any], patch: dict[str, Any], name: str, order: Any, field: Field | None
+    merged: dict[str, Any], original: dict[str, Any], patch: dict[str, Any], name: str, owner: Type | None
 ) -> None:
-    if not isinstance(order, list):
-        raise bad_request("invalid patch format of setElementOrder list")
-    values = merged.get(name)
-    if not isinstance(values, list) or field is None or not field.merges:
-        return
-    before = original.get(name)
-    before = before if isinstance(before, list) else []
-    key = field.merge_key
+    order, before, changes = patch[_SET_ORDER + name], original.get(name, []), patch.get(name, [])
+    for value in (order, before, changes):
+        if not isinstance(value, list):
+            actual = "nil" if value is None else go_type(value)
+            raise StatusError(500, "", f"expected a []interface {{}}, but received a {actual}")
+    field = _lookup(owner, name)[0]
+    key = "" if field is None else field.merge_key
+    sent_order, in_patch = order, changes
     if key:
         order = [_key_of(value, key) for value in order]
-        before = [_key_of(value, key) for value in before]
-        in_patch = [_key_of(value, key) for value in patch.get(name) or () if _PATCH not in value]
-    else:
-        in_patch = list(patch.get(name) or ())
-    patched, ordered = _indexes(in_patch), _indexes(order)
-    if [value for value in order if _hashable(value) in patched] != in_patch:
-        raise bad_request(f"The order in patch list:\n{in_patch}\n doesn't match {_SET_ORDER}{name} list:\n{order}\n")
+        in_patch = [_key_of(value, key) for value in changes if not isinstance(value, dict) or _PATCH not in value]
+        before = _keys_after_deletion(before, changes, in_patch, key)
+    remaining = iter(order)
+    if order and not all(value in remaining for value in in_patch):
+        lists = f"{go_format(changes)}\n doesn't match {_SET_ORDER[:-1]} list:\n{go_format(sent_order)}"
+        raise StatusError(500, "", f"The order in patch list:\n{lists}\n")
+    values, ordered = merged.get(name), _indexes(order)
+    if values is None:
+        return
     named = [value for value in values if _hashable(_key_of(value, key) if key else value) in ordered]
     unpatched = [value for value in values if _hashable(_key_of(value, key) if key else value) not in ordered]
     merged[name] = _order(named, unpatched, ordered, _indexes(before), key)
+
+
+def _keys_after_deletion(original: list[Any], patch: list[Any], patched: list[Any], key: str) -> list[Any]:
+    """Returns the keys of the old list, in which new items take the places that deletions have freed at its end.
+
+    Upstream changes the old list in place before it reads its order.
+    """
+    deleted = {_key_of(value, key) for value in patch if value.get(_PATCH) == "delete"}
+    kept = [name for value in original if (name := _key_of(value, key)) not in deleted]
+    known = set(kept)
+    return (kept + [name for name in dict.fromkeys(patched) if name not in known])[: len(original)]
 
 
 def _order(named: list[Any], unpatched: list[Any], order: _Indexes, before: _Indexes, key: str = "") -> list[Any]:

@@ -124,9 +124,11 @@ def test_scalar_lists():
     assert merge(original, patch)["finalizers"] == ["b", "c"]
 
 
-def test_directives_are_not_stored_in_new_fields():
-    patch = {"items": [{"name": "a", "tags": ["x"], "value": None}], "strategy": {"$retainKeys": ["type"], "type": "x"}}
-    assert merge({}, patch) == {"items": [{"name": "a", "tags": ["x"]}], "strategy": {"type": "x"}}
+def test_a_new_field_is_not_merged():
+    """It loses its nulls and its maps with `$patch`. The decoder drops the other directives as unknown fields."""
+    strategy = {"$retainKeys": ["type"], "type": "x"}
+    patch = {"items": [{"name": "a", "value": None}, {"$patch": "replace"}], "strategy": strategy}
+    assert merge({}, patch | {"labels": {"a": "1", "$patch": "replace"}}) == {"items": items("a"), "strategy": strategy}
 
 
 @pytest.mark.parametrize(
@@ -139,13 +141,13 @@ def test_directives_are_not_stored_in_new_fields():
         {"items": ["x"]},
         {"items": [{"value": "no key"}]},
         {"$setElementOrder/items": "x", "items": items("a")},
-        {"$deleteFromPrimitiveList/finalizers": "x"},
+        {"$patch": "merge"},
         {"strategy": {"$retainKeys": "x"}},
     ],
 )
 def test_invalid_directives_are_rejected(patch: Any):
     with pytest.raises(StatusError):
-        strategic_merge({"items": items("a"), "finalizers": ["a"]}, patch, SPEC)
+        strategic_merge({"items": items("a"), "strategy": {}}, patch, SPEC)
 
 
 LEAVES = st.one_of(st.none(), st.integers(0, 3), st.lists(st.integers(0, 3), max_size=2))

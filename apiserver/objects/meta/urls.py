@@ -49,7 +49,7 @@ def parse_request_uri(text: str) -> Url:
 
 
 def parse_url(text: str) -> Url:
-    """Parses an absolute URL or path with an optional fragment. Raises ValueError. Upstream: Parse."""
+    """Parses a URL or path with an optional fragment. Raises ValueError. Upstream: Parse."""
     start, _, fragment = text.partition("#")
     url = _parse(start, is_request=False)
     if match := _BAD_ESCAPE.search(fragment):
@@ -73,7 +73,7 @@ def _parse(text: str, *, is_request: bool) -> Url:
 def _split(text: str, is_request: bool) -> Url:
     if _CONTROL.search(text):
         raise ValueError("net/url: invalid control character in URL")
-    if not text or text.startswith(":"):
+    if (is_request and not text) or text.startswith(":"):
         raise ValueError("missing protocol scheme" if text else "empty url")
     if text == "*":
         return Url(path=text)
@@ -81,9 +81,12 @@ def _split(text: str, is_request: bool) -> Url:
     scheme = match[1].lower() if match else ""
     rest, mark, query = text[match.end() if match else 0 :].partition("?")
     if not rest.startswith("/"):
-        if not scheme:
+        if scheme:
+            return Url(scheme, opaque=rest, query=mark + query)
+        if is_request:
             raise ValueError("invalid URI for request")
-        return Url(scheme, opaque=rest, query=mark + query)
+        if ":" in rest.partition("/")[0]:
+            raise ValueError("first path segment in URL cannot contain colon")
     authority = host = ""
     if rest.startswith("//") and (scheme or not (is_request or rest.startswith("///"))):
         authority, slash, rest = rest[2:].partition("/")

@@ -34,10 +34,11 @@ def default_constraints(spec: Object, field: str) -> None:
 
 def validate_constraints(match: Object, path: str) -> list[Cause]:
     """Validates the matchConstraints of a policy or the matchResources of its binding."""
-    causes = validate_selectors(match, path)
+    causes = choice(match.get("matchPolicy"), f"{path}.matchPolicy", MATCH_POLICIES, nullable=True)
+    causes += validate_selectors(match, path)
     for field in ("resourceRules", "excludeResourceRules"):
         causes += check_each(match.get(field), f"{path}.{field}", _validate_named_rule)
-    return causes + choice(match.get("matchPolicy"), f"{path}.matchPolicy", MATCH_POLICIES, nullable=True)
+    return causes
 
 
 def _validate_named_rule(rule: Object, path: str) -> list[Cause]:
@@ -108,20 +109,17 @@ def validate_conditions(conditions: list[Object], path: str, *, has_params: bool
     names: list[str] = []
     for index, condition in enumerate(conditions):
         where, name = f"{path}[{index}]", condition.get("name", "")
-        expression = condition.get("expression") or ""
-        if is_blank(expression):
+        expression = condition.get("expression", "").strip()
+        if not expression:
             causes.append(missing(f"{where}.expression"))
         else:
             from apiserver.objects.kinds.admissionregistration.expressions import find_compile_error  # noqa: PLC0415 - CEL is slow to load
 
             problem = find_compile_error(expression, has_params)
             causes += [compile_failure(f"{where}.expression", expression, problem)] if problem else []
-        if name in names:
+        causes += label_name(name, f"{where}.name") if name else [missing(f"{where}.name")]
+        if name and name in names:
             causes.append(duplicate(f"{where}.name", name))
-        elif not name:
-            causes.append(missing(f"{where}.name"))
-        else:
-            causes += label_name(name, f"{where}.name")
         names.append(name)
     return causes
 

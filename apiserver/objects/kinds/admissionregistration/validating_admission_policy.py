@@ -5,6 +5,9 @@ Upstream: pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregis
 
 from __future__ import annotations
 
+import re
+from collections.abc import Callable
+
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.admissionregistration.matching import (
     FAILURE_POLICIES,
@@ -17,9 +20,15 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, conditions, label_name, unique
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, Table, column, join_with_slashes, nested, table_of
-from apiserver.objects.meta import Object, invalid, missing
+from apiserver.objects.meta import Object, check_dns1035_label, check_dns1123_subdomain, invalid, missing
 
-_REASONS = ("Unauthorized", "Forbidden", "Invalid", "RequestEntityTooLarge")
+_REASONS = ("Forbidden", "Invalid", "RequestEntityTooLarge")
+_MAX_ANNOTATIONS, _MAX_ANNOTATION_BYTES = 20, 5 * 1024
+_IDENTIFIER = re.compile("[_a-zA-Z][_a-zA-Z0-9]*")
+_RESERVED = (
+    "as", "break", "const", "continue", "else", "false", "for", "function", "if", "import", "in", "let", "loop",
+    "namespace", "null", "package", "return", "true", "var", "void", "while",
+)  # fmt: skip
 
 
 def default_policy(policy: Object) -> None:
@@ -44,21 +53,58 @@ def _validate(policy: Object) -> list[Cause]:
             causes.append(missing(f"{where}.expression", "expression is not specified"))
         causes += expressions.check(f"{where}.expression", rule.get("expression"), "bool")
         expression = rule.get("messageExpression")
+        if expression and is_blank(expression):
+            causes.append(invalid(f"{where}.messageExpression", expression, "must be non-empty if specified"))
         causes += expressions.check(f"{where}.messageExpression", expression, "string", has_authorizer=False)
         if message and not message.strip():
             causes.append(invalid(f"{where}.message", message, "message must be non-empty if specified"))
-        if "\n" in message.strip():
+        if "\n" in message.strip() or "\r" in message.strip():
             causes.append(invalid(f"{where}.message", message, "message must not contain line breaks"))
         causes += choice(rule.get("reason"), f"{where}.reason", _REASONS, nullable=True)
+    return [*causes, *_validate_annotations(annotations, policy["metadata"].get("name", ""), expressions.check)]
+
+
+def _validate_annotations(annotations: list[Object], name: str, check: Callable[..., list[Cause]]) -> Causes:
+    """Validates the auditAnnotations of the policy with this name. `check` returns the errors of an expression."""
+    if len(annotations) > _MAX_ANNOTATIONS:
+        why = f"must not have more than {_MAX_ANNOTATIONS} auditAnnotations"
+        yield invalid("spec.auditAnnotations", annotations, why)
+    keys: set[str] = set()
     for index, annotation in enumerate(annotations):
-        where = f"spec.auditAnnotations[{index}]"
-        name = f"{policy['metadata'].get('name', '')}/{annotation.get('key', '')}".removeprefix("/")
-        causes += label_name(name, f"{where}.key")
-        if is_blank(annotation.get("valueExpression")):
-            causes.append(missing(f"{where}.valueExpression", "valueExpression is not specified"))
-        expression = annotation.get("valueExpression")
-        causes += expressions.check(f"{where}.valueExpression", expression, "string", "null_type")
-    return causes
+        where, key = f"spec.auditAnnotations[{index}]", annotation.get("key", "")
+        if name:
+            yield from label_name(f"{name}/{key}", f"{where}.key")
+        else:
+            yield invalid(f"{where}.key", key, "requires metadata.name be non-empty")
+        expression = annotation.get("valueExpression", "")
+        if is_blank(expression):
+            yield missing(f"{where}.valueExpression", "valueExpression is not specified")
+        elif len(expression.strip().encode()) > _MAX_ANNOTATION_BYTES:
+            yield missing(f"{where}.valueExpression", f"must not exceed {_MAX_ANNOTATION_BYTES} bytes in length")
+        else:
+            yield from check(f"{where}.valueExpression", expression, "string", "null_type")
+        yield from unique(key, f"{where}.key", keys)
+
+
+def _validate_param_kind(param_kind: Object) -> Causes:
+    path, api_version, kind = "spec.paramKind.apiVersion", param_kind.get("apiVersion", ""), param_kind.get("kind", "")
+    group, _, version = api_version.rpartition("/")
+    if not api_version:
+        yield missing(path)
+    elif "/" in group:
+        yield invalid(path, api_version, f"unexpected GroupVersion string: {api_version}")
+    else:
+        if group and (errors := check_dns1123_subdomain(group)):
+            yield invalid(path, group, ",".join(errors))
+        if not version:
+            yield invalid(path, api_version, "version must be specified")
+        elif errors := check_dns1035_label(version):
+            yield invalid(path, version, ",".join(errors))
+    if not kind:
+        yield missing("spec.paramKind.kind")
+    elif errors := check_dns1035_label(kind.lower()):
+        why = f"may have mixed case, but should otherwise match: {','.join(errors)}"
+        yield invalid("spec.paramKind.kind", kind, why)
 
 
 def validate_policy_spec(spec: Object) -> list[Cause]:
@@ -66,25 +112,24 @@ def validate_policy_spec(spec: Object) -> list[Cause]:
     kind, match = spec.get("paramKind"), spec.get("matchConstraints")
     causes = choice(spec.get("failurePolicy"), "spec.failurePolicy", FAILURE_POLICIES, nullable=True)
     if kind is not None:
-        causes += [missing(f"spec.paramKind.{field}") for field in ("apiVersion", "kind") if not kind.get(field)]
+        causes += _validate_param_kind(kind)
     if match is None:
         causes.append(missing("spec.matchConstraints"))
     else:
         causes += validate_constraints(match, "spec.matchConstraints")
         if not match.get("resourceRules"):
             causes.append(missing("spec.matchConstraints.resourceRules"))
-    names: set[str] = set()
+    matches = spec.get("matchConditions") or []
+    causes += validate_conditions(matches, "spec.matchConditions", has_params=kind is not None)
     for index, variable in enumerate(spec.get("variables") or ()):
         where, name = f"spec.variables[{index}]", variable.get("name", "")
-        if not name:
+        if is_blank(name):
             causes.append(missing(f"{where}.name", "name is not specified"))
-        elif not name.isidentifier():
+        elif name in _RESERVED or not _IDENTIFIER.fullmatch(name):
             causes.append(invalid(f"{where}.name", name, "must be a valid CEL identifier"))
-        causes += unique(name, f"{where}.name", names)
         if is_blank(variable.get("expression")):
             causes.append(missing(f"{where}.expression", "expression is not specified"))
-    matches = spec.get("matchConditions") or []
-    return causes + validate_conditions(matches, "spec.matchConditions", has_params=kind is not None)
+    return causes
 
 
 def _validate_status(policy: Object, old: Object) -> Causes:

@@ -8,11 +8,14 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.objects.kinds.admissionregistration.matching import default_constraints, validate_constraints
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import choice, required_string, unique
+from apiserver.objects.kinds.fields import choice, optional, required_string, unique
+from apiserver.objects.kinds.metadata import check_path_segment
+from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, format_selector, nested, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, forbidden, invalid, missing, not_supported
 
 _ACTIONS = ("Audit", "Deny", "Warn")
+_EXCLUSIVE = "name and selector are mutually exclusive"
 
 
 def default_binding(binding: Object) -> None:
@@ -26,12 +29,16 @@ def validate_binding(binding: Object) -> Causes:
     reference = spec.get("paramRef")
     if reference is not None:
         name, selector = reference.get("name"), reference.get("selector")
+        yield from optional(name, "spec.paramRef.name", check_path_segment)
+        if name and selector is not None:
+            yield forbidden("spec.paramRef.name", _EXCLUSIVE)
+        yield from label_selector(selector, "spec.paramRef.selector")
+        if name and selector is not None:
+            yield forbidden("spec.paramRef.selector", _EXCLUSIVE)
         if not name and selector is None:
             yield missing("spec.paramRef", "one of name or selector must be specified")
-        if name and selector is not None:
-            yield forbidden("spec.paramRef.name", "name and selector are mutually exclusive")
         action = reference.get("parameterNotFoundAction")
-        yield from choice(action, "spec.paramRef.parameterNotFoundAction", ("Allow", "Deny"))
+        yield from choice(action, "spec.paramRef.parameterNotFoundAction", ("Deny", "Allow"))
     if spec.get("matchResources") is not None:
         yield from validate_constraints(spec["matchResources"], "spec.matchResources")
 

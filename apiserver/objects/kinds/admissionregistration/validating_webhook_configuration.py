@@ -5,8 +5,6 @@ Upstream: pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregis
 
 from __future__ import annotations
 
-from urllib.parse import urlsplit
-
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.admissionregistration.matching import (
     FAILURE_POLICIES,
@@ -18,9 +16,10 @@ from apiserver.objects.kinds.admissionregistration.matching import (
 )
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
-from apiserver.objects.kinds.fields import check_each, choice, dns_subdomain, service_port, unique
+from apiserver.objects.kinds.fields import check_each, choice, service_port, unique
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, check_dns1035_label, check_dns1123_subdomain, invalid, missing, not_supported
+from apiserver.objects.meta.urls import parse_url
 
 _SIDE_EFFECTS = ("None", "NoneOnDryRun")
 
@@ -61,17 +60,18 @@ def _validate_webhook(webhook: Object, path: str) -> list[Cause]:
     policy = webhook.get("reinvocationPolicy")
     causes += choice(policy, f"{path}.reinvocationPolicy", enum("v1.ReinvocationPolicyType"), nullable=True)
     causes += validate_client(webhook.get("clientConfig") or {}, f"{path}.clientConfig")
-    causes += validate_review_versions(webhook.get("admissionReviewVersions") or [], f"{path}.admissionReviewVersions")
-    return causes + validate_conditions(webhook.get("matchConditions") or [], f"{path}.matchConditions")
+    causes += validate_conditions(webhook.get("matchConditions") or [], f"{path}.matchConditions")
+    versions = webhook.get("admissionReviewVersions") or []
+    return causes + validate_review_versions(versions, f"{path}.admissionReviewVersions")
 
 
 def _validate_name(name: str, path: str) -> list[Cause]:
     if not name:
         return [missing(path)]
-    causes = dns_subdomain(name, path)
-    if not causes and name.count(".") < 2:
-        causes.append(invalid(path, name, "should be a domain with at least three segments separated by dots"))
-    return causes
+    if errors := check_dns1123_subdomain(name):
+        return [invalid(path, name, ",".join(errors))]
+    why = "should be a domain with at least three segments separated by dots"
+    return [] if name.count(".") >= 2 else [invalid(path, name, why)]
 
 
 def validate_client(client: Object, path: str) -> list[Cause]:
@@ -83,31 +83,30 @@ def validate_client(client: Object, path: str) -> list[Cause]:
         return [*_validate_service(service, f"{path}.service")]
     where = f"{path}.url"
     try:
-        parsed = urlsplit(str(url))
+        parsed = parse_url(str(url))
     except ValueError as error:
         return [missing(where, f"url must be a valid URL: {error}; desired format: https://host[/path]")]
     causes: list[Cause] = []
     if parsed.scheme != "https":
         why = "'https' is the only allowed URL scheme; desired format: https://host[/path]"
         causes.append(invalid(where, parsed.scheme, why))
-    if not parsed.netloc:
-        causes.append(invalid(where, parsed.netloc, "host must be specified; desired format: https://host[/path]"))
-    for value, what in (
-        (parsed.username, "user information is"),
-        (parsed.fragment, "fragments are"),
-        (parsed.query, "query parameters are"),
-    ):
+    if not parsed.host:
+        causes.append(invalid(where, parsed.host, "host must be specified; desired format: https://host[/path]"))
+    if parsed.authority.endswith("@"):
+        causes.append(invalid(where, parsed.authority[2:-1], "user information is not permitted in the URL"))
+    for value, what in ((parsed.fragment, "fragments"), (parsed.query[1:], "query parameters")):
         if value:
-            causes.append(invalid(where, value, f"{what} not permitted in the URL"))
+            causes.append(invalid(where, value, f"{what} are not permitted in the URL"))
     return causes
 
 
 def _validate_service(service: Object, path: str) -> Causes:
-    needed = [field for field in ("name", "namespace") if not service.get(field)]
-    yield from (missing(f"{path}.{field}") for field in needed)
-    yield from _validate_url_path(service.get("path") or "/", f"{path}.path")
+    for field, other in (("name", "namespace"), ("namespace", "name")):
+        if not service.get(other):  # upstream swaps the two
+            yield missing(f"{path}.{field}")
     if service.get("port") is not None:
         yield from service_port(service["port"], f"{path}.port")
+    yield from _validate_url_path(service.get("path") or "/", f"{path}.path")
 
 
 def _validate_url_path(url_path: str, path: str) -> list[Cause]:

@@ -17,7 +17,7 @@ from apiserver.objects.kinds.metadata import check_path_segment, update_validato
 from apiserver.objects.kinds.resource import SubresourceStrategy, field_reader
 from apiserver.objects.kinds.strategy import empty_status, keep_status, replace_status
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, nested, table_of
-from apiserver.objects.meta import Object, duplicate, forbidden, human_duration, invalid, missing, not_supported
+from apiserver.objects.meta import Object, forbidden, human_duration, invalid, missing, not_supported
 
 _USAGES = (
     "any", "cert sign", "client auth", "code signing", "content commitment", "crl sign", "data encipherment",
@@ -64,16 +64,16 @@ def _prepare_approval(request: Object, old: Object) -> None:
 def _validate(request: Object) -> Causes:
     spec = request.get("spec") or {}
     usages, signer, seconds = spec.get("usages") or [], spec.get("signerName", ""), spec.get("expirationSeconds")
-    if b"CERTIFICATE REQUEST-----" not in b64decode(spec.get("request") or ""):
-        yield invalid("spec.request", spec.get("request"), "PEM block type must be CERTIFICATE REQUEST")
+    if problem := _request_error(b64decode(spec.get("request") or "").decode(errors="replace")):
+        yield invalid("spec.request", spec.get("request"), problem)
     if not usages:
         yield missing("spec.usages")
-    seen: set[str] = set()
     for index, usage in enumerate(usages):
         if usage not in _USAGES:
             yield not_supported(f"spec.usages[{index}]", usage, _USAGES)
-        else:
-            yield from unique(usage, f"spec.usages[{index}]", seen)
+    seen: set[str] = set()
+    for index, usage in enumerate(usages):
+        yield from unique(usage, f"spec.usages[{index}]", seen)
     if signer == "kubernetes.io/legacy-unknown" and "resourceVersion" not in request["metadata"]:
         yield invalid("spec.signerName", signer, "the legacy signerName is not allowed via this API version")
     else:
@@ -84,21 +84,31 @@ def _validate(request: Object) -> Causes:
     yield from _validate_conditions(_conditions(request))
 
 
+def _request_error(pem: str) -> str:
+    """Returns the error in a PKCS #10 request in PEM, or "" if it is valid."""
+    from apiserver.objects.kinds.certificates.x509 import parse_der_csr, pem_blocks, public_key_or_none  # noqa: PLC0415 - cryptography is slow to load
+
+    blocks = pem_blocks(pem)
+    if not blocks or blocks[0].kind != "CERTIFICATE REQUEST":
+        return "PEM block type must be CERTIFICATE REQUEST"
+    request = parse_der_csr(blocks[0].content)
+    if request is None or public_key_or_none(request) is None:
+        return "x509: malformed certificate request"
+    return "" if request.is_signature_valid else "x509: signature verification failure"
+
+
 def _validate_conditions(conditions: list[Object]) -> Causes:
     """Validates the conditions. Approved and Denied are mutually exclusive, and can only be True."""
-    kinds = [condition.get("type", "") for condition in conditions]
-    for index, kind in enumerate(kinds):
-        where, status = f"status.conditions[{index}]", conditions[index].get("status", "")
+    seen: set[str] = set()
+    for index, condition in enumerate(conditions):
+        where, kind, status = f"status.conditions[{index}]", condition.get("type", ""), condition.get("status", "")
         if not kind:
             yield missing(f"{where}.type")
-        if kind in kinds[:index]:
-            yield duplicate(f"{where}.type", kind)
         allowed = ("True",) if kind in (_APPROVED, _DENIED, _FAILED) else ("False", "True", "Unknown")
         yield from choice(status, f"{where}.status", allowed)
-    if _APPROVED in kinds and _DENIED in kinds:
-        index = max(kinds.index(_APPROVED), kinds.index(_DENIED))
-        why = "Approved and Denied conditions are mutually exclusive"
-        yield invalid(f"status.conditions[{index}].type", kinds[index], why)
+        if {_APPROVED: _DENIED, _DENIED: _APPROVED}.get(kind) in seen:
+            yield invalid(f"{where}.type", kind, "Approved and Denied conditions are mutually exclusive")
+        yield from unique(kind, f"{where}.type", seen)
 
 
 def _validate_status(request: Object, old: Object) -> Causes:
@@ -143,7 +153,7 @@ def _validate_update(request: Object, old: Object) -> Causes:
         if kind in (_APPROVED, _DENIED, _FAILED) and kind not in now
     )
     if certificate and nested(request, "status").get("certificate") != certificate:
-        yield forbidden("status.certificate", "updates may not change a certificate that has been issued")
+        yield forbidden("status.certificate", "updates may not modify existing certificate content")
 
 
 def _format_duration(seconds: int | None) -> str:

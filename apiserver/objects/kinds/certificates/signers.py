@@ -5,9 +5,12 @@ Upstream: ValidateSignerName in pkg/apis/core/validation.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from apiserver.errors import Cause
-from apiserver.objects.kinds.fields import dns_subdomain
-from apiserver.objects.meta import invalid, missing
+from apiserver.objects.meta import check_dns1123_label, check_dns1123_subdomain, invalid, missing, shown, too_long
+
+_MAX_DOMAIN, _MAX_NAME = 253, 571
 
 
 def validate_signer(name: str, path: str) -> list[Cause]:
@@ -18,7 +21,17 @@ def validate_signer(name: str, path: str) -> list[Cause]:
     if not slash or "/" in rest:
         why = "must be a fully qualified domain and path of the form 'example.com/signer-name'"
         return [invalid(path, name, why)]
-    causes = dns_subdomain(domain, path)
+    causes = [too_long(path, _MAX_DOMAIN)] if len(domain) > _MAX_DOMAIN else []
+    causes += _validate_labels(domain, path, check_dns1123_label)
     if "." not in domain:
         causes.append(invalid(path, domain, "should be a domain with at least two segments separated by dots"))
-    return causes + (dns_subdomain(rest, path) if rest else [invalid(path, rest, "must be non-empty")])
+    causes += _validate_labels(rest, path, check_dns1123_subdomain)
+    return causes + ([too_long(path, _MAX_NAME)] if len(name) > _MAX_NAME else [])
+
+
+def _validate_labels(segment: str, path: str, check: Callable[[str], list[str]]) -> list[Cause]:
+    """Returns the errors of the first invalid label. Labels are separated by dots."""
+    for label in segment.split("."):
+        if errors := check(label):
+            return [invalid(path, segment, f"validating label {shown(label)}: {why}") for why in errors]
+    return []

@@ -13,7 +13,6 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.devices.claim_spec import (
     RequestNames,
-    capacity_names,
     claim_validation_cost,
     configurations,
     default_claim,
@@ -29,7 +28,6 @@ from apiserver.objects.kinds.devices.rules import (
     no_duplicates,
     pool_name,
     raw_object,
-    toleration,
 )
 from apiserver.objects.kinds.fields import (
     check_each,
@@ -123,9 +121,7 @@ def _validate_allocation(allocation: Object, path: str, names: RequestNames) -> 
         yield from reference(item.get("request", ""), f"{location}.request", names)
         yield from _validate_device_names(item, location)
         yield from binding_conditions(item, location)
-        yield from check_each(item.get("tolerations"), f"{location}.tolerations", toleration)
         yield from _validate_share_id(item, location)
-        yield from capacity_names(item.get("consumedCapacity"), f"{location}.consumedCapacity")
 
     causes = bounded(devices.get("results"), f"{path}.devices.results", MAX_RESULTS, result)
     where = f"{path}.devices.config"  # from the DeviceClasses and from the ResourceClaim

@@ -14,11 +14,31 @@ from apiserver.objects.meta import Object, check_dns1123_label, forbidden, inval
 
 EXEMPT = "exempt"
 """The name of the FlowSchema and of the priority level for requests that are never queued."""
+CATCH_ALL = "catch-all"
+"""The name of those for requests that match no other FlowSchema."""
 MAX_PRECEDENCE = 10_000
 
 _METHODS = ("ByNamespace", "ByUser")
 _KINDS = {"Group": "group", "ServiceAccount": "serviceAccount", "User": "user"}
 _VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch")
+
+
+def _match_everything(level: str, precedence: int, *groups: str) -> Object:
+    """Returns the spec of a FlowSchema for all requests of these groups."""
+    resources = {"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "clusterScope": True, "namespaces": ["*"]}
+    rule = {
+        "subjects": [{"kind": "Group", "group": {"name": name}} for name in groups],
+        "resourceRules": [resources],
+        "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}],
+    }
+    return {"priorityLevelConfiguration": {"name": level}, "matchingPrecedence": precedence, "rules": [rule]}
+
+
+_FIXED_SPECS = {
+    EXEMPT: _match_everything(EXEMPT, 1, "system:masters"),
+    CATCH_ALL: _match_everything(CATCH_ALL, MAX_PRECEDENCE, "system:unauthenticated", "system:authenticated")
+    | {"distinguisherMethod": {"type": "ByUser"}},
+}
 
 
 def _validate(schema: Object) -> list[Cause]:
@@ -35,7 +55,16 @@ def _validate(schema: Object) -> list[Cause]:
         causes.append(not_supported("spec.distinguisherMethod.type", as_go_struct(method, type=""), _METHODS))
     where, level = "spec.priorityLevelConfiguration.name", nested(spec, "priorityLevelConfiguration").get("name")
     causes += dns_subdomain(level, where) if level else [missing(where, "must reference a priority level")]
-    return causes + check_each(spec.get("rules"), "spec.rules", _validate_rule)
+    causes += check_each(spec.get("rules"), "spec.rules", _validate_rule)
+    return causes + validate_fixed_spec(schema, _FIXED_SPECS)
+
+
+def validate_fixed_spec(obj: Object, specs: dict[str, Object]) -> list[Cause]:
+    """Rejects an object that has one of the names in `specs`, but another spec."""
+    name, spec = obj["metadata"].get("name", ""), nested(obj, "spec")
+    return (
+        [] if specs.get(name, spec) == spec else [invalid("spec", spec, f"spec of '{name}' must equal the fixed value")]
+    )
 
 
 def validate_status(obj: Object, old: Object) -> list[Cause]:

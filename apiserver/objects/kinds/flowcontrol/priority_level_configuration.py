@@ -9,7 +9,7 @@ from math import ceil, log2
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.flowcontrol.flow_schema import EXEMPT, validate_status
+from apiserver.objects.kinds.flowcontrol.flow_schema import CATCH_ALL, EXEMPT, validate_fixed_spec, validate_status
 from apiserver.objects.kinds.strategy import empty_status, replace_status_keeping_metadata, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, nested, table_of
 from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported
@@ -17,6 +17,8 @@ from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supp
 MAX_QUEUES = 10_000_000
 MAX_HASH_BITS = 60
 
+_ROUND_TRIP = "flowcontrol.k8s.io/v1beta3-preserve-zero-concurrency-shares"
+_CATCH_ALL_LIMITS = {"nominalConcurrencyShares": 5, "lendablePercent": 0, "limitResponse": {"type": "Reject"}}
 _QUEUING = {"handSize": 8, "queues": 64, "queueLengthLimit": 50}
 
 
@@ -34,6 +36,13 @@ def _default(level: Object) -> None:
 
 
 def _validate(level: Object) -> Causes:
+    if _ROUND_TRIP in nested(level["metadata"], "annotations"):
+        yield forbidden("metadata.annotations", f"annotation '{_ROUND_TRIP}' is forbidden")
+    yield from _validate_spec(level)
+    yield from validate_fixed_spec(level, {CATCH_ALL: {"type": "Limited", "limited": _CATCH_ALL_LIMITS}})
+
+
+def _validate_spec(level: Object) -> Causes:
     spec = nested(level, "spec")
     type_, limited, exempt = spec.get("type", ""), spec.get("limited"), spec.get("exempt")
     if (level["metadata"].get("name") == EXEMPT) != (type_ == "Exempt"):

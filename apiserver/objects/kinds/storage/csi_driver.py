@@ -8,10 +8,10 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import choice, immutable_fields, unique
+from apiserver.objects.kinds.fields import choice, unchanged, unique
 from apiserver.objects.kinds.strategy import default_fields
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNSET, column, joined, table_of
-from apiserver.objects.meta import Object, check_dns1123_subdomain, invalid, missing, not_supported
+from apiserver.objects.meta import Object, invalid, missing, not_supported
 
 _MODES = ("Persistent", "Ephemeral")
 _default_fields = default_fields(
@@ -43,9 +43,11 @@ def _validate(driver: Object) -> Causes:
     audiences: set[str] = set()
     for index, request in enumerate(requests):
         where, seconds = f"spec.tokenRequests[{index}]", request.get("expirationSeconds")
-        yield from unique(request.get("audience", ""), f"{where}.audience", audiences)
-        if seconds is not None and seconds < 600:
-            yield invalid(f"{where}.expirationSeconds", seconds, "may not specify a duration less than 10 minutes")
+        if duplicates := unique(request.get("audience", ""), f"{where}.audience", audiences):
+            yield from duplicates
+        elif seconds is not None and not 600 <= seconds <= 2**32:
+            limit = "less than 10 minutes" if seconds < 600 else "larger than 2^32 seconds"
+            yield invalid(f"{where}.expirationSeconds", seconds, f"may not specify a duration {limit}")
     if in_secrets is not None and not requests:
         why = "serviceAccountTokenInSecrets is set but no tokenRequests are specified"
         yield invalid("spec.serviceAccountTokenInSecrets", in_secrets, why)
@@ -54,6 +56,13 @@ def _validate(driver: Object) -> Causes:
     period = spec.get("nodeAllocatableUpdatePeriodSeconds")
     if period is not None and period < 10:
         yield invalid("spec.nodeAllocatableUpdatePeriodSeconds", period, "must be greater than or equal to 10 seconds")
+
+
+def _validate_update(driver: Object, old: Object) -> Causes:
+    spec, before = driver["spec"], old["spec"]
+    yield from unchanged(spec.get("attachRequired"), "spec.attachedRequired", before.get("attachRequired"))  # sic
+    modes = spec.get("volumeLifecycleModes")
+    yield from unchanged(modes, "spec.volumeLifecycleModes", before.get("volumeLifecycleModes"))
 
 
 def _warn(driver: Object, old: Object | None) -> list[str]:
@@ -82,13 +91,10 @@ RESOURCE = declare(
         column("Modes", "spec.volumeLifecycleModes", show=lambda modes: ",".join(modes) or NONE),
         AGE,
     ),
-    check_name=lambda name: check_dns1123_subdomain(name.lower()),
     unconditional_update=False,
     returns_deleted=True,
     defaults=_default,
     validate=_validate,
     warn=_warn,
-    validate_update=immutable_fields(
-        "spec.attachRequired", "spec.volumeLifecycleModes", "spec.serviceAccountTokenInSecrets"
-    ),
+    validate_update=_validate_update,
 )

@@ -5,15 +5,13 @@ Upstream: pkg/apis/storage/validation.
 
 from __future__ import annotations
 
-from collections import Counter
-
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import csi_driver, label_name, not_negative, unique
 from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import Object, duplicate, invalid, missing
+from apiserver.objects.meta import Object, invalid, missing
 
 
 def _prepare_create(node: Object) -> None:
@@ -26,17 +24,17 @@ def _validate(node: Object) -> list[Cause]:
     names: set[str] = set()
     for index, driver in enumerate((node.get("spec") or {}).get("drivers") or ()):
         where, name, id = f"spec.drivers[{index}]", driver.get("name", ""), driver.get("nodeID", "")
-        causes += csi_driver(name, f"{where}.name") if name else [missing(f"{where}.name")]
+        causes += csi_driver(name, f"{where}.name")
         if not id:
             causes.append(missing(f"{where}.nodeID"))
         elif len(id) > 256:
             causes.append(invalid(f"{where}.nodeID", id, "must be 256 characters or less"))
         causes += not_negative((driver.get("allocatable") or {}).get("count"), f"{where}.allocatable.count")
-        keys = driver.get("topologyKeys") or []
-        for key in keys:
-            causes += label_name(key, where) if key else [missing(where)]
-        causes += [duplicate(where, key) for key, count in Counter(keys).items() if count > 1]
         causes += unique(name, f"{where}.name", names)
+        keys: set[str] = set()
+        for key in driver.get("topologyKeys") or ():
+            causes += [] if key else [missing(where)]
+            causes += unique(key, where, keys) + label_name(key, where)
     return causes
 
 

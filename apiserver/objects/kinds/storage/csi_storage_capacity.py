@@ -14,11 +14,10 @@ from apiserver.objects.meta import Object
 
 
 def _validate(capacity: Object) -> Causes:
-    yield from dns_subdomain(capacity.get("storageClassName", ""), "storageClassName")
     yield from label_selector(capacity.get("nodeTopology"), "nodeTopology")
-    for field in ("capacity", "maximumVolumeSize"):
-        if capacity.get(field) is not None:
-            yield from quantity(capacity[field], field)
+    yield from dns_subdomain(capacity.get("storageClassName", ""), "storageClassName")
+    if capacity.get("capacity") is not None:  # upstream accepts any maximumVolumeSize
+        yield from quantity(capacity["capacity"], "capacity")
 
 
 RESOURCE = declare(

@@ -23,7 +23,9 @@ def _validate(storage_class: Object) -> list[Cause]:
     causes = label_name(provisioner.lower(), "provisioner") if provisioner else [missing("provisioner")]
     causes += validate_parameters(storage_class.get("parameters") or {})
     causes += choice(storage_class.get("reclaimPolicy"), "reclaimPolicy", ("Delete", "Retain"), optional=True)
-    causes += choice(storage_class.get("volumeBindingMode"), "volumeBindingMode", enum("v1.VolumeBindingMode"))
+    causes += choice(
+        storage_class.get("volumeBindingMode"), "volumeBindingMode", enum("v1.VolumeBindingMode"), nullable=True
+    )
     terms = storage_class.get("allowedTopologies") or []
     for index, term in enumerate(terms):
         keys: set[str] = set()
@@ -53,9 +55,9 @@ def _topology(term: Object) -> dict[str, set[str]]:
 def validate_parameters(given: Object) -> list[Cause]:
     """Validates the `parameters` of a StorageClass or VolumeAttributesClass."""
     path = "parameters"
-    causes = [too_long(path, _MAX_PARAMETERS)] if len(given) > _MAX_PARAMETERS else []
-    if "" in given:
-        causes.append(invalid(path, "", "field can not be empty."))
+    if len(given) > _MAX_PARAMETERS:
+        return [too_long(path, _MAX_PARAMETERS)]
+    causes = [invalid(path, "", "field can not be empty.")] if "" in given else []
     if sum(len(key.encode()) + len(value.encode()) for key, value in given.items()) > _MAX_PARAMETERS_BYTES:
         causes.append(too_long(path, _MAX_PARAMETERS_BYTES))
     return causes

@@ -5,20 +5,20 @@ Upstream: pkg/apis/storage/v1/defaults.go, pkg/apis/storage/validation, pkg/regi
 
 from __future__ import annotations
 
-from apiserver.errors import Cause
+from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.persistent_volume import validate_inline_volume
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import csi_driver, dns_subdomain, immutable_fields
+from apiserver.objects.kinds.fields import ID_RANGE, csi_driver, dns_subdomain, immutable_fields
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
-from apiserver.objects.meta import Object, forbidden, missing, too_long
+from apiserver.objects.meta import Object, forbidden, invalid, missing, too_long
 
-_MAX_ATTACHED_BYTES = 256
+_MAX_METADATA_BYTES, _MAX_MESSAGE_BYTES = 256 * 1024, 1024
 
 
 def _validate(attachment: Object) -> list[Cause]:
-    spec, attached = nested(attachment, "spec"), nested(nested(attachment, "status"), "attachmentMetadata")
+    spec = nested(attachment, "spec")
     attacher, source = spec.get("attacher", ""), spec.get("source") or {}
     name, inline = source.get("persistentVolumeName"), source.get("inlineVolumeSpec")
     causes = csi_driver(attacher, "spec.attacher")
@@ -28,15 +28,25 @@ def _validate(attachment: Object) -> list[Cause]:
     if (name is None) == (inline is None):
         why = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
         causes.append(missing("spec.source", why) if name is None else forbidden("spec.source", why))
-    elif name is not None:
-        why = "must specify non empty persistentVolumeName"
-        path = "spec.source.persistentVolumeName"
-        causes += dns_subdomain(name, path) if name else [missing(path, why)]
+    elif name == "":
+        causes.append(missing("spec.source.persistentVolumeName", "must specify non empty persistentVolumeName"))
     elif inline is not None:
         causes += validate_inline_volume(inline, "spec.source.inlineVolumeSpec")
     causes += dns_subdomain(spec.get("nodeName", ""), "spec.nodeName")
-    long = [key for key in attached if len(key) > _MAX_ATTACHED_BYTES]
-    return causes + [too_long("status.attachmentMetadata", _MAX_ATTACHED_BYTES)] * len(long) + last
+    return causes + last + ([] if name is None else dns_subdomain(name, "spec.source.persistentVolumeName"))
+
+
+def _validate_status(attachment: Object, old: Object) -> Causes:
+    status = nested(attachment, "status")
+    metadata = nested(status, "attachmentMetadata")
+    if sum(len(key.encode()) + len(value.encode()) for key, value in metadata.items()) > _MAX_METADATA_BYTES:
+        yield too_long("status.attachmentMetadata", _MAX_METADATA_BYTES)
+    for field in ("attachError", "detachError"):
+        error = nested(status, field)
+        if len(error.get("message", "").encode()) > _MAX_MESSAGE_BYTES:
+            yield too_long(f"status.{field}.message", _MAX_MESSAGE_BYTES)
+        if error.get("errorCode", 0) < 0:
+            yield invalid(f"status.{field}.errorCode", error["errorCode"], ID_RANGE)
 
 
 RESOURCE = declare(
@@ -55,5 +65,6 @@ RESOURCE = declare(
     prepare_create=empty_status,
     prepare_status_update=replace_only_status,
     validate=_validate,
+    validate_status=_validate_status,
     validate_update=immutable_fields("spec"),
 )

@@ -227,14 +227,20 @@ class Resource:
         return self.stored if self.uses_hub_hooks else self
 
     def to_hub(self, obj: Object) -> Object:
-        return obj if self.hub is None else with_zero_values(self.hub.to_hub(obj), self.hub.resource.schema)
+        if self.hub is None:
+            return obj
+        converted = self.hub.to_hub(obj)
+        return converted if self.is_custom else with_zero_values(converted, self.hub.resource.schema)
 
     def from_hub(self, obj: Object) -> Object:
-        return obj if self.hub is None else with_zero_values(self.hub.from_hub(obj), self.schema)
+        if self.hub is None:
+            return obj
+        converted = self.hub.from_hub(obj)
+        return converted if self.is_custom else with_zero_values(converted, self.schema)
 
     def as_stored(self, obj: Object, old: Object | None = None) -> Object:
-        """Returns the object as kube-apiserver reads it back from its store. `old` is the stored object, if any."""
-        return after_protobuf(obj, self.schema, old)
+        """Returns an object of the storage version as kube-apiserver reads it back. `old` is the stored object, if any."""
+        return obj if self.is_custom else after_protobuf(obj, self.stored.schema, old)
 
     def as_compared(self, old: Object, obj: Object) -> Object:
         """Returns the stored object for the hooks of an update, which compare it with `obj` (meta/spelling.py)."""

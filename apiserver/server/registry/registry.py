@@ -413,7 +413,7 @@ class Registry(ServedResources):
             resource.prune(attributes.obj)
         old = None if before is None else before.origin or before
         obj = attributes.obj if resource.hub is None else await self.to_stored(resource, attributes.obj)
-        obj = resource.stored.as_stored(obj, attributes.old if old is before else None)
+        obj = resource.as_stored(obj, attributes.old if old is before else None)
         if old is None:
             if options.dry_run:
                 store = self.store(resource)

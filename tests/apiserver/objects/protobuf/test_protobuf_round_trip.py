@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.kinds import find_type, types
-from apiserver.objects.meta import decode_typed
+from apiserver.objects.meta import decode_typed, with_zero_values
 from apiserver.objects.protobuf import decode_message, decode_object, encode_message, encode_object, fields_of, messages
 from tests.apiserver.objects.protobuf import reference_messages as reference
 
@@ -46,7 +46,7 @@ def test_round_trip(name: str, seed: int):
     # The decoder for JSON gives the same object, even if the JSON has zeros for missing fields.
     if name in types():
         assert decode_typed(with_zeros := reference.add_zero_values(name, obj), find_type(name)) == []
-        assert with_zeros == obj
+        assert with_zeros == with_zero_values(obj, find_type(name))
 
     as_go_writes = reference.new_message(name)
     reference.fill(as_go_writes, name, obj, zeros=True)

@@ -99,6 +99,7 @@ async def test_replace_directive_for_lists_and_maps(api, created):
     replaced = [{"name": "only", "image": "o"}, {"$patch": "replace"}]
     _, pod = await strategic(api, of_pod(containers=replaced, volumes=[{"$patch": "replace"}]))
     assert names(pod["containers"]) == ["only"] and "volumes" not in pod
+    await strategic(api, {"metadata": {"labels": {"old": "1"}}})
     obj, _ = await strategic(api, {"metadata": {"labels": {"$patch": "replace", "x": "y"}}})
     assert obj["metadata"]["labels"] == {"x": "y"}
 

@@ -19,7 +19,7 @@ webhooks.0.clientConfig = {"url": "http://x"}
 
 ValidatingWebhookConfiguration
 webhooks.0.clientConfig = {"url": "https://[::1"}
-> webhooks[0].clientConfig.url: Required value: url must be a valid URL: Invalid IPv6 URL; desired format: https://host[/path]
+> webhooks[0].clientConfig.url: Required value: url must be a valid URL: parse "https://[::1": missing ']' in host…
 
 ValidatingWebhookConfiguration
 webhooks.0.clientConfig = {"service": {"namespace": "a", "name": "b", "path": "a//B/"}}

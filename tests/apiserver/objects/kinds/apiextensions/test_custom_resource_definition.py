@@ -24,7 +24,7 @@ def created(body: Any) -> Any:
     decode_object(body, CRDS.schema, "v1", "CustomResourceDefinition")
     CRDS.defaults(body)
     CRDS.prepare_create(body)
-    return body
+    return CRDS.as_stored(body)
 
 
 def errors_of(body: Any) -> list[str]:

@@ -11,7 +11,7 @@ from tests.apiserver.objects.kinds.cases import accepted, error_messages, rows, 
 test_validation = validation("""
 CSIDriver
 then spec.attachRequired = false
-> spec.attachRequired: Invalid value: false: field is immutable
+> spec.attachedRequired: Invalid value: false: field is immutable
 """)
 
 test_accepted = accepted("""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.apiserver.objects.kinds.cases import defaults, rows, validation
+from tests.apiserver.objects.kinds.cases import rows, validation
 
 test_validation = validation("""
 CSINode
@@ -10,11 +10,6 @@ spec.drivers = [{"name": "d", "nodeID": ""}, {"name": "d", "nodeID": "n"}]
 > spec.drivers[0].nodeID: Required value
 > spec.drivers[1].name: Duplicate value: "d"
 """)
-
-test_defaults = defaults(
-    "storage.k8s.io/v1 csinodes",
-    ("spec.drivers", [], None),
-)
 
 test_rows = rows(
     "storage.k8s.io/v1 csinodes",

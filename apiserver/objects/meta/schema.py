@@ -105,7 +105,12 @@ class Type:
 
     def zero_of(self, name: str) -> Any:
         """Returns the zero value of a field that is always present."""
-        return None if name in self.pointers else self.fields[name].type.zero()
+        type_ = self.fields[name].type
+        if name in self.pointers:
+            return None
+        if type_.kind is STRUCT:
+            return type_.zero() if type_.present else {}
+        return _ZEROS.get(type_.kind)
 
 
 class Field:

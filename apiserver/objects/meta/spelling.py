@@ -43,7 +43,7 @@ def _spell(old: Any, new: Any, type_: Type) -> Any:
     result = old
     for key in range(min(len(old), len(new))) if kind is LIST else old.keys() & new.keys():
         if old[key] != new[key]:
-            spelled = _spell(old[key], new[key], type_.item or type_.fields[key].type)
+            spelled = _spell(old[key], new[key], type_.item or type_.fields[str(key)].type)
             if spelled is not old[key]:
                 result = result.copy() if result is old else result
                 result[key] = spelled

@@ -273,6 +273,8 @@ def _decode_struct(obj: Any, type_: Type, path: _Path, owner: Type, unknown: lis
                 if not value and key in drops_zero:
                     dropped.append(key)
                 continue
+            if value is True if kind is BOOLEAN else kind is INT32 and type(value) is int and 0 < value < 2**31:
+                continue  # hot path: most numbers and booleans need no call
             made = _DECODERS[kind](value, field_type, (path, key), type_, unknown)
             if made is not value:
                 obj[key] = made
@@ -296,8 +298,10 @@ def _decode_list(value: Any, type_: Type, path: _Path, owner: Type, unknown: lis
     if len(value) > MAX_ITEMS and (item.kind is STRUCT or len(value) > MAX_SCALARS):
         limit = MAX_ITEMS if item.kind is STRUCT else MAX_SCALARS
         raise DecodeError(f"{render_path(path)} has more than {limit} items")
-    decode = _DECODERS[item.kind]
+    decode, is_string = _DECODERS[item.kind], item.kind is STRING
     for index, inner in enumerate(value):
+        if is_string and type(inner) is str:
+            continue
         made = _zero(item) if inner is None else decode(inner, item, (path, index), owner, unknown)
         if made is not inner:
             value[index] = made
@@ -309,8 +313,10 @@ def _decode_map(value: Any, type_: Type, path: _Path, owner: Type, unknown: list
         raise _MismatchError(value, type_, path)
     item = type_.item
     assert item is not None
-    decode = _DECODERS[item.kind]
+    decode, is_string = _DECODERS[item.kind], item.kind is STRING
     for key, inner in value.items():
+        if is_string and type(inner) is str:
+            continue
         made = _zero(item) if inner is None else decode(inner, item, (path, key), owner, unknown)
         if made is not inner:
             value[key] = made

@@ -86,13 +86,13 @@ def _validate(request: Object) -> Causes:
 
 def _request_error(pem: str) -> str:
     """Returns the error in a PKCS #10 request in PEM, or "" if it is valid."""
-    from apiserver.objects.kinds.certificates.x509 import parse_der_csr, pem_blocks, public_key_or_none  # noqa: PLC0415 - cryptography is slow to load
+    from apiserver.objects.kinds.certificates.x509 import is_readable, parse_der_csr, pem_blocks  # noqa: PLC0415 - cryptography is slow to load
 
     blocks = pem_blocks(pem)
     if not blocks or blocks[0].kind != "CERTIFICATE REQUEST":
         return "PEM block type must be CERTIFICATE REQUEST"
     request = parse_der_csr(blocks[0].content)
-    if request is None or public_key_or_none(request) is None:
+    if request is None or not is_readable(request):
         return "x509: malformed certificate request"
     return "" if request.is_signature_valid else "x509: signature verification failure"
 

@@ -78,6 +78,14 @@ def public_key_or_none(source: Certificate | CertificateSigningRequest) -> Any:
         return None
 
 
+def is_readable(request: CertificateSigningRequest) -> bool:
+    """Returns whether the key and the subject of a request can be parsed."""
+    try:
+        return request.subject is not None and public_key_or_none(request) is not None
+    except (TypeError, ValueError):
+        return False
+
+
 def key_type(key: Any) -> tuple[str, str]:
     """Returns a key's algorithm and parameter: ("RSA", "3072"), ("ECDSA", "secp256r1") or ("Ed25519", "").
 

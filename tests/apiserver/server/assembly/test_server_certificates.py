@@ -76,7 +76,7 @@ async def test_requests_with_unknown_algorithms_and_names_are_served(server):
     )  # the algorithm's identifier
     no_text = content.replace(b"ada", b"\xff\xff\xff")
     wrong_name = der.replace(content, no_text)[:-64] + key.sign(no_text)
-    for number, (body, expected) in enumerate(((der, 201), (unknown, 403), (wrong_name, 403))):
+    for number, (body, expected) in enumerate(((der, 201), (unknown, 422), (wrong_name, 422))):
         pem = (
             b"-----BEGIN CERTIFICATE REQUEST-----\n" + base64.encodebytes(body) + b"-----END CERTIFICATE REQUEST-----\n"
         )

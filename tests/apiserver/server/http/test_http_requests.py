@@ -10,6 +10,7 @@ import pytest
 
 from apiserver.config import KUBERNETES_VERSION
 from apiserver.server.http.parsing import read_headers
+from tests.apiserver.objects.kinds.cases import MINIMAL
 from tests.apiserver.server.http.conftest import CONFIGMAPS, TABLE
 from tests.call_counter import CountedCalls
 
@@ -219,7 +220,7 @@ async def test_all_invalid_options_of_a_write_are_reported(http):
 
 async def test_certificate_requests_are_approved_only_by_subresource(http):
     requests = "/apis/certificates.k8s.io/v1/certificatesigningrequests"
-    pem = "LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0K"
+    pem = MINIMAL["CertificateSigningRequest"]["spec"]["request"]
     body = {
         "metadata": {"name": "x"},
         "spec": {"request": pem, "signerName": "example.com/s", "usages": ["client auth"], "username": "another user"},

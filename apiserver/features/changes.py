@@ -22,6 +22,8 @@ CHANGES: dict[str, int] = {
     "DeviceErrorsReworded": 35,  # the errors of duplicates, unions and qualified names in resource.k8s.io
     "DeviceTaintEffectNone": 35,  # device taints accept the effect None
     "ZeroValuesOnlyRequired": 36,  # a missing maxReplicas, handler or attacher is Required, not Invalid
+    # Writes.
+    "CreateByUpdateWipesMetadata": 37,  # an object that a PUT or an apply creates loses its deletionTimestamp
     # Custom resources.
     "NameFormats": 35,  # the formats k8s-short-name and k8s-long-name
     "NumberFormats": 36,  # numbers must fit their type and format; a format that does not suit the type is ignored

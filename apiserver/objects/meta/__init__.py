@@ -93,6 +93,7 @@ from apiserver.objects.meta.managed_fields import (
     apply_configuration,
     check_live,
     create_entries,
+    decode_managed,
     decode_stored_entries,
     encode_managed,
     equal_ignoring_times,

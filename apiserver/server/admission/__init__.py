@@ -15,6 +15,7 @@ from apiserver.server.admission.chain import (
     CONNECT,
     CREATE,
     DELETE,
+    NO_STEPS,
     UPDATE,
     Attributes,
     Chain,
@@ -32,7 +33,7 @@ from apiserver.server.admission.namespaces import NAMESPACE_LIFECYCLE
 from apiserver.server.admission.node_restriction import NODE_RESTRICTION
 from apiserver.server.admission.nodes import NODE_TAINTS
 from apiserver.server.admission.optional import OPTIONAL_PLUGINS
-from apiserver.server.admission.options import DeleteOptions, WriteOptions
+from apiserver.server.admission.options import UPDATE_VERBS, DeleteOptions, WriteOptions
 from apiserver.server.admission.pod_resize import NODE_FEATURES, POD_RESIZE
 from apiserver.server.admission.pod_security import POD_SECURITY
 from apiserver.server.admission.pods import POD_TOPOLOGY, PRIORITY, RUNTIME_CLASS, default_tolerations, service_account

@@ -72,7 +72,7 @@ def build_plugins(allows: Callable[[AuthorizationRequest], bool]) -> tuple[Plugi
     return (
         Plugin(
             "Certificates",
-            mutate=(
+            prepare=(
                 PluginStep(_set_requester, (CREATE,), (REQUESTS,)),
                 PluginStep(_set_condition_times, (UPDATE,), (APPROVAL, STATUS)),
             ),

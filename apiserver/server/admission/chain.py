@@ -1,6 +1,7 @@
 """The admission chain: runs the plugins that mutate or deny objects before they are stored.
 
     mutate      changes the object, in plugin order; reinvoked once if a webhook or policy has changed it
+    prepare     does what upstream's strategies and storage do with the user, after the last mutation
     validate    checks the object after it has passed validation
     account     returns other objects that change with this one, such as quotas; all are stored in one transaction
 
@@ -58,16 +59,18 @@ class Attributes:
         resource: The resource, in the version of `obj` and `old`.
         subresource: A name such as "status", or "" for the object itself.
         namespace: The object's namespace, or "" for a cluster-scoped resource.
-        name: The object's name, or "" if a collection is deleted. A step may set it if `is_unnamed`.
+        name: The object's name, or "" if a collection is deleted. A generated name is known only after the mutating
+            phase.
         obj: The object to be stored, which mutating steps change in place; None for DELETE. If its resource has
             `shares_fields`, an update shares unchanged fields with `old`, so a step must replace the spec or status.
+            For a subresource with its own kind, such as Scale or Eviction, both objects have that kind.
         old: The stored object; None for CREATE.
         objects: The lister for the server's other objects.
         options: The user and the options of the request.
         requested: The resource in the version that the client requested.
-        is_unnamed: Whether the server generates the name (generateName).
-        needs_pruning: Whether a patch may have added unknown fields or nulls to a custom resource. As upstream,
-            validation and later steps see them, and they are pruned when the object is stored.
+        is_unnamed: Whether the request has no name, because the server generates it (generateName).
+        is_patched: Whether a webhook or policy has patched the object. That may add unknown fields or nulls to a custom
+            resource. As upstream, validation and later steps see them, and they are pruned when the object is stored.
     """
 
     operation: str
@@ -81,7 +84,7 @@ class Attributes:
     options: WriteOptions | DeleteOptions
     requested: Resource
     is_unnamed: bool = False
-    needs_pruning: bool = False
+    is_patched: bool = False
     _namespace_object: Object | None = field(default=None, init=False)
 
     async def find_namespace(self) -> Object | None:
@@ -157,7 +160,7 @@ class PluginStep(NamedTuple):
 
 
 class Plugin(NamedTuple):
-    """An admission plugin: its steps for the mutate, validate and account phases.
+    """An admission plugin: its steps for each phase.
 
     `name` is the upstream name, by which the plugin can be disabled. `account` steps may run several times, and return
     a list of RelatedUpdates.
@@ -167,12 +170,17 @@ class Plugin(NamedTuple):
     mutate: tuple[PluginStep, ...] = ()
     validate: tuple[PluginStep, ...] = ()
     account: tuple[PluginStep, ...] = ()
+    prepare: tuple[PluginStep, ...] = ()
 
 
 class Steps(NamedTuple):
     mutate: tuple[Step, ...]
     validate: tuple[Step, ...]
     account: tuple[Step, ...]
+    prepare: tuple[Step, ...]
+
+
+NO_STEPS = Steps((), (), (), ())
 
 
 class Chain(dict[tuple[str, Resource, str], Steps]):
@@ -203,7 +211,8 @@ class Chain(dict[tuple[str, Resource, str], Steps]):
 def reject(attributes: Attributes, message: str, causes: list[Cause] | None = None) -> StatusError:
     """Returns the 403 error `pods "x" is forbidden: message`.
 
-    A generated name that may still change is omitted, so that retries get the same error.
+    An object without a name is called by its generateName.
     """
-    name = attributes.obj["metadata"]["generateName"] if attributes.is_unnamed else attributes.name
+    metadata = (attributes.obj or {}).get("metadata") or {}
+    name = attributes.name or metadata.get("name") or metadata.get("generateName")
     return forbidden(attributes.resource.group, attributes.resource.plural, name or "Unknown", message, causes)

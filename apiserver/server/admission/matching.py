@@ -21,7 +21,8 @@ from typing import Any, NamedTuple, TypeVar
 from apiserver.errors import not_found
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import LARGE_BYTES, Object, label_selector_of, offload
-from apiserver.server.admission.chain import UPDATE, Attributes
+from apiserver.server.admission.chain import CONNECT, Attributes
+from apiserver.server.admission.reviews import find_subresource_with_own_kind
 
 EXEMPT_GROUP = "admissionregistration.k8s.io"
 """The API group that is exempt from webhooks and policies, so that a webhook or policy can always be deleted."""
@@ -75,12 +76,6 @@ def _parse_rules(rules: Iterable[Object] | None) -> tuple[MatchRule, ...]:
     )  # fmt: skip
 
 
-def _is_internal_update(operation: str, resource: Resource, subresource: str) -> bool:
-    """Returns whether this is the server's internal update for a create-only subresource, such as pods/binding."""
-    declared = resource.find_subresource(subresource) if operation == UPDATE and subresource else None
-    return declared is not None and not {"patch", "update"} & set(declared.verbs)
-
-
 class AdmissionMatcher:
     """The rules and selectors of a webhook, or the `matchConstraints` or `matchResources` of a policy."""
 
@@ -94,35 +89,31 @@ class AdmissionMatcher:
 
     def may_match(self, operation: str, versions: Iterable[Resource], subresource: str) -> bool:
         """Returns whether any request for the resource, in any version, can match. The result is cached (`Chain`)."""
-        if any(
-            version.group == EXEMPT_GROUP or _is_internal_update(operation, version, subresource)
-            for version in versions
-        ):
+        if any(version.group == EXEMPT_GROUP for version in versions):
             return False
         return any(rule.matches(operation, version, subresource) for version in versions for rule in self._rules)
 
-    async def find_version(self, attributes: Attributes) -> Resource | None:
+    async def find_version(self, attributes: Attributes, obj: Object | None = None) -> Resource | None:
         """Returns the version in which the webhook or policy gets the object, or None if the request does not match.
 
-        Raises NotFound for a missing namespace.
+        `obj` is the object if it has changed in another version. Raises NotFound for a missing namespace.
         """
         if self._find(self._excluded, attributes) is not None:
             return None
-        version = self._find(self._rules, attributes)
-        if version is None or not await self._matches_namespace(attributes) or not self._matches_object(attributes):
+        version, obj = self._find(self._rules, attributes), obj or attributes.obj
+        if version is None or not self._matches_object(attributes, obj):
             return None
-        return version
+        return version if await self._matches_namespace(attributes) else None
 
     def _find(self, rules: Sequence[MatchRule], attributes: Attributes) -> Resource | None:
         requested, name = attributes.requested, attributes.name
-        versions = [requested]
-        if not self._is_exact:
-            versions += [version for version in attributes.objects.versions_of(requested) if version is not requested]
-        for version in versions:
-            for rule in rules:
-                if rule.names and name not in rule.names:
-                    continue
-                if rule.matches(attributes.operation, version, attributes.subresource):
+        rules = [rule for rule in rules if not rule.names or name in rule.names]
+        if any(rule.matches(attributes.operation, requested, attributes.subresource) for rule in rules):
+            return requested
+        for rule in () if self._is_exact else rules:
+            for version in attributes.objects.versions_of(requested):
+                has_subresource = not attributes.subresource or version.find_subresource(attributes.subresource)
+                if has_subresource and rule.matches(attributes.operation, version, attributes.subresource):
                     return version
         return None
 
@@ -141,10 +132,10 @@ class AdmissionMatcher:
             raise not_found("", "namespaces", attributes.namespace)
         return self._namespaces.matches(_labels(namespace))
 
-    def _matches_object(self, attributes: Attributes) -> bool:
+    def _matches_object(self, attributes: Attributes, obj: Object | None) -> bool:
         if self._objects.is_everything:
             return True
-        states = (attributes.obj, attributes.old)
+        states = () if attributes.operation == CONNECT else (obj, attributes.old)  # options have no labels to select
         return any(state is not None and self._objects.matches(_labels(state)) for state in states)
 
 
@@ -157,7 +148,7 @@ async def objects_in(version: Resource, attributes: Attributes) -> tuple[Object 
     resource = attributes.resource
     obj = attributes.obj
     old = attributes.old
-    if version is resource:
+    if version is resource or find_subresource_with_own_kind(resource, attributes.subresource) is not None:
         return obj, old
     convert = attributes.objects.convert
     return (

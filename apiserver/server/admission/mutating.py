@@ -9,19 +9,14 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
-from apiserver.errors import Cause, StatusError, bad_request, invalid
+from apiserver.errors import StatusError, invalid
 from apiserver.objects import kinds  # loads the modules for OpenAPI on first use
-from apiserver.objects.kinds import Resource, apply_scale, check_type_meta, find_type, restore
+from apiserver.objects.kinds import Resource, check_type_meta, find_type
 from apiserver.objects.meta import DecodeError, Object, decode_typed, deep_copy, equal_json
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.server.admission.chain import CREATE, Attributes, Reinvoke
-from apiserver.server.admission.reviews import find_subresource_with_own_kind, request_kind
-
-_PROTECTED_METADATA = (
-    "creationTimestamp", "deletionGracePeriodSeconds", "deletionTimestamp", "generation", "managedFields",
-    "resourceVersion",
-)  # fmt: skip
-"""Metadata that webhooks and policies cannot change."""
+from apiserver.server.admission.chain import CONNECT, Attributes, Reinvoke
+from apiserver.server.admission.matching import objects_in
+from apiserver.server.admission.reviews import as_review_object, find_subresource_with_own_kind, request_kind
 
 
 def decode_patched(attributes: Attributes, version: Resource, patched: Any, *, is_strict: bool = False) -> None:
@@ -73,47 +68,62 @@ def _decode_custom_metadata(attributes: Attributes, version: Resource, patched: 
     decode_typed(deep_copy(patched), version.schema)  # rejects malformed embedded objects
 
 
-async def replace(attributes: Attributes, version: Resource, changed: Object) -> None:
-    """Replaces the object with `changed`, which is in `version` and was decoded by `decode_patched`.
+class VersionedObjects:
+    """The objects of a request, in the version of the webhook or policy that runs.
 
-    Raises StatusError if protected metadata has changed. Errors of a conversion webhook propagate.
+    As upstream, a custom resource that was changed is converted back only by `commit`, or if the version changes.
     """
-    obj = attributes.obj
-    if attributes.subresource == "scale":
-        apply_scale(attributes.resource, obj, changed)
-        return
-    if find_subresource_with_own_kind(version, attributes.subresource) is None:
-        changed.setdefault("metadata", {})
-        if version.is_custom:
+
+    def __init__(self, attributes: Attributes) -> None:
+        self.obj: Object | None = None
+        self.old: Object | None = None
+        self._attributes = attributes
+        self._version: Resource | None = None
+        self._is_changed = False
+
+    async def convert(self, version: Resource) -> None:
+        """Sets `obj` and `old` to the objects as reviews have them. Errors of a conversion webhook propagate."""
+        if version is not self._version:
+            await self.commit()
+            attributes, self._version = self._attributes, version
+            obj, old = await objects_in(version, attributes)
+            self.obj, self.old = as_review_object(attributes, obj, version), as_review_object(attributes, old, version)
+
+    async def replace(self, changed: Object) -> None:
+        """Replaces the object with `changed`, which `decode_patched` has decoded, and sets its defaults."""
+        attributes, version = self._attributes, self._version
+        assert version is not None
+        if attributes.operation != CONNECT:
+            changed.setdefault("metadata", {})
+        attributes.is_patched = self._is_changed = True
+        self.obj = changed
+        if version.conversion is not None and not _has_own_kind(attributes):
             version.defaults(changed)
-            attributes.needs_pruning = True
-        changed = await attributes.objects.convert(changed, version, attributes.resource)
-        if not version.is_custom:
-            attributes.resource.defaults(changed)
-        _keep_metadata(attributes, changed)
-    obj.clear()
-    obj.update(changed)
+        else:
+            await self.commit()
+            self._version = None
+            await self.convert(version)
+
+    async def commit(self) -> None:
+        """Makes the changed object the object of the request."""
+        if not self._is_changed:
+            return
+        attributes, version, changed = self._attributes, self._version, self.obj
+        assert version is not None
+        assert changed is not None
+        if not _has_own_kind(attributes):
+            if version.is_custom:
+                version.defaults(changed)
+            changed = await attributes.objects.convert(changed, version, attributes.resource)
+            if not version.is_custom:
+                attributes.resource.defaults(changed)
+        attributes.obj.clear()
+        attributes.obj.update(changed)
+        self._is_changed = False
 
 
-def _keep_metadata(attributes: Attributes, converted: Object) -> None:
-    """Restores metadata. Raises BadRequest or Invalid if the name, namespace or uid has changed."""
-    original, metadata = attributes.obj["metadata"], converted["metadata"]
-    if not metadata.get("namespace"):
-        restore(metadata, original, "namespace")
-    if metadata.get("namespace") != original.get("namespace"):
-        raise bad_request("the namespace of the provided object does not match the namespace sent on the request")
-    if attributes.operation == CREATE:
-        metadata["uid"] = original["uid"]
-        metadata["name"] = metadata.get("name") or (original["name"] if metadata.get("generateName") else "")
-    else:
-        causes: list[Cause] = [
-            invalid_value(f"metadata.{field}", metadata.get(field), "field is immutable")
-            for field in ("name", "uid")
-            if metadata.get(field) != original.get(field)
-        ]
-        if causes:
-            raise invalid(attributes.resource.group, attributes.resource.kind, attributes.name, causes)
-    restore(metadata, original, *_PROTECTED_METADATA)
+def _has_own_kind(attributes: Attributes) -> bool:
+    return find_subresource_with_own_kind(attributes.resource, attributes.subresource) is not None
 
 
 # Reinvocation ---------------------------------------------------------------------------------------------------------
@@ -131,10 +141,13 @@ class Reinvocation:
         """Records that a webhook or policy has run. `is_reinvocable` is true if its reinvocationPolicy is IfNeeded."""
         if is_changed:
             self.is_needed = True
-            self.outdated |= self.waiting
-            self.waiting.clear()
+            self.record_change()
         if is_reinvocable:
             self.waiting.add(key)
+
+    def record_change(self) -> None:
+        self.outdated |= self.waiting
+        self.waiting.clear()
 
 
 Run = Callable[[Attributes, Callable[[object], bool], Reinvocation], Awaitable[None]]
@@ -143,15 +156,14 @@ Run = Callable[[Attributes, Callable[[object], bool], Reinvocation], Awaitable[N
 
 async def run_reinvocable(run: Run, attributes: Attributes) -> Reinvoke:
     """Runs all webhooks or policies. Returns the step that reinvokes the outdated ones."""
-    first = Reinvocation()
-    await run(attributes, lambda key: True, first)
-    snapshot = deep_copy(attributes.obj) if first.waiting else None
+    state = Reinvocation()
+    await run(attributes, lambda key: True, state)
+    snapshot = deep_copy(attributes.obj) if state.waiting else None
 
     async def reinvoke(attributes: Attributes) -> None:
-        wanted = first.outdated
-        if first.waiting and not equal_json(attributes.obj, snapshot):  # another plugin has changed it
-            wanted = wanted | first.waiting
-        if wanted:
-            await run(attributes, wanted.__contains__, Reinvocation())
+        if state.waiting and not equal_json(attributes.obj, snapshot):  # another plugin has changed it
+            state.record_change()
+        # A change in this round outdates the later ones that are still waiting.
+        await run(attributes, state.outdated.__contains__, state)
 
-    return Reinvoke(reinvoke, first.is_needed)
+    return Reinvoke(reinvoke, state.is_needed)

@@ -18,8 +18,8 @@ from apiserver.errors import PatchError, StatusError, internal_error
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import DecodeError, Object, deep_copy, equal_json, json_patch, overlay
 from apiserver.server.admission.chain import Attributes, Reinvoke, reject
-from apiserver.server.admission.matching import MatchConditionError, evaluate_with_budget, objects_in
-from apiserver.server.admission.mutating import Reinvocation, decode_patched, replace, run_reinvocable
+from apiserver.server.admission.matching import MatchConditionError, evaluate_with_budget
+from apiserver.server.admission.mutating import Reinvocation, VersionedObjects, decode_patched, run_reinvocable
 from apiserver.server.admission.policies import (
     AdmissionPolicy,
     Policies,
@@ -27,7 +27,6 @@ from apiserver.server.admission.policies import (
     build_activation,
     with_variables,
 )
-from apiserver.server.admission.reviews import as_review_object
 
 
 class MutationError(Exception):
@@ -73,7 +72,7 @@ class MutatingPolicies(Policies):
                 return False, []
         except MatchConditionError as error:
             return False, [str(error)]
-        is_changed, errors = False, []
+        is_changed, errors, objects = False, [], VersionedObjects(attributes)
         for mutation in policy.spec["mutations"]:
             try:
                 patched = await evaluate_with_budget(partial(patch, policy, mutation, version, data))
@@ -83,9 +82,10 @@ class MutatingPolicies(Policies):
             except MutationError as error:
                 errors.append(str(error))
                 continue
-            await replace(attributes, version, patched)
-            is_changed = True
-            data["object"] = as_review_object(attributes, (await objects_in(version, attributes))[0], version)
+            await objects.convert(version)
+            await objects.replace(patched)
+            is_changed, data["object"] = True, objects.obj
+        await objects.commit()
         return is_changed, errors
 
 

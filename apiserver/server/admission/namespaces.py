@@ -36,6 +36,5 @@ async def _check_deletion(attributes: Attributes) -> None:
 
 NAMESPACE_LIFECYCLE = Plugin(
     "NamespaceLifecycle",
-    mutate=(PluginStep(_check_namespace, (CREATE,)),),
-    validate=(PluginStep(_check_deletion, (DELETE,), ("namespaces",)),),
+    mutate=(PluginStep(_check_namespace, (CREATE,)), PluginStep(_check_deletion, (DELETE,), ("namespaces",))),
 )

@@ -50,7 +50,7 @@ def _changed_reserved_labels(new: Object, old: Object) -> str:
 
 
 async def _check_node(attributes: Attributes, node: str) -> None:
-    name = _requested_name(attributes)
+    name = attributes.name
     if name != node:
         raise reject(attributes, f'node "{node}" is not allowed to modify node "{name}"')
     if attributes.operation == CREATE:
@@ -196,12 +196,12 @@ async def _check_pvc(attributes: Attributes, node: str) -> None:
 async def _check_lease(attributes: Attributes, node: str) -> None:
     if attributes.namespace != LEASES_NAMESPACE:
         raise reject(attributes, f'can only access leases in the "{LEASES_NAMESPACE}" system namespace')
-    if _requested_name(attributes) != node:
+    if attributes.name != node:
         raise reject(attributes, "can only access node lease with the same name as the requesting node")
 
 
 async def _check_csi_node(attributes: Attributes, node: str) -> None:
-    if _requested_name(attributes) != node:
+    if attributes.name != node:
         raise reject(attributes, "can only access CSINode with the same name as the requesting node")
 
 
@@ -217,10 +217,6 @@ async def _check_slice(attributes: Attributes, node: str) -> None:
 
 def _node_name(obj: Object | None) -> str:
     return str(((obj or {}).get("spec") or {}).get("nodeName") or "")
-
-
-def _requested_name(attributes: Attributes) -> str:
-    return "" if attributes.is_unnamed else attributes.name
 
 
 def _is_field_changed(attributes: Attributes, section: str, field: str) -> bool:

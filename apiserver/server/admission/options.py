@@ -5,7 +5,7 @@ Upstream: CreateOptions, UpdateOptions and DeleteOptions in apimachinery/pkg/api
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from apiserver.objects.meta import Object
@@ -13,6 +13,7 @@ from apiserver.server.auth import LOOPBACK_USER, User
 
 SERVER_MANAGER = "kube-apiserver"
 """The field manager of the server's own writes."""
+UPDATE_VERBS = ("update", "patch")
 
 
 def ignore_warning(message: str) -> None:
@@ -30,7 +31,9 @@ class WriteOptions(NamedTuple):
         tracks_fields: Whether the registry updates managedFields. If false, the caller has set them.
         warn: A callback that receives the message of each Warning header.
         annotations: The audit annotations, to which admission plugins add.
-        verb: The verb of the request: create, update or patch.
+        verb: The verb of the request: create, update or patch; "" for the server's own writes.
+        query: The parameters of the request.
+        is_admitted: Whether the write passes admission. One that carries out an admitted request does not.
     """
 
     dry_run: bool = False
@@ -40,23 +43,25 @@ class WriteOptions(NamedTuple):
     tracks_fields: bool = True
     warn: Callable[[str], None] = ignore_warning
     annotations: dict[str, str] | None = None
-    verb: str = "update"
+    verb: str = ""
+    query: Mapping[str, str] = {}
+    is_admitted: bool = True
 
     def describe(self) -> Object:
-        """Returns the fields of a CreateOptions or UpdateOptions."""
-        return {"fieldManager": self.manager} if self.manager else {}
+        """Returns the fields of a CreateOptions or UpdateOptions, as the client has sent them."""
+        return {name: self.query[name] for name in ("fieldManager", "fieldValidation") if self.query.get(name)}
 
 
 class DeleteOptions(NamedTuple):
-    """The options of a delete. `dry_run`, `user`, `warn` and `annotations` are as in WriteOptions.
+    """The options of a delete. `dry_run`, `user`, `warn`, `annotations` and `is_admitted` are as in WriteOptions.
 
     Attributes:
         grace_period_s: The grace period, or None for the object's default.
         propagation: "Foreground", "Background", "Orphan", or "" for the default of the kind.
         uid: The UID precondition, or "".
         resource_version: The resourceVersion precondition, or "".
-        cascades: Whether the request has the deprecated `orphanDependents: false`. If so, the status is 202 when the
-            object is only marked for deletion.
+        orphan_dependents: The deprecated option that `propagation` was derived from, or None. If it is false, the
+            status is 202 when the object is only marked for deletion.
     """
 
     grace_period_s: int | None = None
@@ -65,9 +70,10 @@ class DeleteOptions(NamedTuple):
     resource_version: str = ""
     dry_run: bool = False
     user: User = LOOPBACK_USER
-    cascades: bool = False
+    orphan_dependents: bool | None = None
     warn: Callable[[str], None] = ignore_warning
     annotations: dict[str, str] | None = None
+    is_admitted: bool = True
 
     @property
     def verb(self) -> str:
@@ -78,7 +84,8 @@ class DeleteOptions(NamedTuple):
         preconditions = {"uid": self.uid, "resourceVersion": self.resource_version}
         options = {
             "gracePeriodSeconds": self.grace_period_s,
-            "propagationPolicy": self.propagation or None,
+            "orphanDependents": self.orphan_dependents,
+            "propagationPolicy": (self.propagation or None) if self.orphan_dependents is None else None,
             "preconditions": {field: value for field, value in preconditions.items() if value} or None,
         }
         return {field: value for field, value in options.items() if value is not None}

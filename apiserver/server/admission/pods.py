@@ -286,18 +286,16 @@ RUNTIME_CLASS = Plugin("RuntimeClass", (PluginStep(_apply_runtime_class, (CREATE
 
 
 async def _copy_topology(attributes: Attributes) -> None:
-    pod = attributes.obj
-    node_name = pod["spec"].get("nodeName")
+    """Copies the topology labels of the node to a pod or a Binding."""
+    obj = attributes.obj
+    node_name = obj["spec"].get("nodeName") if "spec" in obj else (obj.get("target") or {}).get("name")
     node = await attributes.objects.find_cached("nodes", "", node_name) if node_name else None
     labels = topology_labels(((node or {}).get("metadata") or {}).get("labels") or {})
     if labels:
-        pod["metadata"]["labels"] = {**(pod["metadata"].get("labels") or {}), **labels}
+        obj["metadata"]["labels"] = {**(obj["metadata"].get("labels") or {}), **labels}
 
 
 POD_TOPOLOGY = Plugin(
     "PodTopologyLabels",
-    (
-        PluginStep(_copy_topology, (CREATE,), PODS, gate="PodTopologyLabelsAdmission"),
-        PluginStep(_copy_topology, (UPDATE,), ("pods/binding",), gate="PodTopologyLabelsAdmission"),
-    ),
+    (PluginStep(_copy_topology, (CREATE,), (*PODS, "pods/binding", "bindings"), gate="PodTopologyLabelsAdmission"),),
 )

@@ -17,8 +17,9 @@ from typing import Any, NamedTuple
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object, label_selector_of, split_api_version
 from apiserver.server.admission.chain import Attributes
-from apiserver.server.admission.matching import AdmissionMatcher, Conditions, objects_in
-from apiserver.server.admission.reviews import as_review_object, build_request
+from apiserver.server.admission.matching import AdmissionMatcher, Conditions
+from apiserver.server.admission.mutating import VersionedObjects
+from apiserver.server.admission.reviews import build_request
 from apiserver.server.auth import AuthorizationRequest, Decide, service_account_user
 
 VersionsOf = Callable[[Resource], Sequence[Resource]]
@@ -195,19 +196,25 @@ async def _find_params(binding: Binding, kind: Resource | None, attributes: Attr
 # Expressions ----------------------------------------------------------------------------------------------------------
 
 
-async def build_activation(attributes: Attributes, version: Resource, decide: Decide) -> Object:
-    """Returns the CEL variables that every expression about a request can use. `decide` is the server's authorizer."""
+async def build_activation(
+    attributes: Attributes, version: Resource, decide: Decide, objects: VersionedObjects | None = None
+) -> Object:
+    """Returns the CEL variables that every expression about a request can use.
+
+    `decide` is the server's authorizer. `objects` may have the objects in `version` already.
+    """
     from apiserver.objects.meta.cel import CelAuthorizer, CheckResult, ResourceCheck
 
     def authorize(*, account: tuple[str, str] | None = None, **fields: str) -> CheckResult:
         user = attributes.options.user if account is None else service_account_user(*account)
         return CheckResult(*decide(AuthorizationRequest(user, **fields)))
 
-    obj, old = (as_review_object(attributes, converted, version) for converted in await objects_in(version, attributes))
+    objects = objects or VersionedObjects(attributes)
+    await objects.convert(version)
     resource = attributes.resource
     return {
-        "object": obj,
-        "oldObject": old,
+        "object": objects.obj,
+        "oldObject": objects.old,
         "request": build_request(attributes, version),
         "namespaceObject": await _find_namespace(attributes),
         "authorizer": CelAuthorizer(authorize),

@@ -6,17 +6,19 @@ Upstream: apiserver/pkg/admission/plugin/webhook (request, errors) and apiserver
 from __future__ import annotations
 
 import base64
-import binascii
+import re
 from typing import Any, NamedTuple
 
 from apiserver.errors import PatchError, StatusError, internal_error
-from apiserver.objects.kinds import Resource, Subresource, scale_of
+from apiserver.objects.kinds import Resource, Subresource
 from apiserver.objects.meta import Object, json_patch, parse_json, split_api_version
 from apiserver.server.admission.chain import CONNECT, Attributes
 
 GROUP, KIND = "admission.k8s.io", "AdmissionReview"
 VERSIONS = ("v1", "v1beta1")
 """The supported versions of AdmissionReview."""
+JSON_PATCH = "JSONPatch"
+_NOT_BASE64 = re.compile(r"[^A-Za-z0-9+/=\r\n]")
 
 
 def build_request(attributes: Attributes, version: Resource, uid: str = "") -> Object:
@@ -34,8 +36,8 @@ def build_request(attributes: Attributes, version: Resource, uid: str = "") -> O
         "requestKind": request_kind(requested, subresource),
         "requestResource": _resource(requested),
         "requestSubResource": subresource,
-        "name": "" if attributes.is_unnamed else attributes.name,
-        "namespace": attributes.name if is_namespace else attributes.namespace,
+        "name": attributes.name,
+        "namespace": attributes.name if is_namespace and not attributes.is_unnamed else attributes.namespace,
         "operation": attributes.operation,
         "userInfo": attributes.options.user.to_info(),
         "dryRun": attributes.options.dry_run,
@@ -77,13 +79,7 @@ def _options(attributes: Attributes) -> Object | None:
 
 def as_review_object(attributes: Attributes, obj: Object | None, version: Resource) -> Object | None:
     """Returns an object as webhooks receive it. `obj` must be in `version`."""
-    if obj is None:
-        return None
-    if attributes.subresource == "scale":
-        return scale_of(version, obj)
-    if not attributes.is_unnamed:
-        return obj
-    return {**obj, "metadata": {key: value for key, value in obj["metadata"].items() if key != "name"}}
+    return obj
 
 
 def build_review(request: Object, api_version: str, obj: Object | None, old: Object | None) -> Object:
@@ -103,26 +99,40 @@ class ReviewResponse(NamedTuple):
         result: The Status with the reason for a denial.
         warnings: The warnings for the client.
         audit_annotations: The annotations for the audit log.
-        patch: The JSON Patch operations, or None.
+        patch: The patch, or b"".
+        patch_type: The type of the patch.
     """
 
     allowed: bool
     result: Object
     warnings: list[str]
     audit_annotations: dict[str, str]
-    patch: Any = None
+    patch: bytes
+    patch_type: str
 
 
 class WebhookResponseError(Exception):
     """The response of a webhook is invalid. `cause` is the start of the message for the client."""
 
-    cause = "received invalid webhook response"
+    cause = "received invalid webhook response: "
+
+
+class UndecodableResponseError(WebhookResponseError):
+    """The response of a webhook does not fit the type AdmissionReview."""
+
+    cause = "failed to call webhook: "
+
+
+class UnsupportedPatchError(WebhookResponseError):
+    """The patch of a webhook is not a JSON Patch."""
+
+    cause = ""
 
 
 class UndecodablePatchError(WebhookResponseError):
     """The patch of a webhook is not a list of operations."""
 
-    cause = "received undecodable patch in webhook response"
+    cause = "received undecodable patch in webhook response: "
 
 
 _FIELDS = {
@@ -138,50 +148,68 @@ def read_response(review: Any, uid: str, api_version: str, *, may_patch: bool) -
     response = review["response"]
     for field, kind in _FIELDS.items():
         if not isinstance(response.get(field), kind | None):
-            raise WebhookResponseError(f"response.{field} is not of type {kind.__name__}")
+            raise UndecodableResponseError(f"response.{field} is not of type {kind.__name__}")
     for field, kind in _STATUS_FIELDS.items():
         if not isinstance((response.get("status") or {}).get(field), kind | None):
-            raise WebhookResponseError(f"response.status.{field} is not of type {kind.__name__}")
-    if response.get("uid", "") != uid:
-        raise WebhookResponseError(f'expected response.uid="{uid}", got "{response.get("uid", "")}"')
-    actual, expected = (review.get("apiVersion", ""), review.get("kind", "")), (f"{GROUP}/{api_version}", KIND)
-    if actual != expected:
-        raise WebhookResponseError(f"expected webhook response of {_format_gvk(*expected)}, got {_format_gvk(*actual)}")
-    patch, patch_type = response.get("patch"), response.get("patchType")
-    if not may_patch:
-        for field, value in (("patch", patch), ("patchType", patch_type)):
-            if value:
-                raise WebhookResponseError(f"validating webhook may not return response.{field}")
-    elif api_version == "v1" and patch and patch_type is None:
-        raise WebhookResponseError("webhook returned response.patch but not response.patchType")
-    elif api_version == "v1" and not patch and patch_type is not None:
-        raise WebhookResponseError("webhook returned response.patchType but not response.patch")
-    elif patch and patch_type not in (None, "JSONPatch"):
-        raise WebhookResponseError(f'unsupported patch type "{patch_type}"')
+            raise UndecodableResponseError(f"response.status.{field} is not of type {kind.__name__}")
+    if api_version == "v1":  # nothing of this is checked in v1beta1
+        _check_response(review, uid, may_patch=may_patch)
+    patch = _decode_base64(response.get("patch") or "")
     return ReviewResponse(
         response.get("allowed") is True,
         response.get("status") or {},
         [str(warning) for warning in response.get("warnings") or ()],
         response.get("auditAnnotations") or {},
-        _read_patch(patch) if patch and response.get("allowed") else None,
+        patch if may_patch else b"",
+        (response.get("patchType") or "") if api_version == "v1" else JSON_PATCH,
     )
+
+
+def _check_response(review: Object, uid: str, *, may_patch: bool) -> None:
+    response = review["response"]
+    if response.get("uid", "") != uid:
+        raise WebhookResponseError(f'expected response.uid="{uid}", got "{response.get("uid", "")}"')
+    actual, expected = (review.get("apiVersion", ""), review.get("kind", "")), (f"{GROUP}/v1", KIND)
+    if actual != expected:
+        raise WebhookResponseError(f"expected webhook response of {_format_gvk(*expected)}, got {_format_gvk(*actual)}")
+    patch, patch_type = response.get("patch"), response.get("patchType")
+    if not may_patch:
+        if patch or patch_type is not None:
+            raise WebhookResponseError(
+                f"validating webhook may not return response.{'patch' if patch else 'patchType'}"
+            )
+    elif patch and patch_type is None:
+        raise WebhookResponseError("webhook returned response.patch but not response.patchType")
+    elif not patch and patch_type is not None:
+        raise WebhookResponseError("webhook returned response.patchType but not response.patch")
+    elif patch_type == "":
+        raise WebhookResponseError('webhook returned invalid response.patchType of ""')
+
+
+def _decode_base64(encoded: str) -> bytes:
+    """Decodes base64 as Go does, which skips line breaks."""
+    try:
+        return base64.b64decode(encoded.replace("\r", "").replace("\n", ""), validate=True)
+    except ValueError:
+        position = _NOT_BASE64.search(encoded)
+        offset = len(encoded) // 4 * 4 if position is None else position.start()
+        raise UndecodableResponseError(f"illegal base64 data at input byte {offset}") from None
 
 
 def _format_gvk(api_version: str, kind: str) -> str:
     return "{}/{}, Kind={}".format(*split_api_version(api_version), kind)
 
 
-def _read_patch(encoded: str) -> Any:
-    """Decodes the patch. Raises WebhookResponseError, to which the failurePolicy applies."""
-    try:
-        operations = parse_json(base64.b64decode(encoded, validate=True))
-    except (binascii.Error, TypeError, ValueError, StatusError) as error:
-        raise UndecodablePatchError(str(error)) from None
+def read_patch(response: ReviewResponse) -> list[Object]:
+    """Returns the operations of the patch. Raises WebhookResponseError, to which the failurePolicy applies."""
+    operations = parse_json(response.patch, UndecodablePatchError) if response.patch else None
     if operations is not None and not (
         isinstance(operations, list) and all(isinstance(operation, dict) for operation in operations)
     ):
         raise UndecodablePatchError("json: cannot unmarshal it into Go value of type jsonpatch.Patch")
-    return operations
+    if operations and response.patch_type != JSON_PATCH:
+        raise UnsupportedPatchError(f'unsupported patch type "{response.patch_type}"')
+    return operations or []
 
 
 def apply_patch(webhook: str, obj: Object | None, operations: Any) -> Any:

@@ -81,7 +81,7 @@ def build_plugin(
 
     return Plugin(
         "RoleEscalation",
-        validate=(
+        prepare=(
             PluginStep(check_role, (CREATE, UPDATE), ROLES),
             PluginStep(check_binding, (CREATE, UPDATE), BINDINGS),
         ),

@@ -4,7 +4,8 @@
                  plugins run again, and so do the earlier webhooks whose reinvocationPolicy is IfNeeded
     validating   called in parallel, after the last change of the object
 
-The failurePolicy of a webhook determines what happens if it cannot be reached, or its response is invalid.
+The failurePolicy of a webhook determines what happens if it cannot be reached, or its response is invalid. All
+webhooks of a request share its deadline.
 
 Upstream: apiserver/pkg/admission/plugin/webhook.
 """
@@ -12,19 +13,18 @@ Upstream: apiserver/pkg/admission/plugin/webhook.
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from itertools import starmap
 from uuid import uuid4
 
-from apiserver.errors import bad_request, internal_error
+from apiserver.errors import StatusError, bad_request, forbidden, internal_error
 from apiserver.objects.kinds import Resource
-from apiserver.objects.meta import DecodeError, Object, equal_json
-from apiserver.server.admission.chain import (
-    Attributes,
-    Reinvoke,
-    reject,
-)
-from apiserver.server.admission.matching import AdmissionMatcher, Conditions, MatchConditionError, objects_in
-from apiserver.server.admission.mutating import Reinvocation, decode_patched, replace, run_reinvocable
+from apiserver.objects.meta import DecodeError, Object, check_deadline, deep_copy, equal_json, remaining_s
+from apiserver.server.admission.chain import Attributes, Reinvoke
+from apiserver.server.admission.matching import AdmissionMatcher, Conditions, MatchConditionError
+from apiserver.server.admission.mutating import Reinvocation, VersionedObjects, decode_patched, run_reinvocable
 from apiserver.server.admission.policies import VersionsOf, build_activation
 from apiserver.server.admission.reviews import (
     VERSIONS,
@@ -35,6 +35,7 @@ from apiserver.server.admission.reviews import (
     build_request,
     build_review,
     denial,
+    read_patch,
     read_response,
 )
 from apiserver.server.auth import Decide
@@ -66,46 +67,48 @@ class Webhook:
             review_version for review_version in source["admissionReviewVersions"] if review_version in VERSIONS
         )
 
-    async def invoke(
-        self, call: Call, attributes: Attributes, *, may_patch: bool
-    ) -> tuple[Resource, ReviewResponse] | None:
-        """Calls the webhook. Returns its response, and the version in which the object was sent to it.
-
-        Returns None if the request does not match, or a failure is ignored. Raises the error for the client if the webhook denies
-        the request, or a failure is not ignored.
-        """
-        version = await self.matcher.find_version(attributes)
-        if version is None or not await self._matches_conditions(attributes, version):
-            return None
-        if attributes.options.dry_run and self._has_side_effects:
-            raise bad_request(f'admission webhook "{self.name}" does not support dry run')
-        uid = str(uuid4())
-        obj, old = (
-            as_review_object(attributes, converted, version) for converted in await objects_in(version, attributes)
-        )
+    async def find_version(
+        self, attributes: Attributes, objects_for: Callable[[Resource], VersionedObjects], obj: Object | None = None
+    ) -> Resource | None:
+        """Works like `AdmissionMatcher.find_version`, and evaluates the matchConditions. Raises StatusError."""
+        version = await self.matcher.find_version(attributes, obj)
+        if version is None or self._conditions is None:
+            return version
         try:
-            review = build_review(build_request(attributes, version, uid), self._review_version, obj, old)
-            body = await call(self._client, review, self._timeout_s)
-            response = read_response(body, uid, self._review_version, may_patch=may_patch)
-        except (CallError, WebhookResponseError) as error:
-            if self._may_fail:
-                return None
-            cause = "failed to call webhook" if isinstance(error, CallError) else error.cause
-            raise internal_error(f'failed calling webhook "{self.name}": {cause}: {error}') from None
-        self._record_response(attributes, response)
-        if not response.allowed:
-            raise denial(self.name, response.result)
-        return version, response
-
-    async def _matches_conditions(self, attributes: Attributes, version: Resource) -> bool:
-        if self._conditions is None:
-            return True
-        try:
-            return await self._conditions.all_match(await build_activation(attributes, version, self._decide))
+            variables = await build_activation(attributes, version, self._decide, objects_for(version))
+            return version if await self._conditions.all_match(variables) else None
         except MatchConditionError as error:
             if self._may_fail:
-                return False
-            raise reject(attributes, str(error)) from None
+                return None
+            raise forbidden(
+                attributes.requested.group, attributes.requested.plural, attributes.name, str(error)
+            ) from None
+
+    async def invoke(
+        self, call: Call, attributes: Attributes, version: Resource, objects: VersionedObjects, *, may_patch: bool
+    ) -> list[Object]:
+        """Calls the webhook with `objects`, which are in `version`. Returns the operations of its patch.
+
+        Raises the error for the client if the webhook denies the request, or if a failure is not ignored.
+        """
+        if attributes.options.dry_run and self._has_side_effects:
+            raise bad_request(f'admission webhook "{self.name}" does not support dry run')
+        check_deadline()
+        uid = str(uuid4())
+        review = build_review(build_request(attributes, version, uid), self._review_version, objects.obj, objects.old)
+        try:
+            body = await call(self._client, review, min(self._timeout_s, remaining_s()))
+            response = read_response(body, uid, self._review_version, may_patch=may_patch)
+            self._record_response(attributes, response)
+            if not response.allowed:
+                raise denial(self.name, response.result)
+            return read_patch(response)
+        except (CallError, WebhookResponseError) as error:
+            check_deadline()
+            if self._may_fail:
+                return []
+            cause = "failed to call webhook: " if isinstance(error, CallError) else error.cause
+            raise internal_error(f'failed calling webhook "{self.name}": {cause}{error}') from None
 
     def _record_response(self, attributes: Attributes, response: ReviewResponse) -> None:
         for warning in response.warnings:
@@ -144,10 +147,24 @@ class Webhooks:
     # ---- validating ----
 
     async def validate(self, attributes: Attributes) -> None:
-        calls = [webhook.invoke(self._call, attributes, may_patch=False) for webhook in self._webhooks]
-        for outcome in await asyncio.gather(*calls, return_exceptions=True):
-            if isinstance(outcome, BaseException):
-                raise outcome
+        """Calls all matching webhooks. Raises the first error that arrives, after all calls have ended."""
+        versions: dict[Resource, VersionedObjects] = defaultdict(partial(VersionedObjects, attributes))
+        matching = []
+        for webhook in self._webhooks:
+            if (version := await webhook.find_version(attributes, versions.__getitem__)) is not None:
+                await _convert(versions[version], version)
+                matching.append((webhook, version))
+        errors = []
+
+        async def invoke(webhook: Webhook, version: Resource) -> None:
+            try:
+                await webhook.invoke(self._call, attributes, version, versions[version], may_patch=False)
+            except StatusError as error:
+                errors.append(error)
+
+        await asyncio.gather(*starmap(invoke, matching))
+        if errors:
+            raise errors[0]
 
     # ---- mutating ----
 
@@ -157,24 +174,35 @@ class Webhooks:
     async def _mutate(
         self, attributes: Attributes, is_wanted: Callable[[object], bool], reinvocation: Reinvocation
     ) -> None:
+        objects = VersionedObjects(attributes)
         for webhook in self._webhooks:
-            result = await webhook.invoke(self._call, attributes, may_patch=True) if is_wanted(webhook.key) else None
-            if result is not None:
-                is_changed = await _patch(webhook.name, attributes, *result)
-                reinvocation.record_invocation(webhook.key, webhook.is_reinvocable, is_changed)
+            version = await webhook.find_version(attributes, lambda _: objects, objects.obj)
+            if version is None or not is_wanted(webhook.key):
+                continue
+            await _convert(objects, version)
+            operations = await webhook.invoke(self._call, attributes, version, objects, may_patch=True)
+            is_changed = bool(operations) and await _patch(webhook.name, attributes, version, objects, operations)
+            reinvocation.record_invocation(webhook.key, webhook.is_reinvocable, is_changed)
+        await objects.commit()
 
 
-async def _patch(webhook: str, attributes: Attributes, version: Resource, response: ReviewResponse) -> bool:
-    """Applies the patch in a webhook's response. Returns whether it has changed the object."""
-    if not response.patch:
-        return False
-    current = as_review_object(attributes, (await objects_in(version, attributes))[0], version)
-    patched = apply_patch(webhook, current, response.patch)
-    if equal_json(patched, current):
-        return False
+async def _convert(objects: VersionedObjects, version: Resource) -> None:
+    try:
+        await objects.convert(version)
+    except StatusError as error:
+        raise internal_error(error.message) from None
+
+
+async def _patch(
+    webhook: str, attributes: Attributes, version: Resource, objects: VersionedObjects, operations: list[Object]
+) -> bool:
+    """Applies the patch of a webhook. Returns whether it has changed the object."""
+    current = objects.obj
+    patched = deep_copy(apply_patch(webhook, current, operations))  # because it shares fields with the old object
     try:
         decode_patched(attributes, version, patched)
     except DecodeError as error:
         raise internal_error(str(error)) from None
-    await replace(attributes, version, patched)
-    return True
+    is_changed = not equal_json(as_review_object(attributes, patched, version), current)
+    await objects.replace(patched)
+    return is_changed

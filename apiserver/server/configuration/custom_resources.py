@@ -279,7 +279,7 @@ class CrdController:
             return True  # another server has deleted the objects
         page = await self._registry.list(resource)
         if page.items:
-            await self._registry.delete_collection(resource, "", DeleteOptions(), None)
+            await self._registry.delete_collection(resource, "", DeleteOptions(is_admitted=False), None)
             page = await self._registry.list(resource)
         return not page.items
 

@@ -9,12 +9,18 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from math import ceil
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 import aiohttp
 
 from apiserver.errors import StatusError
-from apiserver.objects.meta import Object, encode, parse_json
+from apiserver.objects.meta import DEADLINE, Object, decode_yaml, encode, parse_json
 from apiserver.server.admission import CallError
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session, tls_context
 
@@ -45,6 +51,18 @@ MAX_IDLE = 64
 
 Beyond it, the oldest is closed, so only a burst of more concurrent calls pays for new TLS handshakes.
 """
+MAX_RETRIES = 10
+"""The default of client-go for responses with Retry-After. After them, the last response counts."""
+_SECONDS = re.compile(r"[+-]?[0-9]{1,9}")
+
+
+class _Response(NamedTuple):
+    """An HTTP response. `retry_after_s` is None unless the webhook asks for another call."""
+
+    status: int
+    content_type: str
+    body: bytes
+    retry_after_s: int | None
 
 
 class WebhookClient:
@@ -55,12 +73,15 @@ class WebhookClient:
         self._idle: list[tuple[tuple[Upstream, str], aiohttp.ClientSession]] = []  # each with one connection
 
     async def __call__(self, client: Object, review: Object, timeout_s: float) -> object:
-        """Posts a review, and returns the decoded response body. `client` is a `clientConfig`. Raises CallError."""
+        """Posts a review, and returns the decoded response body. `client` is a `clientConfig`. Raises CallError.
+
+        The call ends early if the deadline of the request is cancelled.
+        """
         service, body = client.get("service"), encode(review)
-        query = f"?timeout={timeout_s:g}s"
+        query = f"?timeout={ceil(timeout_s)}s"
         url = str(client["url"]) if service is None else _service_url(service)
         try:
-            async with asyncio.timeout(timeout_s):
+            async with _cancellable_timeout(timeout_s):
                 if service is None:
                     parsed = urlsplit(url)
                     upstream, target = Upstream(f"{parsed.scheme}://{parsed.netloc}"), url
@@ -68,7 +89,13 @@ class WebhookClient:
                     port = service.get("port") or 443
                     upstream = await self._addresses.resolve(service["namespace"], service["name"], port)
                     target = f"{upstream.url}{service.get('path') or '/'}"
-                status, response = await self._post(upstream, client.get("caBundle") or "", f"{target}{query}", body)
+                post = partial(self._post, upstream, client.get("caBundle") or "", f"{target}{query}", body)
+                response = await post()
+                for _ in range(MAX_RETRIES):
+                    if response.retry_after_s is None:
+                        break
+                    await asyncio.sleep(response.retry_after_s)
+                    response = await post()
         except TimeoutError:
             reason = "context deadline exceeded"
         except (aiohttp.ClientError, OSError, ValueError) as error:
@@ -76,11 +103,11 @@ class WebhookClient:
         except StatusError as error:
             reason = error.message
         else:
-            return _read(status, response)
+            return _read(response)
         raise CallError(f'Post "{url}{query}": {reason}')
 
-    async def _post(self, upstream: Upstream, ca_bundle: str, url: str, body: bytes) -> tuple[int, bytes]:
-        """Returns the status and body of the response. `ca_bundle` is a caBundle; raises ValueError if it is invalid."""
+    async def _post(self, upstream: Upstream, ca_bundle: str, url: str, body: bytes) -> _Response:
+        """Posts the body once. `ca_bundle` is a caBundle; raises ValueError if it is invalid."""
         key = (upstream, ca_bundle)
         index = next((index for index, (known, _) in enumerate(self._idle) if known == key), None)
         if index is not None:
@@ -115,9 +142,29 @@ def _service_url(service: Object) -> str:
     return f"https://{service['name']}.{service['namespace']}.svc:{port}{path}"
 
 
-async def _post(session: aiohttp.ClientSession, url: str, body: bytes) -> tuple[int, bytes]:
+@asynccontextmanager
+async def _cancellable_timeout(seconds: float) -> AsyncIterator[None]:
+    """Works like `asyncio.timeout`, but also ends when the deadline of the request is cancelled."""
+    interrupts = [] if (deadline := DEADLINE.get()) is None else deadline.on_cancel
+    async with asyncio.timeout(seconds) as limit:
+
+        def interrupt() -> None:
+            if not limit.expired():
+                limit.reschedule(0)
+
+        interrupts.append(interrupt)
+        try:
+            yield
+        finally:
+            interrupts.remove(interrupt)
+
+
+async def _post(session: aiohttp.ClientSession, url: str, body: bytes) -> _Response:
     async with session.post(url, data=body, headers=_HEADERS) as response:
-        return response.status, await _receive(response)
+        status, retry_after = response.status, response.headers.get("Retry-After", "")
+        may_retry = (status == 429 or status >= 500) and _SECONDS.fullmatch(retry_after)
+        content_type = response.headers.get("Content-Type", "")
+        return _Response(status, content_type, await _receive(response), int(retry_after) if may_retry else None)
 
 
 async def _receive(response: aiohttp.ClientResponse) -> bytes:
@@ -130,12 +177,45 @@ async def _receive(response: aiohttp.ClientResponse) -> bytes:
     return b"".join(chunks)
 
 
-def _read(status: int, body: bytes) -> object:
-    if 200 <= status < 300:
-        return parse_json(body, CallError)
+def _parse_yaml(body: bytes) -> object:
+    try:
+        return decode_yaml(body).obj
+    except StatusError as error:
+        raise CallError(error.message) from None
+
+
+_DECODERS: dict[str, Callable[[bytes], object]] = {
+    "application/json": lambda body: parse_json(body, CallError),
+    "application/yaml": _parse_yaml,
+}
+
+
+def _read_failure(media_type: str, body: bytes) -> str:
+    """Returns the message if the body is a Status that reports a failure, or else ""."""
+    with suppress(CallError):
+        status = _DECODERS[media_type](body) if media_type in _DECODERS else None
+        if isinstance(status, dict) and (status.get("kind"), status.get("status")) == ("Status", "Failure"):
+            return str(status.get("message") or "")
+    return ""
+
+
+def _read(response: _Response) -> object:
+    status, content_type, body, _ = response
+    media_type = content_type.partition(";")[0].strip().lower() or "application/json"
+    if 200 <= status <= 206:
+        if media_type not in _DECODERS:
+            raise CallError(f"serializer for {content_type} doesn't exist")
+        if not body:
+            raise CallError(
+                f"0-length response with status code: {status} and content type: {content_type or media_type}"
+            )
+        return _DECODERS[media_type](body)
+    if message := _read_failure(media_type, body):
+        raise CallError(message)
     if status in _STATUSES:
         raise CallError(_STATUSES[status])
     if status >= 500:
-        quoted_body = json.dumps(body.decode(errors="replace").strip()[:2048] or "unknown")
+        is_text = not content_type or media_type.startswith("text/")
+        quoted_body = json.dumps(body[:2048].decode(errors="replace").strip() if is_text else "unknown")
         raise CallError(f"an error on the server ({quoted_body}) has prevented the request from succeeding")
     raise CallError(f"the server responded with the status code {status} but did not return more information")

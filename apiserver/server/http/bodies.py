@@ -56,7 +56,7 @@ from apiserver.server.auth import ALWAYS_ALLOW
 from apiserver.server.http.access import authorize
 from apiserver.server.http.media import JSON, MEDIA_TYPES, PROTOBUF, YAML
 from apiserver.server.http.requests import Request
-from apiserver.server.registry import WriteOptions
+from apiserver.server.registry import WriteOptions, drop_duplicate_owners
 
 MAX_MANAGER_BYTES = 128
 """Upstream's FieldManagerMaxLength. A longer fieldManager is invalid."""
@@ -101,7 +101,7 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
     may_create = partial(authorize, request, "create") if needs_authorization and request.method != "POST" else None
     options = WriteOptions(
         dry_run == "All", manager or _default_manager(request), request.user, may_create,
-        warn=request.warnings.append, annotations=request.annotations, verb=request.info.verb,
+        warn=request.warnings.append, annotations=request.annotations, verb=request.info.verb, query=query,
     )  # fmt: skip
     return WriteParameters(options, field_validation or WARN)
 
@@ -185,7 +185,7 @@ async def read_object(
         obj, warnings = decode() if weight <= LARGE_BYTES else await offload(weight, decode)
         request.warnings.extend(warnings)
     if "ownerReferences" in obj["metadata"]:
-        request.warnings.extend(drop_duplicate_owners(obj))
+        drop_duplicate_owners(obj, request.warnings.append)
     return obj
 
 
@@ -248,32 +248,6 @@ def _decode(body: bytes, message: str, kind: str) -> Object:
         raise bad_request(f'{kind} in version "{version}" cannot be handled as a {kind}: {error}') from None
     check_object_count(obj, len(envelope.message) // 2)  # an empty object takes two bytes
     return {**type_meta, **obj}
-
-
-_DUPLICATE_OWNERS = (
-    ".metadata.ownerReferences contains duplicate entries; API server dedups owner references in 1.20+, and may reject such "
-    "requests as early as 1.24; please fix your requests; duplicate UID(s) observed: "
-)
-
-
-def drop_duplicate_owners(obj: Object) -> list[str]:
-    """Keeps the first of several equal owner references, in place. Returns the warnings."""
-    metadata = obj.get("metadata") or {}
-    owners = metadata.get("ownerReferences")
-    if not owners or len(owners) < 2:
-        return []
-    kept: dict[str, Object] = {}
-    duplicates: dict[Any, None] = {}
-    for owner in owners:
-        key = repr(sorted(owner.items()))
-        if key in kept:
-            duplicates[owner.get("uid")] = None
-        else:
-            kept[key] = owner
-    if not duplicates:
-        return []
-    obj["metadata"] = {**metadata, "ownerReferences": list(kept.values())}
-    return [_DUPLICATE_OWNERS + ", ".join(str(uid) for uid in duplicates)]
 
 
 # Patches --------------------------------------------------------------------------------------------------------------

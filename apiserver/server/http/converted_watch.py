@@ -2,10 +2,11 @@
 
     watch of the storage version ──▶ lines ──▶ the webhook, once for all lines that have arrived ──▶ the client's format
 
-Each such watch has its own task, which waits for the webhook. If the webhook fails, the watch terminates with an ERROR event.
+Each such watch has its own task, which waits for the webhook. The watches of a version share the result. If the webhook
+fails, the watch terminates with an ERROR event.
 
-Fields of the requested version can only be selected after the conversion. Such a watch tracks the objects that its client
-has received, to detect when an object enters or leaves the selection.
+Labels, and fields of the requested version, can only be selected after the conversion. Such a watch tracks the objects
+that its client has received, to detect when an object enters or leaves the selection.
 
 Upstream: apiextensions-apiserver/pkg/apiserver/conversion.
 """
@@ -26,7 +27,7 @@ from apiserver.server.http.responses import BodyStream, Response, StreamSink
 from apiserver.server.http.watch_events import INITIAL_EVENTS_END, build_renderer, encode_bookmark, encode_error
 from apiserver.server.http.watching import open_watch, read_changes
 from apiserver.server.registry import Registry
-from apiserver.server.storage import ADDED, BOOKMARK, DELETED, MODIFIED, EncodedLines, PageRequest, Stored, encode_value
+from apiserver.server.storage import ADDED, BOOKMARK, DELETED, MODIFIED, EncodedLines, PageRequest, Stored
 
 log = logging.getLogger(__name__)
 
@@ -80,10 +81,8 @@ class _Translator:
 
     async def __call__(self, lines: bytes) -> bytes:
         events = [parse_json(line) for line in lines.splitlines()]
-        stored: list[Stored] = [
-            _to_stored(event["object"]) for event in events if event["type"] not in (BOOKMARK, "ERROR")
-        ]
-        views = iter(await self._registry.views(self._resource, stored))
+        objects = [event["object"] for event in events if event["type"] not in (BOOKMARK, "ERROR")]
+        views = iter(await self._registry.event_views(self._resource, objects))
         return b"".join([self._encode(event["type"], event["object"], views) for event in events])
 
     def _encode(self, type: str, obj: Object, views: Iterator[Stored]) -> bytes:
@@ -116,10 +115,6 @@ class _Translator:
 
 def _object_key(obj: Object) -> tuple[str, str]:
     return obj["metadata"].get("namespace", ""), obj["metadata"]["name"]
-
-
-def _to_stored(obj: Object) -> Stored:
-    return Stored(b"", encode_value(obj), int(obj["metadata"]["resourceVersion"]))
 
 
 class ConvertedWatch:

@@ -16,7 +16,6 @@ from apiserver.objects.meta import Object, deep_copy, offload
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.http.bodies import (
     WriteParameters,
-    drop_duplicate_owners,
     patch_options,
     patch_type,
     read_apply_configuration,
@@ -45,7 +44,6 @@ from apiserver.server.registry import (
     apply_object,
     as_served,
     check_names,
-    clear_resource_version,
     delete_warnings,
     parse_delete_options,
 )
@@ -139,16 +137,10 @@ async def update(registry: Registry, request: Request, target: RequestTarget) ->
         return updated
 
     write = Write(resource, target.namespace, target.name, change, target.subresource, options.write, is_replaced=True)
-    try:
-        stored = await registry.update(write)
-    except StatusError as error:
-        if error.reason != "NotFound" or not resource.create_on_update or target.subresource:
-            raise
-        obj = deep_copy(obj)  # it may share fields with the last state of the object
-        clear_resource_version(obj)
-        stored = await registry.create(resource, target.namespace, obj, options.write)
-        return responder.object(stored, 201)
-    return responder.object(stored)
+    if not resource.create_on_update:
+        return responder.object(await registry.update(write))
+    stored, is_created = await registry.update_or_create(write)
+    return responder.object(stored, 201 if is_created else 200)
 
 
 async def patch(registry: Registry, request: Request, target: RequestTarget) -> Response:
@@ -176,7 +168,7 @@ async def patch(registry: Registry, request: Request, target: RequestTarget) -> 
         if obj.get("kind") != resource.kind or obj.get("apiVersion") != resource.api_version:
             raise _type_change_error(resource, target.name, obj)
         obj["metadata"] = dict(obj["metadata"])  # because later steps change it
-        request.warnings.extend((*warnings, *drop_duplicate_owners(obj)))
+        request.warnings.extend(warnings)
         check_names(target.resource, obj["metadata"], target.namespace, target.name)
         return obj
 
@@ -221,7 +213,7 @@ async def delete(registry: Registry, request: Request, target: RequestTarget) ->
     stored, is_removed = await registry.delete(resource, target.namespace, target.name, options)
     if is_removed and not resource.returns_deleted:
         return responder.unstored_object(_deleted_status(resource, stored.obj))
-    return responder.object(stored, 202 if options.cascades and not is_removed else 200)
+    return responder.object(stored, 202 if options.orphan_dependents is False and not is_removed else 200)
 
 
 def _deleted_status(resource: Resource, obj: Object) -> Object:

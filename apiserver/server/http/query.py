@@ -34,8 +34,8 @@ class SelectionPredicate(NamedTuple):
         accepts: The filter function, or None to select everything.
         key: The namespace, labels and fields. Equal selections have equal keys.
         trigger: The field by which the watch cache indexes this watch.
-        accepts_view: The filter on fields of the requested version, for objects that a webhook converts. `accepts` and
-            `key` cover only the other fields.
+        accepts_view: The filter on labels and on fields of the requested version, for objects that a webhook converts.
+            `accepts` and `key` cover only the other fields.
     """
 
     accepts: Callable[[Stored], bool] | None
@@ -65,9 +65,9 @@ def parse_selection(resource: Resource, namespace: str, name: str, query: Mappin
     accepts_view = None
     if resource.conversion is not None:
         own = FieldSelector(tuple(term for term in fields.terms if term.field in resource.field_labels))
-        if own.terms:
-            matches_view = resource.bind_field_selector(own)
-            accepts_view = lambda stored: matches_view(stored.content)  # noqa: E731
+        if own.terms or not labels.is_everything:  # the webhook may change the labels
+            accepts_view = partial(_matches_view, labels.matches, resource.bind_field_selector(own))
+            labels = parse_label_selector("")
             fields = FieldSelector(tuple(term for term in fields.terms if term not in own.terms))
     key = (namespace, str(labels), str(fields))
     matches_fields = None if fields.is_everything else resource.bind_field_selector(fields)
@@ -92,6 +92,12 @@ def parse_selection(resource: Resource, namespace: str, name: str, query: Mappin
 
 
 EVERYTHING = SelectionPredicate(None, ("", "", ""))
+
+
+def _matches_view(
+    matches_labels: Callable[[Mapping[str, str]], bool], matches_fields: Callable[[Object], bool], view: Stored
+) -> bool:
+    return matches_labels(view.labels) and matches_fields(view.content)
 
 
 def _in_namespace(resource: Resource, namespace: str) -> Callable[[Stored], bool]:

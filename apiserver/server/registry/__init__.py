@@ -1,6 +1,8 @@
 """The generic registry: reads, creates, updates and deletes objects, with the same steps for every resource.
 
-registry         create, update and delete
+registry         the steps of create, update and delete
+validation       the validation step
+persistence      the storing step, with reservations and quotas
 resources        the served resources, their stores and watch caches
 stored_protobuf  reads objects that kube-apiserver has stored
 conversion       calls the conversion webhooks of custom resources
@@ -18,18 +20,22 @@ Upstream: apiserver/pkg/registry/generic/registry.
 
 from apiserver.server.admission import DeleteOptions, WriteOptions
 from apiserver.server.registry.apply import apply_object, check_configuration
-from apiserver.server.registry.deletion import delete_warnings, parse_delete_options
+from apiserver.server.registry.deletion import check_preconditions, delete_warnings, parse_delete_options
 from apiserver.server.registry.event_limit import enforce_limit_periodically
 from apiserver.server.registry.metadata import (
-    check_identity,
     check_names,
     check_namespace,
-    clear_resource_version,
+    check_uid,
+    drop_duplicate_owners,
+    ensure_namespace,
+    failed_precondition,
     fill_system_fields,
     track_create,
+    wipe_system_fields,
 )
-from apiserver.server.registry.registry import Allocator, Registry, Reservation
+from apiserver.server.registry.persistence import Allocator, Reservation
+from apiserver.server.registry.registry import Registry
 from apiserver.server.registry.resources import as_served
 from apiserver.server.registry.stored_protobuf import convert_stored, find_unreadable
 from apiserver.server.registry.writers import Writers, set_write_author
-from apiserver.server.registry.writes import Write, as_change
+from apiserver.server.registry.writes import Projection, Write, as_change

@@ -5,7 +5,7 @@ Upstream: apiserver/pkg/endpoints/handlers/patch.go.
 
 from __future__ import annotations
 
-from apiserver.errors import StatusError, bad_request, conflict
+from apiserver.errors import bad_request, conflict
 from apiserver.objects.kinds import Resource, decode_object
 from apiserver.objects.meta import (
     LAST_APPLIED,
@@ -22,11 +22,10 @@ from apiserver.server.registry.field_versions import VersionConverter
 from apiserver.server.registry.metadata import (
     build_write_context,
     check_names,
-    clear_resource_version,
     has_same_content,
     has_same_metadata,
 )
-from apiserver.server.registry.registry import MAX_CONFLICTS, Registry
+from apiserver.server.registry.registry import Registry
 from apiserver.server.registry.writes import Write
 from apiserver.server.storage import Stored
 
@@ -82,22 +81,7 @@ async def apply_object(
 
     options = options._replace(tracks_fields=False)
     write = Write(resource, namespace, name, change, subresource, options, sets_defaults=not resource.is_custom)
-    for _ in range(MAX_CONFLICTS):
-        try:
-            return await registry.update(write), False
-        except StatusError as error:
-            details = error.details or {}
-            is_same_object = details.get("name") == name and details.get("kind") == resource.plural
-            if error.reason != "NotFound" or not is_same_object or subresource:
-                raise
-        obj = change({})
-        clear_resource_version(obj)
-        try:
-            return await registry.create(resource, namespace, obj, options), True
-        except StatusError as error:
-            if error.reason != "AlreadyExists":
-                raise  # on AlreadyExists, another client has just created the object, so retry the update
-    raise conflict(resource.group, resource.plural, name)
+    return await registry.update_or_create(write)
 
 
 def check_configuration(config: Object, api_version: str, kind: str) -> None:

@@ -5,6 +5,7 @@ Upstream: apiextensions-apiserver/pkg/apiserver/conversion/webhook_converter.go.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 from uuid import uuid4
@@ -12,6 +13,7 @@ from uuid import uuid4
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import validate_annotations, validate_labels
 from apiserver.objects.meta import Object, deep_copy, encode, go_type
+from apiserver.server.storage import Stored, encode_value
 
 GROUP = "apiextensions.k8s.io"
 TIMEOUT_S = 30.0
@@ -25,6 +27,29 @@ _MUTABLE_METADATA = {
 
 Call = Callable[[Object, Object, float], Awaitable[Any]]
 """A function from (clientConfig, ConversionReview, timeout in seconds) to the response body. It may raise any error."""
+
+
+MAX_RECENT_EVENTS = 1024
+"""The number of events whose conversion the watches of one version share. A watch that lags more converts them again."""
+
+
+class RecentEvents:
+    """The objects of the latest watch events, which cache their conversion. Hold `lock` while they are converted."""
+
+    def __init__(self) -> None:
+        self.lock = asyncio.Lock()
+        self._objects: dict[tuple[str, str, str], Stored] = {}
+
+    def find(self, obj: Object) -> Stored:
+        """Returns the same Stored for every watch that has received this state of an object."""
+        metadata = obj["metadata"]
+        key = metadata.get("namespace", ""), metadata["name"], metadata["resourceVersion"]
+        stored = self._objects.get(key)
+        if stored is None:
+            stored = self._objects[key] = Stored(b"", encode_value(obj), int(metadata["resourceVersion"]))
+            if len(self._objects) > MAX_RECENT_EVENTS:
+                self._objects.pop(next(iter(self._objects))).drop_views()
+        return stored
 
 
 async def convert_by_webhook(

@@ -53,7 +53,7 @@ def parse_delete_options(body: Object) -> DeleteOptions:
         preconditions.get("uid") or "",
         preconditions.get("resourceVersion") or "",
         bool(dry_run),
-        cascades=orphan is False,
+        orphan_dependents=orphan,
     )
 
 
@@ -135,6 +135,13 @@ def begin_deletion(resource: Resource, obj: Object, options: DeleteOptions, now_
         return REMOVE
     _mark_finalizing(obj, now_s)
     return MARK
+
+
+def with_grace_period(resource: Resource, old: Object, marked: Object, options: DeleteOptions) -> DeleteOptions:
+    """Returns the options as admission gets them: with the grace period that `begin_deletion` has chosen."""
+    if resource.grace_s is not None and not old["metadata"].get("deletionTimestamp"):
+        return options._replace(grace_period_s=marked["metadata"]["deletionGracePeriodSeconds"])
+    return options._replace(grace_period_s=1) if (options.grace_period_s or 0) < 0 else options
 
 
 def _mark_graceful(

@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import lru_cache
 from random import Random
 from typing import Any
 
-from apiserver.errors import bad_request, conflict, invalid
+from apiserver.errors import StatusError, bad_request, conflict, invalid
 from apiserver.objects.kinds import Resource
 from apiserver.objects.kinds import restore as restore_fields
 from apiserver.objects.meta import (
@@ -24,21 +24,20 @@ from apiserver.objects.meta import (
     Object,
     WriteContext,
     create_entries,
+    decode_managed,
     deep_copy,
     equal_ignoring_times,
     equal_json,
     fits_shape,
     generate_name,
-    immutable,
     sorted_json,
     update_entries,
 )
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.server.admission import WriteOptions
+from apiserver.server.admission import UPDATE_VERBS, WriteOptions
 from apiserver.server.storage import parse_revision
 
-_SET_BY_CREATE = ("selfLink", "resourceVersion", "deletionTimestamp", "deletionGracePeriodSeconds", "generation")
-_KEPT_BY_UPDATE = ("uid", "creationTimestamp", "generation", "name", "namespace", "resourceVersion")
+_SET_BY_SERVER = ("uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink")
 _NOTHING: FieldNode = {}
 _STATUS: FieldNode = {"f:status": {}}
 
@@ -107,19 +106,31 @@ def _seeded_uid(seed: str) -> str:
     return _build_uid(Random(seed))
 
 
+def wipe_system_fields(metadata: Object) -> None:
+    """Removes the metadata of a new object that only the server may set."""
+    for field in _SET_BY_SERVER:
+        if field in metadata:
+            del metadata[field]
+
+
 def fill_system_fields(resource: Resource, obj: Object, namespace: str, uid: str, now: str) -> None:
     """Sets the server-managed metadata of a new object, except its name."""
     metadata = obj["metadata"]
-    for field in _SET_BY_CREATE:
-        metadata.pop(field, None)
     metadata["uid"] = uid
     metadata["creationTimestamp"] = now
-    if resource.namespaced:
+    if namespace:
+        metadata["namespace"] = namespace
+    if resource.tracks_generation:
+        metadata["generation"] = 1
+
+
+def ensure_namespace(metadata: Object, namespace: str) -> None:
+    """Sets the namespace of the URL, which is "" for a cluster-scoped resource. Raises BadRequest for another one."""
+    if namespace:
+        check_namespace(metadata, namespace)
         metadata["namespace"] = namespace
     else:
         metadata.pop("namespace", None)
-    if resource.tracks_generation:
-        metadata["generation"] = 1
 
 
 def check_namespace(metadata: Object, namespace: str) -> None:
@@ -139,11 +150,17 @@ def check_names(resource: Resource, metadata: Object, namespace: str, name: str)
         check_namespace(metadata, namespace)
 
 
-def check_no_resource_version(metadata: Object) -> None:
-    """Rejects a new object that has a resourceVersion. Kubernetes ignores a non-numeric value here."""
-    with contextlib.suppress(ValueError):
-        if parse_revision(metadata.get("resourceVersion") or ""):
-            raise bad_request("resourceVersion should not be set on objects to be created")
+def clear_storage_fields(metadata: Object, options: WriteOptions) -> None:
+    """Removes resourceVersion and selfLink from a new object. Raises BadRequest if a create has a resourceVersion.
+
+    Kubernetes ignores one that is not a number.
+    """
+    metadata.pop("selfLink", None)
+    version = metadata.pop("resourceVersion", None)
+    if version and not options.dry_run and options.verb not in UPDATE_VERBS:
+        with contextlib.suppress(ValueError):
+            if parse_revision(version):
+                raise bad_request("resourceVersion should not be set on objects to be created")
 
 
 def parse_resource_version(metadata: Object) -> int:
@@ -157,49 +174,74 @@ def parse_resource_version(metadata: Object) -> int:
         raise bad_request(str(error)) from None
 
 
-def clear_resource_version(obj: Object) -> None:
-    """Clears the resourceVersion of an update that creates its object. Raises BadRequest if it is not a number."""
-    parse_resource_version(obj["metadata"])
-    obj["metadata"].pop("resourceVersion", None)
+def check_uid(resource: Resource, metadata: Object, old_metadata: Object) -> None:
+    """Raises Conflict if a client has sent another UID than that of the stored object, as a precondition."""
+    uid, stored_uid = metadata.get("uid"), old_metadata.get("uid", "")
+    if uid and uid != stored_uid:
+        raise failed_precondition(resource, old_metadata, "UID", uid, stored_uid)
 
 
-def check_identity(resource: Resource, obj: Object, old: Object, *, is_replaced: bool = False) -> None:
-    """Compares the UID and resourceVersion that a client sent with those of the stored object.
+def failed_precondition(resource: Resource, metadata: Object, field: str, expected: str, actual: str) -> StatusError:
+    """Returns the Conflict with which Kubernetes' storage layer reports a failed precondition."""
+    key = "/".join(filter(None, (resource.storage_prefix, metadata.get("namespace"), metadata["name"])))
+    message = (
+        f"StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: "
+        f"Precondition failed: {field} in precondition: {expected}, {field} in object meta: {actual}"
+    )
+    return conflict(resource.group, resource.plural, metadata["name"], message)
 
-    A resourceVersion of 0 counts as absent. `is_replaced` is as in Write.
 
-    Raises Conflict if they differ, Invalid if a required resourceVersion is missing or a patch changes the UID, and
-    BadRequest for a resourceVersion that is not a number.
+def check_resource_version(resource: Resource, obj: Object, old: Object) -> None:
+    """Compares the resourceVersion of an updated object with the stored one, and sets it if it is absent or 0.
+
+    Raises Conflict if they differ, Invalid if a required one is missing, and BadRequest if it is not a number.
     """
     metadata, old_metadata = obj["metadata"], old["metadata"]
-    uid = metadata.get("uid")
-    if is_replaced and uid and uid != old_metadata.get("uid"):
-        key = "/".join(filter(None, (resource.storage_prefix, old_metadata.get("namespace"), old_metadata["name"])))
-        message = (
-            f"StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: "
-            f"Precondition failed: UID in precondition: {uid}, UID in object meta: {old_metadata.get('uid')}"
-        )
-        raise conflict(resource.group, resource.plural, old_metadata["name"], message)
-    if metadata.get("resourceVersion") != old_metadata["resourceVersion"]:
-        version = parse_resource_version(metadata)
-        if not version and not resource.unconditional_update:
-            cause = invalid_value("metadata.resourceVersion", 0, "must be specified for an update")
-            raise invalid(resource.group, resource.plural, old_metadata["name"], [cause])
-        if version and version != int(old_metadata["resourceVersion"]):
-            raise conflict(resource.group, resource.plural, old_metadata["name"])
-    if uid and uid != old_metadata.get("uid"):
-        raise invalid(resource.group, resource.kind, old_metadata["name"], [immutable("metadata.uid", uid)])
+    if metadata.get("resourceVersion") == old_metadata["resourceVersion"]:
+        return
+    version = parse_resource_version(metadata)
+    if not version and not resource.unconditional_update:
+        cause = invalid_value("metadata.resourceVersion", 0, "must be specified for an update")
+        raise invalid(resource.group, resource.plural, old_metadata["name"], [cause])
+    if version and version != int(old_metadata["resourceVersion"]):
+        raise conflict(resource.group, resource.plural, old_metadata["name"])
+    metadata["resourceVersion"] = old_metadata["resourceVersion"]
 
 
 def restore_system_fields(obj: Object, old: Object) -> None:
-    """Restores the metadata that clients may not change. Validation rejects a new deletionTimestamp or grace period."""
+    """Restores the metadata that clients may not change. Validation rejects a new UID, deletionTimestamp or grace period."""
     metadata, old_metadata = obj["metadata"], old["metadata"]
     metadata.pop("selfLink", None)
-    restore_fields(metadata, old_metadata, *_KEPT_BY_UPDATE)
+    restore_fields(metadata, old_metadata, "creationTimestamp", "generation")
+    if not metadata.get("uid"):
+        restore_fields(metadata, old_metadata, "uid")
     if "deletionTimestamp" in old_metadata:
         metadata["deletionTimestamp"] = old_metadata["deletionTimestamp"]
     if "deletionGracePeriodSeconds" in old_metadata:
         metadata.setdefault("deletionGracePeriodSeconds", old_metadata["deletionGracePeriodSeconds"])
+
+
+def drop_duplicate_owners(obj: Object, warn: Callable[[str], object], *, is_mutated: bool = False) -> None:
+    """Keeps the first of several equal owner references, in place. `is_mutated` is true after mutating admission."""
+    metadata = obj["metadata"]
+    owners = metadata.get("ownerReferences")
+    if not owners or len(owners) < 2:
+        return
+    kept: dict[str, Object] = {}
+    duplicates: dict[Any, None] = {}
+    for owner in owners:
+        key = repr(sorted(owner.items()))
+        if key in kept:
+            duplicates[owner.get("uid")] = None
+        else:
+            kept[key] = owner
+    if duplicates:
+        obj["metadata"] = {**metadata, "ownerReferences": list(kept.values())}
+        warn(
+            f".metadata.ownerReferences contains duplicate entries{' after mutating admission happens' * is_mutated}; "
+            "API server dedups owner references in 1.20+, and may reject such requests as early as 1.24; please fix "
+            f"your requests; duplicate UID(s) observed: {', '.join(map(str, duplicates))}"
+        )
 
 
 # Field managers -------------------------------------------------------------------------------------------------------
@@ -252,6 +294,21 @@ def track_update(resource: Resource, obj: Object, old: Object, writer: WriteCont
         metadata["managedFields"] = entries
     else:
         metadata.pop("managedFields", None)
+
+
+def restore_invalid_managed_fields(metadata: Object, before: Any, warn: Callable[[str], object]) -> None:
+    """Restores the managedFields from before mutating admission, with a warning, if that has made them invalid."""
+    entries = metadata.get("managedFields")
+    if not entries or entries == before:
+        return
+    try:
+        decode_managed(entries)
+    except (ValueError, AttributeError, TypeError) as error:
+        restore_fields(metadata, {"managedFields": before} if before else {}, "managedFields")
+        warn(
+            ".metadata.managedFields was in an invalid state after admission; this could be caused by an outdated "
+            f"mutating admission controller; please fix your requests: {error}"
+        )
 
 
 def _can_track(resource: Resource, *objects: Object) -> bool:

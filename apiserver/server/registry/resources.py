@@ -15,7 +15,7 @@ from apiserver.errors import no_such_resource, not_found, service_unavailable
 from apiserver.features import FeatureSet, using_features
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import Object, deep_copy, split_api_version
-from apiserver.server.registry.conversion import Call, convert_by_webhook
+from apiserver.server.registry.conversion import Call, RecentEvents, convert_by_webhook
 from apiserver.server.registry.stored_protobuf import convert_stored
 from apiserver.server.registry.writers import Writers
 from apiserver.server.storage import (
@@ -28,6 +28,7 @@ from apiserver.server.storage import (
     StoreWatch,
     WatchCache,
     clear_interned,
+    decode_continue,
     encode_value,
     find_prefix,
 )
@@ -64,6 +65,7 @@ class ServedResources:
         """Replaces the catalog. Returns the watch caches of removed resources, which the caller has to stop."""
         self.catalog = catalog
         self._versions: dict[Resource, Sequence[Resource]] = {}
+        self._events: dict[Resource, RecentEvents] = {}
         stored = catalog.stored
         to_json, record = self._to_json, self.writers.record  # one bound method for all stores
         for prefix, resource in stored.items():
@@ -190,15 +192,20 @@ class ServedResources:
         """Returns a page of objects. Raises 410 or 504.
 
         The predicate `accepts` receives objects in the storage version. `accepts_view` receives them in the requested
-        version, after pagination, so pages may be shorter.
+        version.
         """
-        page = await (await self.cache(resource)).read_page(namespace, accepts, request)
+        cache = await self.cache(resource)
+        page = await cache.read_page(namespace, accepts, request)
         if resource.hub is None:
             return page
-        items = await self.views(resource, page.items)
         if accepts_view is None:
-            return page._replace(items=items)
-        return page._replace(items=[view for view in items if accepts_view(view)], remaining=None, shared=None)
+            return page._replace(items=await self.views(resource, page.items))
+        items = [view for view in await self.views(resource, page.items) if accepts_view(view)]
+        while page.token and len(items) < request.limit:
+            rest = request._replace(limit=request.limit - len(items), position=decode_continue(page.token))
+            page = await cache.read_page(namespace, accepts, rest)
+            items += [view for view in await self.views(resource, page.items) if accepts_view(view)]
+        return page._replace(items=items, remaining=None, shared=None)
 
     async def view(self, resource: Resource, stored: Stored, *, is_fresh: bool = False) -> Stored:
         """Converts a stored object to the version of the resource. Raises the errors of a conversion webhook.
@@ -219,6 +226,14 @@ class ServedResources:
             )
             return [known.get(stored) or as_served(resource, stored) for stored in items]
         return [as_served(resource, stored) for stored in items]
+
+    async def event_views(self, resource: Resource, objects: Sequence[Object]) -> StoredObjects:
+        """Works like `views`, for the objects of watch events. All watches of a version share one conversion."""
+        events = self._events.get(resource)
+        if events is None:
+            events = self._events[resource] = RecentEvents()
+        async with events.lock:
+            return await self.views(resource, [events.find(obj) for obj in objects])
 
     async def _convert_stored(
         self, resource: Resource, webhook: Mapping[str, Any], items: Sequence[Stored]

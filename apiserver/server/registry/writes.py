@@ -1,6 +1,6 @@
 """Write: the description of one update, which the registry applies and retries on a conflict.
 
-Upstream: UpdatedObjectInfo in apiserver/pkg/registry/rest.
+Upstream: UpdatedObjectInfo and BeforeUpdate in apiserver/pkg/registry/rest.
 """
 
 from __future__ import annotations
@@ -11,7 +11,13 @@ from typing import NamedTuple
 from apiserver.objects.kinds import Resource, restore
 from apiserver.objects.meta import Object, deep_copy
 from apiserver.server.admission import WriteOptions
-from apiserver.server.registry.metadata import has_same_content, has_same_metadata
+from apiserver.server.registry.metadata import (
+    check_uid,
+    ensure_namespace,
+    has_same_content,
+    has_same_metadata,
+    restore_system_fields,
+)
 
 Change = Callable[[Object], Object]
 """A function that returns the changed object, or raises StatusError.
@@ -19,6 +25,20 @@ Change = Callable[[Object], Object]
 It must not mutate its argument, but the result may share unchanged fields with it, even those of its metadata, spec and
 status. It is called in a thread if the object is large.
 """
+
+
+class Projection(NamedTuple):
+    """The conversions for a subresource whose body has its own kind, such as Scale. Admission gets only that kind.
+
+    Attributes:
+        extract: Returns the body for a stored object, which `Write.change` and mutating admission get.
+        merge: Returns a copy of a stored object, updated with the mutated body. Raises StatusError.
+        summarize: Returns the body that validating admission gets.
+    """
+
+    extract: Callable[[Object], Object]
+    merge: Callable[[Object, Object], Object]
+    summarize: Callable[[Object], Object]
 
 
 class Write(NamedTuple):
@@ -35,6 +55,7 @@ class Write(NamedTuple):
         is_internal: Whether this is the server's own change. It may change any field, and leaves generation and
             managedFields as they are. Only metadata and status are validated.
         sets_defaults: Whether the changed object gets the defaults of the requested version.
+        projection: The conversions for a subresource of another kind, or None.
     """
 
     resource: Resource
@@ -46,6 +67,40 @@ class Write(NamedTuple):
     is_replaced: bool = False
     is_internal: bool = False
     sets_defaults: bool = True
+    projection: Projection | None = None
+
+
+def apply_change(write: Write, old: Object, shares_fields: bool) -> Object:
+    """Applies the change. The result shares with the old object only fields that later steps do not mutate."""
+    obj = write.change(old)
+    if not shares_fields:
+        copy_shared_fields(obj, old)
+    elif not write.is_internal and "spec" in obj and obj["spec"] is not old["spec"]:
+        copy_shared_fields(obj["spec"], old["spec"], 1)
+    if obj["metadata"].get("namespace", "") != write.namespace:
+        ensure_namespace(obj["metadata"], write.namespace)
+    if write.is_replaced:
+        check_uid(write.resource.rules, obj["metadata"], old["metadata"])
+    return obj
+
+
+def prepare_update(write: Write, obj: Object, old: Object, now: str) -> None:
+    """Restores the fields that this update may not change, and sets the generation and server-side timestamps."""
+    resource, subresource = write.resource.rules, write.subresource
+    restore_system_fields(obj, old)
+    if not write.is_internal:
+        strategy = resource.subresource_strategies.get(subresource)
+        if strategy is not None:
+            strategy.prepare(obj, old)
+        elif subresource == "status":
+            resource.prepare_status_update(obj, old)
+        else:
+            resource.prepare_update(obj, old)
+        # After the strategy, so that a discarded change does not raise the generation.
+        if resource.tracks_generation and subresource != "status" and resource.generation_changed(obj, old):
+            obj["metadata"]["generation"] = old["metadata"].get("generation", 0) + 1
+    if resource.set_timestamps is not None:
+        resource.set_timestamps(obj, old, now)
 
 
 def copy_shared_fields(subtree: Object, old: Object, levels: int = 2) -> None:

@@ -5,44 +5,31 @@ Upstream: pkg/registry/core/pod/storage (BindingREST) and pkg/apis/core/validati
 
 from __future__ import annotations
 
+from functools import partial
+
 from apiserver.errors import bad_request, conflict, invalid
 from apiserver.features import is_enabled
 from apiserver.objects.meta import Object, check_dns1123_subdomain, format_time, missing, not_supported
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_subresource_body, write_options
-from apiserver.server.registry import Registry, Write, check_identity, check_namespace
-from apiserver.server.subresources.shared import created_response, set_condition_true
-
-
-async def post_binding_by_name(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    pods = registry.catalog.builtin("", "v1", "pods")
-    return await post_binding(registry, request, RequestTarget(pods, target.namespace, ""))
+from apiserver.server.registry import Registry, Write, failed_precondition
+from apiserver.server.subresources.shared import admit_creation, created_response, set_condition_true
 
 
 async def post_binding(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """Assigns a pod to a node. If `target` has no name, the body names the pod. Raises Conflict, BadRequest or Invalid."""
     options = write_options(request, "CreateOptions")
     binding = await read_subresource_body(request, "core.v1.Binding", "", options.field_validation)
-    check_namespace(binding.get("metadata") or {}, target.namespace)
-    sent = binding.get("metadata") or {}
-    name = target.name or sent.get("name")
-    if not name:
-        raise bad_request("name must be provided")
-    if sent.get("name") != name:
-        raise bad_request("name in URL does not match name in Binding object")
-    await registry.admit("CREATE", target.resource, target.namespace, name, "binding", binding, options.write)
-    node = binding.get("target") or {}
-    causes = []
-    if node.get("kind") not in ("Node", "", None):
-        causes.append(not_supported("target.kind", node["kind"], ("Node", "<empty>")))
-    if not node.get("name"):
-        causes.append(missing("target.name"))
-    if causes:
-        raise invalid("", "Binding", name, causes)
+    await admit_creation(registry, target, binding, options.write, partial(_check, target.name))
+    pods = registry.catalog.builtin("", "v1", "pods")
+    sent, node = binding["metadata"], binding["target"]
+    name = sent["name"]
 
     def assign(pod: Object) -> Object:
         metadata, spec = dict(pod["metadata"]), pod["spec"]
-        check_identity(target.resource, {"metadata": sent}, pod, is_replaced=True)
+        for field, label in ("uid", "UID"), ("resourceVersion", "ResourceVersion"):
+            if sent.get(field) and sent[field] != metadata[field]:
+                raise failed_precondition(pods, metadata, label, sent[field], metadata[field])
         if metadata.get("deletionTimestamp"):
             raise conflict("", "pods/binding", name, f"pod {name} is being deleted, cannot be assigned to a host")
         if spec.get("nodeName"):
@@ -64,10 +51,26 @@ async def post_binding(registry: Registry, request: Request, target: RequestTarg
         set_condition_true(bound, "PodScheduled", format_time(registry.clock.now_s()))
         return bound
 
-    await registry.update(
-        Write(target.resource, target.namespace, name, assign, "binding", options.write, is_internal=True)
-    )
+    write = options.write._replace(is_admitted=False)
+    await registry.update(Write(pods, target.namespace, name, assign, "binding", write, is_internal=True))
     return created_response(request)
 
 
-HANDLERS: Handlers = {"binding": {"create": post_binding}, "bindings": {"create": post_binding_by_name}}
+async def _check(url_name: str, binding: Object) -> None:
+    """Validates a Binding. `url_name` is the name of the pod in the URL, or ""."""
+    name = binding["metadata"].get("name")
+    if not name and not url_name:
+        raise bad_request("name must be provided")
+    if url_name and name != url_name:
+        raise bad_request("name in URL does not match name in Binding object")
+    node = binding.get("target") or {}
+    causes = []
+    if node.get("kind") not in ("Node", "", None):
+        causes.append(not_supported("target.kind", node["kind"], ("Node", "<empty>")))
+    if not node.get("name"):
+        causes.append(missing("target.name"))
+    if causes:
+        raise invalid("", "Binding", name, causes)
+
+
+HANDLERS: Handlers = {"binding": {"create": post_binding}, "bindings": {"create": post_binding}}

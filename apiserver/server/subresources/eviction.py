@@ -30,10 +30,10 @@ from apiserver.server.registry import (
     Write,
     WriteOptions,
     as_change,
-    check_namespace,
+    check_preconditions,
     parse_delete_options,
 )
-from apiserver.server.subresources.shared import created_response, set_condition_true
+from apiserver.server.subresources.shared import admit_creation, created_response, set_condition_true
 
 MAX_DISRUPTED_PODS = 2000
 """Upstream's MaxDisruptedPodSize. With more unconfirmed evictions, further ones are forbidden."""
@@ -51,19 +51,21 @@ async def post_eviction(registry: Registry, request: Request, target: RequestTar
     eviction = await read_subresource_body(
         request, "policy.v1.Eviction", "policy", options.field_validation, other_versions=old
     )
-    check_namespace(eviction.get("metadata") or {}, target.namespace)
-    await registry.admit(
-        "CREATE", target.resource, target.namespace, target.name, target.subresource, eviction, options.write
-    )
+
+    async def check(mutated: Object) -> None:
+        if mutated["metadata"].get("name") != target.name:
+            raise bad_request("name in URL does not match name in Eviction object")
+        _propagate_dry_run(mutated, options.write)
+
+    await admit_creation(registry, target, eviction, options.write, check)
     await _evict(registry, target, eviction, options.write)
     return created_response(request)
 
 
 async def _evict(registry: Registry, target: RequestTarget, eviction: Object, write: WriteOptions) -> None:
-    """Evicts a pod. Raises NotFound, Conflict, TooManyRequests, Forbidden or BadRequest."""
-    if (eviction.get("metadata") or {}).get("name") != target.name:
-        raise bad_request("name in URL does not match name in Eviction object")
-    options = _delete_options(eviction, write)
+    """Evicts a pod. Raises NotFound, Conflict, TooManyRequests, Forbidden or Invalid."""
+    options = parse_delete_options(eviction.get("deleteOptions") or {})._replace(is_admitted=False)
+    options = options._replace(dry_run=options.dry_run or write.dry_run)
     for _ in range(EVICTION_RETRIES):
         stored = await registry.get(target.resource, target.namespace, target.name)
         pod = stored.obj
@@ -93,17 +95,18 @@ async def _evict(registry: Registry, target: RequestTarget, eviction: Object, wr
             if error.reason == "Conflict" and not options.resource_version:
                 raise _pdb_not_synced_error(pdb["metadata"]["name"]) from None
             raise
-    await _count_disruption(registry, target, pdb["metadata"]["name"], write, dry_run=options.dry_run)
+    await _count_disruption(registry, target, pdb["metadata"]["name"], dry_run=options.dry_run)
     await _delete(registry, target, options)
 
 
-def _delete_options(eviction: Object, write: WriteOptions) -> DeleteOptions:
-    sent = eviction.get("deleteOptions") or {}
-    dry_run = sent.get("dryRun")
-    if dry_run and write.dry_run and dry_run != ["All"]:
-        raise bad_request(f"Non-matching dry-run options in request and content: [All] and {dry_run}")
-    options = parse_delete_options(sent or {})
-    return options._replace(dry_run=options.dry_run or write.dry_run, user=write.user)
+def _propagate_dry_run(eviction: Object, write: WriteOptions) -> None:
+    """Copies the request's dryRun to the Eviction's deleteOptions. Raises BadRequest if they have another value."""
+    sent = eviction.get("deleteOptions")
+    if sent is None or not write.dry_run:
+        return
+    if sent.get("dryRun") and sent["dryRun"] != ["All"]:
+        raise bad_request(f"Non-matching dry-run options in request and content: [All] and {sent['dryRun']}")
+    sent["dryRun"] = ["All"]
 
 
 def _ignores_pdbs(pod: Object) -> bool:
@@ -122,13 +125,12 @@ async def _delete(registry: Registry, target: RequestTarget, options: DeleteOpti
         now = format_time(registry.clock.now_s())
 
         def add_disruption_condition(pod: Object) -> None:
-            if options.resource_version:
-                pod["metadata"]["resourceVersion"] = options.resource_version
+            check_preconditions(target.resource, pod, options)
             set_condition_true(
                 pod, "DisruptionTarget", now, reason="EvictionByEvictionAPI", message="Eviction API: evicting"
             )
 
-        write = WriteOptions(user=options.user)
+        write = WriteOptions(is_admitted=False)
         stored = await registry.update(
             Write(
                 target.resource,
@@ -178,9 +180,7 @@ def _may_evict_unhealthy(pod: Object, pdb: Object) -> bool:
     return bool(desired > 0 and status.get("currentHealthy", 0) >= desired)
 
 
-async def _count_disruption(
-    registry: Registry, target: RequestTarget, pdb_name: str, write: WriteOptions, *, dry_run: bool
-) -> None:
+async def _count_disruption(registry: Registry, target: RequestTarget, pdb_name: str, *, dry_run: bool) -> None:
     """Counts one disruption against the PDB. Raises TooManyRequests, Forbidden."""
     pdbs = registry.catalog.builtin("policy", "v1", "poddisruptionbudgets")
     now = format_time(registry.clock.now_s())
@@ -193,7 +193,8 @@ async def _count_disruption(
             _set_disruption_not_allowed(pdb, now)
         status["disruptedPods"] = {**(status.get("disruptedPods") or {}), target.name: now}
 
-    options = WriteOptions(dry_run=dry_run, user=write.user)
+    # Kubernetes sends this update as its own request, which passes admission. It sends none for a dry run.
+    options = WriteOptions(dry_run=dry_run, is_admitted=not dry_run)
     await registry.update(Write(pdbs, target.namespace, pdb_name, as_change(count), "status", options))
 
 

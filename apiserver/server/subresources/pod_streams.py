@@ -39,8 +39,8 @@ _FORWARDED_HEADERS = (
 async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
     if not is_superuser(request.user) and is_enabled("AuthorizePodWebsocketUpgradeCreatePermission"):
         authorize(request, "create")  # a GET is authorized as "get", but read-only users must not exec
-    pod = (await registry.get(target.resource, target.namespace, target.name)).obj
     await admit_connection(registry, request, target, _parse_options(request, target))
+    pod = (await registry.get(target.resource, target.namespace, target.name)).obj
     path = f"{quote(target.namespace)}/{quote(target.name)}"
     query: list[tuple[str, str]]
     if target.subresource == "portforward":

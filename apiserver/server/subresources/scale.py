@@ -9,8 +9,9 @@ Upstream: apimachinery/pkg/util/managedfields/scalehandler.go, and the ScaleREST
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
-from apiserver.errors import StatusError, bad_request, internal_error, invalid
+from apiserver.errors import StatusError, bad_request, conflict, internal_error, invalid
 from apiserver.objects.kinds import (
     Resource,
     apply_scale,
@@ -54,7 +55,7 @@ from apiserver.server.http import (
     read_subresource_body,
     write_options,
 )
-from apiserver.server.registry import Registry, Write, WriteOptions, as_change, check_configuration, check_names
+from apiserver.server.registry import Projection, Registry, Write, WriteOptions, check_configuration, check_names
 
 SCALE_VERSION = "autoscaling/v1"
 _SCHEMA = "autoscaling.v1.Scale"
@@ -126,51 +127,66 @@ async def _write_scale(
     registry: Registry, target: RequestTarget, edit: Edit, options: WriteOptions, *, is_replaced: bool = False
 ) -> Object:
     """Writes and returns the Scale. `is_replaced` is as in Write. Raises Conflict, Invalid or the errors of `edit`."""
-    resource, paths = target.resource, target.resource.scale
-    assert paths is not None
-    shape = _scale_shape()
+    resource = target.resource
 
-    def change(obj: Object) -> None:
+    def change(live: Object) -> Object:
         writer = WriteContext(options.manager, SCALE_VERSION, "scale", format_time(registry.clock.now_s()), _STATUS)
-        parents = decode_stored_entries(obj["metadata"].get("managedFields"))
-        entries = encode_managed(_to_scale_entries(resource, parents))
-        live = scale_of(resource, obj)
-        if resource.is_custom and find_field(obj, paths.spec_replicas) is None:
-            live["spec"]["replicas"] = _UNSET
-        tracked = {**live, "metadata": {**live["metadata"], "managedFields": entries}} if entries else live
-        scale, written = edit(deep_copy(tracked), writer)
+        scale, entries = edit(deep_copy(live), writer)
         metadata = scale.setdefault("metadata", {})
         metadata.pop("managedFields", None)
-        if resource.is_custom and find_field(scale, "spec.replicas") == _UNSET:
-            raise bad_request(f'the spec replicas field ".{paths.spec_replicas}" cannot be empty')
-        causes = validate_scale(resource, scale)
-        if causes:
-            raise invalid("autoscaling", "Scale", target.name, causes)
-        if written is None:
-            written = update_entries(shape, tracked, scale, writer)
-        for field in ("resourceVersion", "uid"):
-            if metadata.get(field):
-                obj["metadata"][field] = metadata[field]
-        apply_scale(resource, obj, scale)
-        managed = encode_managed(_to_workload_entries(resource, parents, decode_stored_entries(written)))
-        if managed:
-            obj["metadata"]["managedFields"] = managed
-        else:
-            obj["metadata"].pop("managedFields", None)
+        if entries is None:
+            entries = update_entries(_scale_shape(), live, scale, writer)
+        if entries:
+            metadata["managedFields"] = entries
+        return scale
 
-    options = options._replace(tracks_fields=False)
     write = Write(
         resource,
         target.namespace,
         target.name,
-        as_change(change),
+        change,
         "scale",
-        options,
+        options._replace(tracks_fields=False),
         is_replaced=is_replaced,
-        sets_defaults=not resource.is_custom,
+        sets_defaults=False,
+        projection=Projection(partial(_extract, resource), partial(_merge, resource), partial(scale_of, resource)),
     )
     stored = await registry.update(write)
     return scale_of(resource, stored.obj)
+
+
+def _extract(resource: Resource, workload: Object) -> Object:
+    """Returns the Scale of a workload, with the managedFields entries that own the replicas."""
+    assert resource.scale is not None
+    scale = scale_of(resource, workload)
+    if resource.is_custom and find_field(workload, resource.scale.spec_replicas) is None:
+        scale["spec"]["replicas"] = _UNSET
+    parents = decode_stored_entries(workload["metadata"].get("managedFields"))
+    if entries := encode_managed(_to_scale_entries(resource, parents)):
+        scale["metadata"]["managedFields"] = entries
+    return scale
+
+
+def _merge(resource: Resource, old: Object, scale: Object) -> Object:
+    """Returns the workload with the replicas of a Scale, and their owners. Raises BadRequest, Invalid or Conflict."""
+    assert resource.scale is not None
+    workload: Object = deep_copy(old)
+    metadata, sent = workload["metadata"], scale["metadata"]
+    if resource.is_custom and find_field(scale, "spec.replicas") == _UNSET:
+        raise bad_request(f'the spec replicas field ".{resource.scale.spec_replicas}" cannot be empty')
+    if causes := validate_scale(resource, scale):
+        raise invalid("autoscaling", "Scale", metadata["name"], causes)
+    if not resource.is_custom and sent.get("uid") not in (None, "", metadata["uid"]):
+        message = f"Precondition failed: UID in precondition: {sent['uid']}, UID in object meta: {metadata['uid']}"
+        raise conflict(resource.group, f"{resource.plural}/scale", metadata["name"], message)
+    if sent.get("resourceVersion"):
+        metadata["resourceVersion"] = sent["resourceVersion"]
+    apply_scale(resource, workload, scale)
+    parents = decode_stored_entries(metadata.pop("managedFields", None))
+    owners = decode_stored_entries(sent.get("managedFields"))
+    if entries := encode_managed(_to_workload_entries(resource, parents, owners)):
+        metadata["managedFields"] = entries
+    return workload
 
 
 def _apply_to_scale(target: RequestTarget, config: Object, *, force: bool) -> Edit:

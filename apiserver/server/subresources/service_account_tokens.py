@@ -23,6 +23,7 @@ from apiserver.server.http import (
     write_options,
 )
 from apiserver.server.registry import Registry
+from apiserver.server.subresources.shared import admit_creation
 
 _GROUP = "authentication.k8s.io"
 _BINDABLE = {"Pod": "pods", "Secret": "secrets", "Node": "nodes"}
@@ -36,40 +37,30 @@ async def post_token(registry: Registry, request: Request, target: RequestTarget
     schema = "authentication.v1.TokenRequest"
     token_request = await read_subresource_body(request, schema, _GROUP, options.field_validation)
     spec: Object = token_request.setdefault("spec", {})
-    _check_names(token_request, target)
-    account = (await registry.get(target.resource, target.namespace, target.name)).obj
     if spec.get("expirationSeconds") is None:
         spec["expirationSeconds"] = DEFAULT_SECONDS
+    account: Object = {}
 
-    def complete(sent: Object) -> None:
-        sent["spec"]["audiences"] = sent["spec"].get("audiences") or list(accounts.audiences)
+    async def complete(mutated: Object) -> None:
+        _check_names(mutated, target)
+        account.update((await registry.get(target.resource, target.namespace, target.name)).obj)
+        spec = mutated.setdefault("spec", {})
+        spec["audiences"] = spec.get("audiences") or list(accounts.audiences)
+        now = format_time(registry.clock.now_s())
+        mutated["metadata"] |= {"name": target.name, "namespace": target.namespace, "creationTimestamp": now}
+        mutated["status"] = {}
+        _check_expiration(spec.setdefault("expirationSeconds", DEFAULT_SECONDS))
 
-    await registry.admit(
-        "CREATE",
-        target.resource,
-        target.namespace,
-        target.name,
-        target.subresource,
-        token_request,
-        options.write,
-        complete,
-    )
+    await admit_creation(registry, target, token_request, options.write, complete)
     spec = token_request["spec"]  # webhooks may have changed it
     seconds = spec["expirationSeconds"]
-    _check_expiration(seconds)
     if accounts.max_seconds:
         seconds = min(seconds, accounts.max_seconds)
     audiences = spec["audiences"]
     reference = spec.get("boundObjectRef")
     bound, node = await _find_bound_object(registry, target, reference) if reference else (None, None)
     token, expires_s = accounts.issue(account, audiences, seconds, bound, node, str(uuid4()))
-    metadata = {
-        **(token_request.get("metadata") or {}),
-        "name": target.name,
-        "namespace": target.namespace,
-        "uid": str(uuid4()),
-        "creationTimestamp": format_time(registry.clock.now_s()),
-    }
+    metadata = {**token_request["metadata"], "uid": str(uuid4())}
     result = {
         "kind": "TokenRequest",
         "apiVersion": f"{_GROUP}/v1",

@@ -1,16 +1,38 @@
-"""Helpers shared by several subresources: success responses, pod conditions, and admission of CONNECT requests."""
+"""Helpers shared by several subresources: success responses, pod conditions, and admission."""
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 from apiserver.objects.meta import Object, set_condition
 from apiserver.server.http import Request, RequestTarget, Response, object_response
-from apiserver.server.registry import Registry, WriteOptions
+from apiserver.server.registry import Registry, WriteOptions, ensure_namespace, wipe_system_fields
 
 
 def created_response(request: Request) -> Response:
     """Returns the Status response to a binding or an eviction."""
     status = {"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201}
     return object_response(request, status, 201)
+
+
+async def admit_creation(
+    registry: Registry,
+    target: RequestTarget,
+    body: Object,
+    options: WriteOptions,
+    check: Callable[[Object], Awaitable[None]],
+) -> None:
+    """Runs the steps of a create for a body that is not stored, such as an Eviction, which they may change.
+
+    `check` takes the place of validation, between mutating and validating admission. Raises StatusError.
+    """
+    resource, subresource = target.resource, target.subresource
+    metadata = body.setdefault("metadata", {})
+    if subresource != "binding":  # the UID of a Binding is a precondition
+        wipe_system_fields(metadata)
+    ensure_namespace(metadata, target.namespace)
+    name = target.name or metadata.get("name", "")
+    await registry.admit("CREATE", resource, target.namespace, name, subresource, body, options, check)
 
 
 def set_condition_true(pod: Object, condition_type: str, now: str, *, reason: str = "", message: str = "") -> None:

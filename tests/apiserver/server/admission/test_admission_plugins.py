@@ -204,9 +204,9 @@ async def test_runtime_classes_set_overhead_and_scheduling():
 async def test_bound_pods_get_the_zone_of_their_node_as_a_label():
     node = named("n", labels={"topology.kubernetes.io/zone": "a", "other": "b"})
     cluster = Cluster(nodes=[node])
-    bound = team_pod(nodeName="n")
-    await cluster.admit(BY_NAME["PodTopologyLabels"], "v1 pods", bound, UPDATE, team_pod(), "binding")
-    assert bound["metadata"]["labels"] == {"topology.kubernetes.io/zone": "a"}
+    binding = {**named("p", "team"), "target": {"name": "n"}}
+    await cluster.admit(BY_NAME["PodTopologyLabels"], "v1 pods", binding, subresource="binding")
+    assert binding["metadata"]["labels"] == {"topology.kubernetes.io/zone": "a"}
     changed = team_pod(nodeName="n")
     await cluster.admit(BY_NAME["PodTopologyLabels"], "v1 pods", changed, UPDATE, team_pod())
     assert "labels" not in changed["metadata"]

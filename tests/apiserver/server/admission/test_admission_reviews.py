@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from apiserver.errors import StatusError
-from apiserver.server.admission.reviews import WebhookResponseError, apply_patch, denial, read_response
+from apiserver.server.admission.reviews import WebhookResponseError, apply_patch, denial, read_patch, read_response
 
 Object = dict[str, Any]
 
@@ -30,8 +30,8 @@ def test_valid_responses():
     response = read(
         allowed=True, warnings=["w"], auditAnnotations={"a": "b"}, patch=encoded("[]"), patchType="JSONPatch"
     )
-    assert response == (True, {}, ["w"], {"a": "b"}, [])
-    assert read(allowed=True, patch=encoded('[{"op":"remove"}]'), version="v1beta1").patch == [{"op": "remove"}]
+    assert response == (True, {}, ["w"], {"a": "b"}, b"[]", "JSONPatch")
+    assert read_patch(read(allowed=True, patch=encoded('[{"op":"remove"}]'), version="v1beta1")) == [{"op": "remove"}]
 
 
 @pytest.mark.parametrize(
@@ -40,7 +40,8 @@ def test_valid_responses():
         ({"uid": "x"}, 'expected response.uid="u", got "x"'),
         ({"patch": "x"}, "webhook returned response.patch but not response.patchType"),
         ({"patchType": "JSONPatch"}, "webhook returned response.patchType but not response.patch"),
-        ({"patch": "x", "patchType": "Merge"}, 'unsupported patch type "Merge"'),
+        ({"patch": encoded("[{}]"), "patchType": "Merge"}, 'unsupported patch type "Merge"'),
+        ({"patch": "e30*", "patchType": "JSONPatch"}, "illegal base64 data at input byte 3"),
         ({"patch": "x", "may_patch": False}, "validating webhook may not return response.patch"),
         ({"patchType": "x", "may_patch": False}, "validating webhook may not return response.patchType"),
         ({"warnings": 7}, "response.warnings is not of type list"),
@@ -50,7 +51,7 @@ def test_valid_responses():
 )
 def test_invalid_responses(response: Object, message: str):
     with pytest.raises(WebhookResponseError) as caught:
-        read(**response)
+        read_patch(read(**response))
     assert str(caught.value) == message
 
 

@@ -1,13 +1,14 @@
 """Custom resources whose versions are converted by a webhook.
 
-Version v1 has the field `address: "host:port"`, and v2 has `host` and `port`. Objects are stored in v1.
+Version v1 has the field `address: "host:port"`, and v2 has `host`, `port` and the label `port`. Objects are stored in v1.
 """
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from typing import Any
 
 import pytest
@@ -26,7 +27,9 @@ def convert(obj: Object, version: str) -> Object:
     converted = {**obj, "apiVersion": version}
     if version == "ex.io/v2":
         host, _, port = converted.pop("address").partition(":")
-        return {**converted, "host": host, "port": int(port)}
+        metadata = {**obj["metadata"], "labels": {"port": port}}
+        return {**converted, "metadata": metadata, "host": host, "port": int(port)}
+    converted["metadata"] = {**obj["metadata"], "labels": {}}
     return {**converted, "address": f"{converted.pop('host')}:{converted.pop('port')}"}
 
 
@@ -160,15 +163,37 @@ async def test_fields_are_selected_in_the_requested_version(world: World):
     assert [each["metadata"]["name"] for each in deleted["items"]] == ["b"]
 
 
+async def test_a_write_is_converted_once_for_all_watches(world: World):
+    await world.create("a", "v1", address="a:1")
+    async with AsyncExitStack() as stack:
+        watches = [await stack.enter_async_context(aclosing(world.watch(SITES.format("v2")))) for _ in range(5)]
+        await asyncio.gather(*map(anext, watches))
+        world.conversions.clear()
+        await world.create("b", "v1", address="b:2")
+        assert [event["object"]["port"] for event in await asyncio.gather(*map(anext, watches))] == [2] * 5
+    assert world.conversions == [1]
+
+
+async def test_labels_are_selected_in_the_requested_version_and_pages_are_full(world: World):
+    for name, port in zip("abcde", (1, 2, 2, 1, 1), strict=True):
+        await world.create(name, "v1", address=f"x:{port}")
+    assert (await world.call("GET", f"{SITES.format('v1')}?labelSelector=port"))[1]["items"] == []
+    url = f"{SITES.format('v2')}?labelSelector=port=1&limit=2"
+    _, first = await world.call("GET", url)
+    _, second = await world.call("GET", f"{url}&continue={first['metadata']['continue']}")
+    assert [[site["metadata"]["name"] for site in page["items"]] for page in (first, second)] == [["a", "d"], ["e"]]
+
+
+@pytest.mark.parametrize("selector", ["fieldSelector", "labelSelector"])
 @pytest.mark.parametrize("resumes", [False, True])
 async def test_watches_report_objects_that_enter_and_leave_a_selection_of_the_requested_version(
-    world: World, resumes: bool
+    world: World, resumes: bool, selector: str
 ):
     await world.create("a", "v1", address="x:1")
     await world.create("b", "v1", address="x:2")
     _, listed = await world.call("GET", SITES.format("v2"))
     query = {"resourceVersion": listed["metadata"]["resourceVersion"]} if resumes else {}
-    async with aclosing(world.watch(SITES.format("v2"), fieldSelector="port=1", **query)) as watch:
+    async with aclosing(world.watch(SITES.format("v2"), **{selector: "port=1"}, **query)) as watch:
         received = [] if resumes else [await anext(watch)]
         for name, address in (("b", "x:3"), ("b", "x:1"), ("b", "y:1"), ("a", "x:2")):
             path, change = f"{SITES.format('v1')}/{name}", {"address": address}

@@ -17,27 +17,34 @@ from apiserver.server import ApiServer
 from apiserver.server.auth import ADMIN_USER
 from tests.apiserver.server.assembly.conftest import Start, call, serving
 from tests.call_counter import CountedCalls
+from tests.waiting import WAIT_S
 
 Object = dict[str, Any]
 Respond = Callable[[Object], Any]
 """Gets the `request` of a review. Returns fields of its `response`, or a whole web.Response, or a future of one of these."""
 
 CONFIGMAPS = "/api/v1/namespaces/default/configmaps"
+IDLE = b'apiserver_current_inflight_requests{request_kind="mutating"} 0'
 CONFIGURATIONS = "/apis/admissionregistration.k8s.io/v1"
 
 
 class World:
-    """An API server and a webhook server. `received` has the `request` of each review, by webhook."""
+    """An API server and a webhook server. `received` has the `request` of each review, by webhook.
+
+    `timeouts` has the parameter `timeout` of each call.
+    """
 
     def __init__(self, server: ApiServer) -> None:
         self.server = server
         self.received: dict[str, list[Object]] = {}
+        self.timeouts: list[str] = []
         self._respond: dict[str, Respond] = {}
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         review = json.loads(await request.read())
         name = request.path.removeprefix("/")
         self.received[name].append(review["request"])
+        self.timeouts.append(request.query["timeout"])
         result = self._respond[name](review["request"])
         if isinstance(result, asyncio.Future):
             result = await result
@@ -137,6 +144,36 @@ async def test_a_generated_name_is_set_after_mutation_and_before_validation(worl
     assert world.received["validate"][0]["name"] == created["metadata"]["name"]
 
 
+async def test_uid_creation_time_and_generation_are_set_after_mutation(world: World):
+    rule = {"apiGroups": ["*"], "apiVersions": ["v1"], "resources": ["podtemplates"], "operations": ["CREATE"]}
+    await world.add("mutate", allow, "Mutating", rules=[rule])
+    await world.add("validate", allow, rules=[rule])
+    body = {
+        "metadata": {"name": "t", "uid": "sent"},
+        "template": {"spec": {"containers": [{"name": "c", "image": "i"}]}},
+    }
+    await world.call("POST", "/api/v1/namespaces/default/podtemplates", body)
+    fields = {"uid", "creationTimestamp", "generation"}
+    assert not fields & world.received["mutate"][0]["object"]["metadata"].keys()
+    assert fields <= world.received["validate"][0]["object"]["metadata"].keys()
+
+
+async def test_a_webhook_can_replace_the_name_by_a_generated_one(world: World):
+    operations = (
+        {"op": "remove", "path": "/metadata/name"},
+        {"op": "add", "path": "/metadata/generateName", "value": "g-"},
+    )
+    await world.add("rename", lambda request: patch(*operations), "Mutating")
+    assert (await world.create())[1]["metadata"]["name"].startswith("g-")
+
+
+async def test_a_patch_may_have_line_breaks_in_its_base64(world: World):
+    operations = json.dumps([{"op": "add", "path": "/data", "value": {"a": "b" * 80}}]).encode()
+    wrapped = {"patchType": "JSONPatch", "patch": base64.encodebytes(operations).decode()}
+    await world.add("wrap", lambda request: wrapped, "Mutating")
+    assert (await world.create())[1]["data"] == {"a": "b" * 80}
+
+
 def append(letter: str) -> Respond:
     """A mutating webhook that appends a letter to `data.by`."""
 
@@ -217,7 +254,8 @@ async def test_a_webhook_cannot_rename_an_object(world: World):
 @pytest.mark.parametrize(
     ("respond", "message"),
     [
-        (lambda request: web.Response(text="<html>"), "failed to call webhook: couldn't get version/kind; json parse error: "),
+        (lambda request: web.Response(text="<html>", content_type="application/json"),
+         "failed to call webhook: couldn't get version/kind; json parse error: "),
         (lambda request: web.Response(status=500, text="oh"),
          'failed to call webhook: an error on the server ("oh") has prevented the request from succeeding'),
         (lambda request: {"uid": "x"}, 'received invalid webhook response: expected response.uid="'),
@@ -262,6 +300,56 @@ async def test_a_webhook_that_exceeds_its_timeout_rejects_the_request(world: Wor
         'Internal error occurred: failed calling webhook "slow.example.com": failed to call webhook: Post '
         '"https://hook.hooks.svc:443/slow?timeout=1s": context deadline exceeded'
     )
+
+
+class Withheld:
+    """A webhook that responds when the test sets `response`. `is_called` is set at its call."""
+
+    def __init__(self) -> None:
+        self.response: asyncio.Future[Object] = asyncio.get_running_loop().create_future()
+        self.is_called = asyncio.Event()
+
+    def __call__(self, request: Object) -> asyncio.Future[Object]:
+        self.is_called.set()
+        return self.response
+
+
+@pytest.mark.parametrize("kind", ["Mutating", "Validating"])
+@pytest.mark.parametrize("end", ["timeout", "disconnect"])
+async def test_a_write_that_ends_while_a_webhook_holds_it_is_never_stored(world: World, kind: str, end: str):
+    webhook = Withheld()
+    await world.add("slow", webhook, kind, failurePolicy="Ignore", timeoutSeconds=30)
+    if end == "timeout":
+        assert (await world.create(query="?timeout=50ms"))[0] == 504
+    else:
+        creating = asyncio.create_task(world.create())
+        await webhook.is_called.wait()
+        creating.cancel()
+        await asyncio.wait([creating])
+    webhook.response.set_result({})
+    async with asyncio.timeout(WAIT_S):
+        while IDLE not in (await world.server.in_process_transport().request("GET", "/metrics")).body:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+    assert (await world.call("GET", f"{CONFIGMAPS}/m"))[0] == 404
+
+
+async def test_a_webhook_gets_no_more_time_than_its_request_has_left(world: World):
+    await world.add("see", allow, timeoutSeconds=30)
+    await world.create(query="?timeout=20s")
+    assert int(world.timeouts[0].removesuffix("s")) <= 20
+
+
+@pytest.mark.parametrize(
+    ("code", "failures", "calls", "expected"),
+    [(429, 1, 2, 201), (503, 2, 3, 201), (500, 20, 11, 500), (409, 1, 1, 500)],
+)
+async def test_a_webhook_is_called_again_after_retry_after(
+    world: World, code: int, failures: int, calls: int, expected: int
+):
+    responses = [web.Response(status=code, headers={"Retry-After": "0"}) for _ in range(failures)]
+    await world.add("busy", lambda request: responses.pop() if responses else {})
+    assert (await world.create())[0] == expected
+    assert len(world.received["busy"]) == calls
 
 
 async def test_a_webhook_whose_service_is_missing_rejects_the_request(world: World):
@@ -317,6 +405,26 @@ async def test_webhooks_can_reject_evictions_and_commands_in_pods(world: World):
     assert (command["object"], command["options"]) == (expected, None)
     assert (await world.call("POST", f"{pods}/p/proxy/a/b?dryRun=x"))[0] == 400
     assert world.received["no"][-1]["object"] == {"kind": "PodProxyOptions", "apiVersion": "v1", "path": "a/b"}
+
+
+async def test_an_eviction_is_one_review_and_a_failed_one_leaves_the_pod_unchanged(world: World):
+    await world.call("POST", "/api/v1/namespaces/default/serviceaccounts", {"metadata": {"name": "a"}})
+    pods, spec = (
+        "/api/v1/namespaces/default/pods",
+        {"containers": [{"name": "c", "image": "i"}], "serviceAccountName": "a"},
+    )
+    _, pod = await world.call("POST", pods, {"metadata": {"name": "p"}, "spec": spec})
+    await world.add(
+        "see", allow, rules=[{"apiGroups": [""], "apiVersions": ["v1"], "resources": ["*/*"], "operations": ["*"]}]
+    )
+    stale = {"metadata": {"name": "p"}, "deleteOptions": {"preconditions": {"uid": "other"}}}
+    assert (await world.call("POST", f"{pods}/p/eviction", stale))[0] == 409
+    assert await world.call("GET", f"{pods}/p") == (200, pod)
+    assert (await world.call("POST", f"{pods}/p/eviction", {"metadata": {"name": "p"}}))[0] == 201
+    assert [(request["operation"], request["subResource"]) for request in world.received["see"]] == [
+        ("CREATE", "eviction")
+    ] * 2
+    assert (await world.call("GET", f"{pods}/p"))[0] == 404
 
 
 async def test_a_webhook_can_change_token_requests(world: World):

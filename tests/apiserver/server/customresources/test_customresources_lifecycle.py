@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from apiserver.server.configuration import custom_resources
+from apiserver.server.registry import Registry
 from tests.apiserver.server.customresources.conftest import (
     APPLY,
     CRDS,
@@ -56,10 +58,7 @@ async def test_deleting_a_crd_deletes_its_objects_first(api: Api):
     assert (await api.get(WIDGETS))["items"] == []
 
 
-async def test_a_removal_that_fails_is_retried_by_one_task(
-    api: Api, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-):
-    monkeypatch.setattr(custom_resources, "RETRY_S", 0.001)
+async def test_the_objects_of_a_deleted_crd_are_removed_without_admission(api: Api):
     await api.declare(make_crd())
     await api.create(WIDGETS, widget())
     rule = {"apiGroups": ["ex.io"], "apiVersions": ["v1"], "operations": ["DELETE"], "resources": ["widgets"]}
@@ -68,11 +67,23 @@ async def test_a_removal_that_fails_is_retried_by_one_task(
     await api.create(f"{group}/validatingadmissionpolicies", {"metadata": {"name": "p"}, "spec": policy})
     binding = {"metadata": {"name": "b"}, "spec": {"policyName": "p", "validationActions": ["Deny"]}}
     await api.create(f"{group}/validatingadmissionpolicybindings", binding)
+    assert (await api.call("DELETE", WIDGETS))[0] == 422
+    await api.call("DELETE", f"{CRDS}/widgets.ex.io")
+    await api.until("widgets.ex.io", lambda seen: seen is None)
+
+
+async def test_a_removal_that_fails_is_retried_by_one_task(
+    api: Api, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+):
+    monkeypatch.setattr(custom_resources, "RETRY_S", 0.001)
+    await api.declare(make_crd())
+    await api.create(WIDGETS, widget())
+    monkeypatch.setattr(Registry, "delete_collection", AsyncMock(side_effect=OSError("the store is down")))
     await api.call("DELETE", f"{CRDS}/widgets.ex.io")
     while caplog.text.count("removing the objects of widgets.ex.io") < 5:
         await api.patch(f"{CRDS}/widgets.ex.io", {"metadata": {"labels": {"change": str(len(caplog.records))}}})
         assert [task.get_name() for task in asyncio.all_tasks()].count("removing widgets.ex.io") <= 1
-    await api.call("DELETE", f"{group}/validatingadmissionpolicybindings/b")
+    monkeypatch.undo()
     await api.until("widgets.ex.io", lambda seen: seen is None)
 
 

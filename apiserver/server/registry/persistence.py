@@ -1,0 +1,225 @@
+"""The last step of a write: stores or removes an object that has passed all checks.
+
+The shortcuts are here, below the steps of registry.py. A dry run stores nothing. An update without changes keeps the
+resourceVersion. An update that removes the last finalizer of a deleted object removes the object. Quotas that count the
+object are stored in the same transaction. A write whose deadline has expired is not stored.
+
+Upstream: apiserver/pkg/storage/etcd3/store.go and apiserver/pkg/registry/generic/registry/dryrun.go.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
+from typing import Protocol
+from weakref import WeakValueDictionary
+
+from apiserver.errors import conflict, too_large
+from apiserver.features import FeatureSet
+from apiserver.objects.kinds import Catalog, Resource
+from apiserver.objects.meta import Object, check_deadline, deep_copy
+from apiserver.server.admission import Attributes, RelatedUpdate, Step, WriteOptions
+from apiserver.server.registry import deletion
+from apiserver.server.registry.leases import Leases
+from apiserver.server.registry.metadata import clear_storage_fields, is_unchanged
+from apiserver.server.registry.resources import ServedResources
+from apiserver.server.storage import Replacement, Stored, encode_value
+from kvcluster.client import Client
+from kvcluster.errors import RequestTooLargeError
+from kvcluster.timing.clock import Clock
+
+MAX_CONFLICTS = 100
+"""The attempts of a write before its client gets 409; upstream retries until the request times out.
+
+Each conflict means that another write has succeeded, so only an object under constant change exhausts them.
+"""
+
+
+class Reservation:
+    """An allocator's reservation for an object. `stored_at` is the revision at which the object was stored, or 0."""
+
+    stored_at = 0
+
+
+class Allocator(Protocol):
+    """Reserves shared resources for the objects of one kind, such as the addresses of services."""
+
+    def reserve(self, obj: Object, old: Object | None, dry_run: bool) -> AbstractAsyncContextManager[Reservation]:
+        """Sets the reserved values in the object before validation. `old` is None for a create. Raises StatusError.
+
+        When the context exits, the values are released, unless the object was stored.
+        """
+        ...
+
+    async def release(self, obj: Object, revision: int) -> None:
+        """Releases the reservations of an object that was deleted at `revision`."""
+        ...
+
+
+_NO_RESERVATION = nullcontext(Reservation())
+
+
+class Persistence(ServedResources):
+    """Writes objects to the store, together with their reservations and quotas."""
+
+    def __init__(self, catalog: Catalog, kv: Client, clock: Clock, features: FeatureSet, lifetime_s: int) -> None:
+        self._allocators: Mapping[str, Allocator] = {}
+        self._quota_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # by namespace
+        self._leases = Leases(kv, clock, lifetime_s)
+        super().__init__(catalog, kv, clock, features)
+
+    async def lease_for(self, resource: Resource) -> int:
+        """Returns the lease of the store for an object that is written now; 0 if its resource has no TTL."""
+        return await self._leases.get(resource.lifetime_s) if resource.lifetime_s else 0
+
+    # ---- reservations ----
+
+    def _reserve(self, attributes: Attributes) -> AbstractAsyncContextManager[Reservation]:
+        """Reserves what the object needs, such as the addresses of a Service. See `Allocator.reserve`."""
+        allocator = self._allocators.get(attributes.resource.storage_prefix)
+        if allocator is None:
+            return _NO_RESERVATION
+        return allocator.reserve(attributes.obj, attributes.old, attributes.options.dry_run)
+
+    async def _release(self, resource: Resource, obj: Object, revision: int) -> None:
+        """Releases the reservations of an object that was deleted at `revision`."""
+        allocator = self._allocators.get(resource.storage_prefix)
+        if allocator is not None:
+            await allocator.release(obj, revision)
+
+    # ---- create and update ----
+
+    async def _store_with_quotas(
+        self, attributes: Attributes, steps: Sequence[Step], before: Stored | None
+    ) -> Stored | None:
+        """Stores an object together with the other objects that `steps` update, such as ResourceQuotas."""
+        # Most writes change no quota, and need not wait for the lock. The others compute their usage again under it.
+        if not await self._collect_quota_updates(attributes, steps):
+            return await self._store(attributes, before)
+        namespace, name = attributes.namespace, attributes.obj["metadata"]["name"]
+        # The lock avoids conflicts between the writes of this server.
+        async with self._quota_locks.setdefault(namespace, asyncio.Lock()):
+            for _ in range(MAX_CONFLICTS):
+                stored = await self._store(attributes, before, await self._collect_quota_updates(attributes, steps))
+                # After a failed update, the caller reads the object again. A failed create is retried here, unless the
+                # name exists: then only a quota had changed.
+                if stored is not None or before is not None:
+                    return stored
+                if await self.store(attributes.resource).find(namespace, name) is not None:
+                    return None
+        raise conflict(attributes.resource.group, attributes.resource.plural, name)
+
+    async def _collect_quota_updates(self, attributes: Attributes, steps: Sequence[Step]) -> list[Replacement]:
+        return [self._replacement(related) for step in steps for related in await step(attributes)]
+
+    async def _store(
+        self, attributes: Attributes, before: Stored | None, related: Sequence[Replacement] = ()
+    ) -> Stored | None:
+        """Stores a new or changed object, unless it is a dry run or a no-op.
+
+        Removes a deleted object without finalizers.
+        """
+        resource, namespace = attributes.resource, attributes.namespace
+        name = attributes.obj["metadata"].get("name", "")  # a webhook may have changed it
+        options = attributes.options
+        assert isinstance(options, WriteOptions)
+        # A mutating webhook may have added fields that the schema does not have.
+        if attributes.is_patched:
+            resource.prune(attributes.obj)
+        old = None if before is None else before.origin or before
+        if old is None:
+            clear_storage_fields(attributes.obj["metadata"], options)
+        obj = attributes.obj if resource.hub is None else await self.to_stored(resource, attributes.obj)
+        obj = resource.as_stored(obj, attributes.old if old is before else None)
+        if old is None:
+            if options.dry_run:
+                store = self.store(resource)
+                is_taken = await store.find(namespace, name) is not None
+                return None if is_taken else Stored(store.key(namespace, name), encode_value(obj), 0)
+        else:
+            decoded = attributes.old if old is before else None  # because `old.obj` may have to decode it again
+            # A write would wake every watcher, and a controller that writes on each event would never rest.
+            if is_unchanged(obj, decoded or old.obj):
+                return old
+            is_gone = deletion.is_ready_for_removal(resource, obj)
+            if is_gone and not options.dry_run and await self._remove(resource, old, obj) is None:
+                return None
+            if is_gone or options.dry_run:
+                return Stored(old.key, encode_value(obj), old.revision)
+        return await self._write(
+            resource, namespace, name, old, obj, needs_owners=not options.tracks_fields, related=related
+        )
+
+    # ---- delete ----
+
+    async def _store_marked(self, attributes: Attributes, old: Stored, obj: Object) -> Stored | None:
+        """Stores an object that is marked as being deleted. Returns None if `old` has changed."""
+        if obj == attributes.old:
+            return old
+        resource = attributes.resource
+        if resource.hub is not None:
+            obj = await self.to_stored(resource, deep_copy(obj))
+        if attributes.options.dry_run:
+            return Stored(old.key, encode_value(obj), old.revision)
+        return await self._write(resource, attributes.namespace, attributes.name, old, obj, needs_owners=False)
+
+    async def _remove(self, resource: Resource, old: Stored, obj: Object) -> Stored | None:
+        """Removes an object, and releases the reservations of `obj`, its last state. Returns None if it has changed."""
+        check_deadline()
+        removed = await self.store(resource).remove(old)
+        if removed is not None:
+            # Only after the removal: otherwise another object could get an address that this one still has.
+            await self._release(resource, obj, removed.revision)
+        return removed
+
+    # ---- the store ----
+
+    def _replacement(self, related: RelatedUpdate) -> Replacement:
+        obj = related.obj
+        store, metadata = self.store(self._by_name[related.resource_name]), obj["metadata"]
+        key = store.key(metadata.get("namespace", ""), metadata["name"])
+        return Replacement(key, encode_value(obj), int(metadata["resourceVersion"]))
+
+    async def _write(
+        self,
+        resource: Resource,
+        namespace: str,
+        name: str,
+        old: Stored | None,
+        obj: Object,
+        *,
+        needs_owners: bool,
+        related: Sequence[Replacement] = (),
+    ) -> Stored | None:
+        """Stores `obj`, which is read-only afterwards. Returns None if `old` or an object in `related` has changed.
+
+        If the object is too large for the store, it is written without managedFields, unless `needs_owners` is true.
+        Raises RequestEntityTooLarge, or 504 after the deadline.
+        """
+        check_deadline()
+        store, lifetime_s = self.store(resource), resource.lifetime_s
+        lease = await self._leases.get(lifetime_s) if lifetime_s else 0
+        cache, key = self._caches.get(resource.storage_prefix), store.key(namespace, name) if old is None else old.key
+        if cache is None:  # hot path: the usual case makes no call
+            cache = self._find_cache(resource)
+        try:
+            value = encode_value(obj)
+            if cache is not None:
+                # Before the write, because the store watch may deliver the event before the response arrives.
+                cache.expect(key, value, obj)
+            if old is None:
+                stored = await store.create(namespace, name, value, lease=lease, related=related)
+            else:
+                stored = await store.replace(old, value, lease=lease, related=related)
+        except RequestTooLargeError as error:
+            # As upstream, an object is worth more than its managedFields, unless the write depends on them.
+            if needs_owners or not obj["metadata"].pop("managedFields", None):
+                raise too_large(error.message) from None
+            return await self._write(resource, namespace, name, old, obj, needs_owners=True, related=related)
+        finally:
+            if cache is not None:
+                cache.cancel_expected(key)
+        if stored is None:
+            return None
+        return stored if cache is None else cache.add(stored, obj)

@@ -103,6 +103,11 @@ def label_value(value: str, path: str) -> list[Cause]:
     return check_all(value, path, check_label_value)
 
 
+def as_prefix(name: str) -> str:
+    """Returns the name that is validated in place of a name prefix, which may end with a dash."""
+    return f"{name[:-2]}a" if len(name) > 1 and name.endswith("-") else name
+
+
 def dns_label(value: str, path: str) -> list[Cause]:
     return check_all(value, path, check_dns1123_label)
 
@@ -288,7 +293,7 @@ def no_backsteps(value: str, path: str) -> list[Cause]:
 def file_path(value: str, path: str) -> list[Cause]:
     """Validates the path of a file in a volume that the kubelet fills. Names that begin with two dots are reserved."""
     causes = descending_path(value, path)
-    if value.startswith("..") and not value.startswith("../") and value != "..":
+    if value.startswith("..") and not value.startswith("../"):
         causes.append(invalid(path, value, "must not start with '..'"))
     return causes
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.errors import MAX_CAUSES, Cause, Causes
-from apiserver.objects.kinds.fields import check_each
+from apiserver.objects.kinds.fields import as_prefix, check_each
 from apiserver.objects.meta import (
     MAX_ANNOTATIONS_BYTES,
     Object,
@@ -34,6 +34,11 @@ def check_path_segment(name: str) -> list[str]:
     if name in (".", ".."):
         return [f"may not be '{name}'"]
     return [f"may not contain '{char}'" for char in "/%" if char in name]
+
+
+def is_new(obj: Object) -> bool:
+    """Returns whether the object is being created, for rules that do not apply to updates."""
+    return "resourceVersion" not in obj["metadata"]
 
 
 class Validator:
@@ -110,8 +115,8 @@ def _validate_name(metadata: Object, check_name: CheckName, path: str) -> list[C
     causes = []
     base, name = metadata.get("generateName", ""), metadata.get("name", "")
     if base:
-        # generateName may end with a dash, because a suffix is appended to it.
-        causes += [invalid(child(path, "generateName"), base, why) for why in check_name(f"{base.rstrip('-.')}a")]
+        checked = f"{base}a" if check_name is check_path_segment else as_prefix(base)
+        causes += [invalid(child(path, "generateName"), base, why) for why in check_name(checked)]
     if not name:
         causes.append(missing(child(path, "name"), "name or generateName is required"))
     for why in check_name(name) if name else ():

@@ -6,11 +6,19 @@ Upstream: pkg/apis/core/validation, pkg/apis/core/helper.
 from __future__ import annotations
 
 from collections.abc import Callable
-from decimal import ROUND_CEILING, Decimal
+from decimal import ROUND_UP, Decimal
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.fields import quantity
-from apiserver.objects.meta import Object, check_qualified_name, format_quantity, invalid, parse_quantity
+from apiserver.objects.meta import (
+    Object,
+    check_qualified_name,
+    format_quantity,
+    invalid,
+    milli_value,
+    parse_quantity,
+    quantity_format,
+)
 from apiserver.objects.placement import HUGE_PAGES, is_native
 
 CONTAINER_RESOURCES = ("cpu", "memory", "ephemeral-storage")
@@ -29,6 +37,11 @@ _MILLI = Decimal("0.001")
 def is_extended_name(name: str) -> bool:
     """Returns whether the name is that of an extended resource, such as example.com/gpu."""
     return not is_native(name) and not name.startswith("requests.") and not check_qualified_name(f"requests.{name}")
+
+
+def can_overcommit(name: str) -> bool:
+    """Returns whether a request of the resource may be less than its limit."""
+    return is_native(name) and not name.startswith(HUGE_PAGES)
 
 
 def is_standard_for_quota(name: str) -> bool:
@@ -66,29 +79,29 @@ def quota_resource_name(name: str, path: str) -> list[Cause]:
     return causes
 
 
-def accept_any_name(name: str, path: str) -> list[Cause]:
-    """Accepts every name. A node's resource names are not restricted."""
-    return []
+def resource_quantity(name: str, value: str, path: str) -> list[Cause]:
+    """Validates the quantity of a resource. It must not be negative, and that of a counted resource must be an integer."""
+    causes = quantity(value, path)
+    if (name in _COUNTED or is_extended_name(name)) and milli_value(value) % 1000:
+        causes.append(invalid(path, value, "must be an integer"))
+    return causes
 
 
 def resource_list(quantities: Object | None, path: str, check_name: Callable[[str, str], list[Cause]]) -> list[Cause]:
-    """Validates a ResourceList. Quantities must not be negative, and those of counted resources must be integers."""
+    """Validates the names and quantities of a ResourceList."""
     causes: list[Cause] = []
     for name, value in (quantities or {}).items():
         where = f"{path}[{name}]"
-        causes += check_name(name, where)
-        causes += quantity(value, where)
-        if (name in _COUNTED or is_extended_name(name)) and parse_quantity(value) % 1:
-            causes.append(invalid(where, value, "must be an integer"))
+        causes += check_name(name, where) + resource_quantity(name, value, where)
     return causes
 
 
 def round_quantities(quantities: Object | None) -> None:
-    """Rounds quantities up to thousandths, in place. Only the suffixes n and u (nano, micro) need rounding."""
+    """Rounds quantities up to thousandths, in place. Only the suffixes n and u, and negative exponents, need it."""
     for name, value in (quantities or {}).items():
-        if value[-1:] in "nu" and quantities is not None:
-            thousandths = (parse_quantity(value) / _MILLI).to_integral_value(ROUND_CEILING)
-            quantities[name] = format_quantity(thousandths * _MILLI, "DecimalSI")
+        if (value[-1:] in "nu" or "e-" in value) and quantities is not None:
+            thousandths = (parse_quantity(value) / _MILLI).to_integral_value(ROUND_UP)
+            quantities[name] = format_quantity(thousandths * _MILLI, quantity_format(value))
 
 
 def warnings_for_fractions(quantities: Object | None, path: str, *names: str) -> list[str]:

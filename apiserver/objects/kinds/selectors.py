@@ -8,7 +8,16 @@ from __future__ import annotations
 from apiserver.errors import Cause, Causes, StatusError
 from apiserver.objects.kinds.fields import check_each, dns_subdomain, label_name, label_value
 from apiserver.objects.kinds.metadata import validate_labels
-from apiserver.objects.meta import NOTHING, LabelSelector, Object, forbidden, invalid, label_selector_of, missing
+from apiserver.objects.meta import (
+    NOTHING,
+    LabelSelector,
+    Object,
+    check_label_value,
+    forbidden,
+    invalid,
+    label_selector_of,
+    missing,
+)
 
 _NEED_VALUES = "must be specified when `operator` is 'In' or 'NotIn'"
 _NO_VALUES = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'"
@@ -87,7 +96,7 @@ def _validate_node_field(field: Object, path: str) -> Causes:
         yield from dns_subdomain(value, f"{path}.values[{position}]")
 
 
-# Maps each deprecated node label to (the version that deprecated it, its replacement).
+# Maps each deprecated node label that has a successor to (the version that deprecated it, its successor).
 DEPRECATED_LABELS = {
     "beta.kubernetes.io/arch": ("v1.14", "kubernetes.io/arch"),
     "beta.kubernetes.io/os": ("v1.14", "kubernetes.io/os"),
@@ -95,19 +104,26 @@ DEPRECATED_LABELS = {
     "failure-domain.beta.kubernetes.io/zone": ("v1.17", "topology.kubernetes.io/zone"),
     "beta.kubernetes.io/instance-type": ("v1.17", "node.kubernetes.io/instance-type"),
 }
+_LABEL_WARNINGS = {
+    **{label: f'deprecated since {since}; use "{new}" instead' for label, (since, new) in DEPRECATED_LABELS.items()},
+    "app.kubernetes.io/created-by": "deprecated since v1.9",
+    "scheduler.alpha.kubernetes.io/preferAvoidPods": "deprecated since v1.22; use Taints and Tolerations instead",
+    "node-role.kubernetes.io/master": 'use "node-role.kubernetes.io/control-plane" instead',
+}
 
 
 def deprecated_label_warning(label: str) -> str:
     """Returns the warning for a deprecated node label, or "" for other labels."""
-    if label not in DEPRECATED_LABELS:
-        return ""
-    since, instead = DEPRECATED_LABELS[label]
-    return f'deprecated since {since}; use "{instead}" instead'
+    return _LABEL_WARNINGS.get(label, "")
 
 
 def warnings_for_node_term(term: Object, path: str) -> list[str]:
-    return [
-        f"{path}.matchExpressions[{index}].key: {expression['key']} is {deprecated_label_warning(expression['key'])}"
-        for index, expression in enumerate(term.get("matchExpressions") or ())
-        if deprecated_label_warning(expression.get("key", ""))
-    ]
+    """Warns about deprecated labels, and about invalid label values, which only a preferred term can have."""
+    warnings = []
+    for index, expression in enumerate(term.get("matchExpressions") or ()):
+        where, key = f"{path}.matchExpressions[{index}]", expression.get("key", "")
+        if deprecated_label_warning(key):
+            warnings.append(f"{where}.key: {key} is {deprecated_label_warning(key)}")
+        for position, value in enumerate(expression.get("values") or ()):
+            warnings += [f"{where}.values[{position}]: {value} is invalid, {why}" for why in check_label_value(value)]
+    return warnings

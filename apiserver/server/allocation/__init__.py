@@ -1,8 +1,10 @@
 """Allocates the cluster IPs and node ports of Services.
 
-services      reserves both before a Service is stored, and releases what it no longer uses
-cluster_ips   one IPAddress object for each IP in use
-node_ports    a bitmap of the ports in use, kept in the store
+services        reserves both before a Service is stored, and releases what it no longer uses
+ip_families     the IP families of a Service
+cluster_ips     one IPAddress object for each IP in use
+port_requests   the node ports that a write needs
+node_ports      a bitmap of the ports in use, kept in the store
 
 Upstream: pkg/registry/core/service.
 """

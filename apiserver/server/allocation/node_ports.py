@@ -14,8 +14,8 @@ from __future__ import annotations
 
 import zlib
 from base64 import b64decode, b64encode
-from collections.abc import Awaitable, Callable, Iterable
-from itertools import islice
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from itertools import chain, islice
 from uuid import uuid4
 
 import orjson
@@ -31,6 +31,11 @@ MAX_ATTEMPTS = 100
 Each conflict means that another writer has succeeded, so only this many concurrent writers can exhaust them.
 """
 
+MIN_STATIC, MAX_STATIC = 16, 128
+"""The size limits of the static band: the first 32nd of the range, preferred for requested ports (KEP-3668)."""
+DRY_RUN_PORT = 32769
+"""The first node port that a dry run reports."""
+
 OUT_OF_RANGE = "provided port is not in the valid range. The range of valid ports is {0}-{1}"
 ALREADY_ALLOCATED = "provided port is already allocated"
 
@@ -39,11 +44,11 @@ FindUsed = Callable[[], Awaitable[Iterable[int]]]
 
 
 class PortTakenError(Exception):
-    """A requested port is in use or outside of the range; the message says which."""
+    """A requested port is in use or outside of the range; the message says which. `position` is that of the request."""
 
-    def __init__(self, port: int, message: str) -> None:
+    def __init__(self, position: int, message: str) -> None:
         super().__init__(message)
-        self.port = port
+        self.position = position
 
 
 class NodePortAllocator:
@@ -54,40 +59,35 @@ class NodePortAllocator:
         self._bits = 0
         self._revision = -1  # the bitmap's revision; -1 if not read yet, 0 if the store has none
 
-    def check_range(self, port: int) -> None:
-        """Raises PortTakenError if the port is outside the range."""
-        if port not in self.ports:
-            raise PortTakenError(port, OUT_OF_RANGE.format(self.ports[0], self.ports[-1]))
-
-    async def allocate(self, wanted: Iterable[int], count: int, seed: str) -> list[int]:
-        """Allocates the `wanted` ports and `count` additional free ports. Returns the additional ports.
+    async def allocate(self, wanted: Sequence[int], seed: str) -> list[int]:
+        """Allocates the `wanted` ports, and a free one for each 0 among them. Returns them in the same order.
 
         `seed` determines where in the range the search starts. Raises PortTakenError, or StatusError 500 if the range
         is full.
         """
-        wanted = tuple(dict.fromkeys(wanted))
-        for port in wanted:
-            self.check_range(port)
 
         def change(bits: int) -> tuple[int, list[int]]:
-            for port in wanted:
-                if bits >> self._offset(port) & 1:
-                    raise PortTakenError(port, ALREADY_ALLOCATED)
-                bits |= 1 << self._offset(port)
-            free_ports = self._choose(bits, count, seed)
-            for port in free_ports:
-                bits |= 1 << self._offset(port)
-            return bits, free_ports
+            for position, port in enumerate(wanted):
+                if port and port not in self.ports:
+                    raise PortTakenError(position, OUT_OF_RANGE.format(self.ports[0], self.ports[-1]))
+                if bits & self._mask([port]):
+                    raise PortTakenError(position, ALREADY_ALLOCATED)
+                bits |= self._mask([port])
+            free_ports = iter(self._choose(bits, wanted.count(0), seed))
+            ports = [port or next(free_ports) for port in wanted]
+            return bits | self._mask(ports), ports
 
         return await self._change(change)
 
-    async def check_free(self, wanted: Iterable[int]) -> None:
-        """Raises PortTakenError as `allocate` does, without allocating."""
+    async def simulate(self, wanted: Sequence[int]) -> list[int]:
+        """Works like `allocate` for a dry run. As in Kubernetes, it ignores the range, and counts up for free ports."""
         await self._read()
-        for port in wanted:
-            self.check_range(port)
-            if self._bits >> self._offset(port) & 1:
-                raise PortTakenError(port, ALREADY_ALLOCATED)
+        ports: list[int] = []
+        for position, port in enumerate(wanted):
+            if port in ports or self._bits & self._mask([port]):
+                raise PortTakenError(position, ALREADY_ALLOCATED)
+            ports.append(port or (ports[-1] + 1 if ports else DRY_RUN_PORT))
+        return ports
 
     async def mark_allocated(self, ports: Iterable[int]) -> None:
         """Marks the ports of existing services as allocated."""
@@ -110,10 +110,14 @@ class NodePortAllocator:
         return port - self.ports[0]
 
     def _choose(self, bits: int, count: int, seed: str) -> list[int]:
-        """Returns the first free ports after an offset derived from the seed, so that creation order matters little."""
+        """Returns the first free ports after an offset derived from the seed, so that creation order matters little.
+
+        The static band comes last.
+        """
         size = len(self.ports)
-        start = zlib.crc32(seed.encode()) % size
-        offsets = ((start + step) % size for step in range(size))
+        dynamic = min(max(size // 32, MIN_STATIC), MAX_STATIC) if size > MIN_STATIC else 0
+        start = max(dynamic, zlib.crc32(seed.encode()) % size)
+        offsets = chain(range(start, size), range(dynamic, start), range(dynamic))
         chosen = [
             self.ports[offset]
             for offset in islice((candidate for candidate in offsets if not bits >> candidate & 1), count)
@@ -128,7 +132,7 @@ class NodePortAllocator:
             await self._read()
         for _ in range(MAX_ATTEMPTS):
             try:
-                bits, free_ports = change(self._bits)
+                bits, ports = change(self._bits)
             except (PortTakenError, StatusError):
                 seen = self._revision
                 await self._read()  # another server may have released the port
@@ -136,11 +140,11 @@ class NodePortAllocator:
                     raise
                 continue
             if bits == self._bits:
-                return free_ports
+                return ports
             response = await put_if_unchanged(self._kv, KEY, self._encode(bits), mod_revision=self._revision)
             if response.succeeded:
                 self._bits, self._revision = bits, response.revision
-                return free_ports
+                return ports
             await self._read()
         raise internal_error("failed to allocate a nodePort: too many concurrent allocations")
 

@@ -19,18 +19,12 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from apiserver.errors import StatusError, invalid
+from apiserver.errors import StatusError, internal_error, invalid
 from apiserver.objects.kinds import Resource
-from apiserver.objects.kinds.core.service_update import (
-    EXTERNAL_NAME,
-    NODE_PORT,
-    cluster_ips_of,
-    has_node_ports,
-    needs_health_check_node_port,
-)
+from apiserver.objects.kinds.core.service_update import EXTERNAL_NAME, node_ports_of
 from apiserver.objects.meta import Object, parse_legacy_ip
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.objects.placement import HEADLESS, Network
+from apiserver.objects.placement import HEADLESS, Network, is_headless
 from apiserver.server.allocation.cluster_ips import (
     GROUP,
     AddressTakenError,
@@ -39,14 +33,14 @@ from apiserver.server.allocation.cluster_ips import (
     ip_version,
     service_key,
 )
+from apiserver.server.allocation.ip_families import complete_families
 from apiserver.server.allocation.node_ports import NodePortAllocator, PortTakenError
+from apiserver.server.allocation.port_requests import PortRequest, find_port_requests
 from apiserver.server.registry import Registry, Reservation
 from apiserver.server.storage import UNCERTAIN_ERRORS
 from kvcluster.client import Client
 
 _ADDRESSES, _SERVICES = (GROUP, "ipaddresses"), ("", "services")
-DRY_RUN_PORT = 32769
-"""The first node port that a dry run reports. A dry run allocates none."""
 
 
 class ServiceRanges(NamedTuple):
@@ -88,6 +82,7 @@ class ServiceAllocator:
         """Raises ValueError for invalid ranges."""
         self._registry = registry
         self._addresses = ClusterIpAllocator(registry, ranges.parse_networks())
+        self._families = [f"IPv{network.version}" for network in self._addresses.networks]
         first, last = ranges.node_ports
         self._ports = NodePortAllocator(kv, range(first, last + 1), self._find_used_ports)
 
@@ -134,7 +129,7 @@ class ServiceAllocator:
         """
         spec = service["spec"]
         spec["clusterIPs"] = [spec["clusterIP"]]
-        self._set_families(service, {})
+        complete_families(spec, {}, self._families)
         return self._addresses.encode_address(service_key(service), spec["clusterIP"])
 
     async def repair(self) -> bool:
@@ -175,142 +170,64 @@ class ServiceAllocator:
 
     async def _reserve_addresses(self, service: Object, before: Object, reservation: _Reservation) -> None:
         """Reserves the cluster IPs. `before` is the spec of the stored Service, or {}."""
-        spec, old_values = service["spec"], _addresses(before)
-        if spec.get("type") == EXTERNAL_NAME:
-            reservation.unused_addresses = old_values
-            return
-        if spec.get("clusterIPs") and not spec.get("clusterIP"):
-            message = "must be empty when `clusterIP` is not specified"
-            raise _invalid(service, "spec.clusterIPs", spec["clusterIPs"], message)
-        if _is_headless(spec):
-            spec["clusterIP"], spec["clusterIPs"] = HEADLESS, spec.get("clusterIPs") or [HEADLESS]
-            reservation.unused_addresses = old_values
-            if spec.get("selector"):
-                self._set_families(service, before)
-            else:
-                self._set_headless_families(spec)
-            return
-        self._set_families(service, before)
-        if len(spec["ipFamilies"]) > 2 or any(family not in ("IPv4", "IPv6") for family in spec["ipFamilies"]):
-            return  # validation rejects it
-        addresses = list(cluster_ips_of(spec))
-        for index, family in enumerate(spec["ipFamilies"]):
-            wanted = addresses[index] if index < len(addresses) else ""
-            if not wanted:
-                allocated = await self._addresses.allocate_next(service, int(family[3]), reservation.dry_run)
-                reservation.allocated_addresses.append(allocated)
-                addresses[index:] = [allocated]
-            elif wanted not in old_values:
-                await self._allocate_address(service, wanted, reservation)
-        spec["clusterIP"], spec["clusterIPs"] = addresses[0] if addresses else "", addresses
-        reservation.unused_addresses = [address for address in old_values if address not in addresses]
-
-    def _set_families(self, service: Object, before: Object) -> None:
-        """Sets ipFamilies and ipFamilyPolicy. Raises Invalid for a family for which the cluster has no network."""
         spec = service["spec"]
-        known = [f"IPv{network.version}" for network in self._addresses.networks]
-        policy, old_policy = spec.get("ipFamilyPolicy", "SingleStack"), before.get("ipFamilyPolicy")
-        families: list[str] = list(spec.get("ipFamilies") or ())
-        addresses = spec.get("clusterIPs") or []
-        if (
-            policy == "SingleStack"
-            and old_policy not in (None, "SingleStack")
-            and addresses == before.get("clusterIPs")
-        ):
-            families, addresses = families[:1], addresses[:1]
-            spec["clusterIPs"] = addresses
-        for index, address in enumerate(addresses):
-            if index >= len(families) and ip_version(address):
-                family = f"IPv{ip_version(address)}"
-                if family not in known:
-                    message = f"{family} is not configured on this cluster"
-                    raise _invalid(service, f"spec.clusterIPs[{index}]", addresses, message)
-                families.append(family)
-        if not families:
-            families = known[:1]
-        if policy == "SingleStack" and len(families) > 1:
-            message = "must be RequireDualStack or PreferDualStack when multiple 'ipFamilies' are specified"
-            raise _invalid(service, "spec.ipFamilyPolicy", policy, message)
-        if policy == "RequireDualStack" and len(known) < 2:
-            message = "this cluster is not configured for dual-stack services"
-            raise _invalid(service, "spec.ipFamilyPolicy", policy, message)
-        for index, family in enumerate(families):
-            if family in ("IPv4", "IPv6") and family not in known:
-                raise _invalid(service, f"spec.ipFamilies[{index}]", family, "not configured on this cluster")
-        if policy in ("PreferDualStack", "RequireDualStack"):
-            families += [family for family in known if family not in families]
-        spec["ipFamilies"], spec["ipFamilyPolicy"] = families, policy
+        if spec.get("type") != EXTERNAL_NAME:
+            if causes := complete_families(spec, before, self._families):
+                raise invalid("", "Service", service["metadata"].get("name", ""), causes)
+            # A Service that had an address cannot become headless. Validation says so, and shows the new addresses.
+            needs_addresses = not is_headless(spec) or (_addresses(before) and len(self._families) > 1)
+            if needs_addresses and not is_headless(before):
+                await self._allocate_addresses(service, len(_addresses(before)), reservation)
+        reservation.unused_addresses = [address for address in _addresses(before) if address not in _addresses(spec)]
 
-    def _set_headless_families(self, spec: Object) -> None:
-        """Sets the IP families of a headless Service without a selector, whose endpoints may be of any family."""
-        default = f"IPv{self._addresses.networks[0].version}"
-        families = list(spec.get("ipFamilies") or [default])
-        policy = spec.get("ipFamilyPolicy")
-        if len(families) == 1 and policy != "SingleStack":
-            families.append("IPv6" if families[0] == "IPv4" else "IPv4")
-        spec["ipFamilies"], spec["ipFamilyPolicy"] = families, policy or "RequireDualStack"
-
-    async def _allocate_address(self, service: Object, ip: str, reservation: _Reservation) -> None:
-        """Allocates a requested address. Leaves an invalid one to validation."""
-        if not ip_version(ip):
-            return
-        try:
-            reservation.allocated_addresses.append(await self._addresses.allocate(service, ip, reservation.dry_run))
-        except AddressTakenError as error:
-            message = f"failed to allocate IP {ip}: {error}"
-            raise _invalid(service, "spec.clusterIPs", service["spec"].get("clusterIPs"), message) from None
+    async def _allocate_addresses(self, service: Object, start: int, reservation: _Reservation) -> None:
+        """Allocates an address for each IP family from the index `start` on. Validation rejects changes before it."""
+        spec = service["spec"]
+        for index, family in enumerate(spec["ipFamilies"][start:], start):
+            addresses = spec.get("clusterIPs") or []
+            if index < len(addresses):
+                try:
+                    allocated = await self._addresses.allocate(service, addresses[index], reservation.dry_run)
+                except AddressTakenError as error:
+                    message = f"failed to allocate IP {addresses[index]}: {error}"
+                    # Kubernetes shows an empty string for each address that it has yet to choose.
+                    shown = addresses + [""] * (len(spec["ipFamilies"]) - len(addresses))
+                    raise _invalid(service, "spec.clusterIPs", shown, message) from None
+            else:
+                allocated = await self._addresses.allocate_next(service, int(family[-1]), reservation.dry_run)
+                spec["clusterIPs"] = [*addresses, allocated]
+                spec["clusterIP"] = spec["clusterIPs"][0]
+            reservation.allocated_addresses.append(allocated)
 
     # ---- node ports ----
 
     async def _reserve_ports(self, service: Object, before: Object, reservation: _Reservation) -> None:
-        spec, old_values = service["spec"], _port_numbers(before)
-        needs_node_ports = has_node_ports(spec) and (
-            spec["type"] == NODE_PORT or spec.get("allocateLoadBalancerNodePorts") is not False
-        )
-        checks_health = needs_health_check_node_port(spec)
-        usable = {  # validation rejects the others
-            "ports": spec.get("ports") if has_node_ports(spec) else [],
-            "healthCheckNodePort": spec.get("healthCheckNodePort") if checks_health else 0,
-        }
-        named = [number for number in _port_numbers(usable) if number not in old_values]
-        needed = _ports_to_allocate(spec) if needs_node_ports else []
-        needs_health = checks_health and not spec.get("healthCheckNodePort")
-        try:
-            numbers = await self._allocate_ports(service, named, len(needed) + needs_health, reservation)
-        except PortTakenError as error:
-            raise _port_invalid(service, error) from None
-        if needs_health:
-            spec["healthCheckNodePort"] = numbers.pop()
-        for (first_index, same), number in zip(needed, numbers, strict=True):
-            for index in (first_index, *same):
-                spec["ports"][index]["nodePort"] = number
-        now = _port_numbers(spec)
-        reservation.unused_ports = [number for number in old_values if number not in now]
-
-    async def _allocate_ports(
-        self, service: Object, named: list[int], count: int, reservation: _Reservation
-    ) -> list[int]:
-        if not named and not count:
-            return []
-        if reservation.dry_run:
-            await self._ports.check_free(named)
-            return [DRY_RUN_PORT + step for step in range(count)]
-        metadata = service["metadata"]
-        free_ports = await self._ports.allocate(named, count, f"{metadata.get('namespace')}/{metadata.get('name')}")
-        reservation.allocated_ports += [*named, *free_ports]
-        return free_ports
+        spec = service["spec"]
+        if requests := find_port_requests(spec, before):
+            wanted = [request.number for request in requests]
+            try:
+                if reservation.dry_run:
+                    numbers = await self._ports.simulate(wanted)
+                else:
+                    numbers = await self._ports.allocate(wanted, "/".join(service_key(service)))
+            except PortTakenError as error:
+                raise _port_error(service, requests[error.position], str(error)) from None
+            reservation.allocated_ports = numbers
+            for request, number in zip(requests, numbers, strict=True):
+                for index in request.indexes:
+                    spec["ports"][index]["nodePort"] = number
+                if not request.indexes:
+                    spec["healthCheckNodePort"] = number
+        used = frozenset(_port_numbers(spec))
+        reservation.unused_ports = [number for number in _port_numbers(before) if number not in used]
 
     async def _find_used_ports(self) -> Iterable[int]:
         return [port for service in await self._list_services() for port in _port_numbers(service.get("spec") or {})]
 
 
-def _is_headless(spec: Object) -> bool:
-    return HEADLESS in (spec.get("clusterIP"), *(spec.get("clusterIPs") or [])[:1])
-
-
 def _addresses(spec: Object) -> list[str]:
     """Returns the cluster IPs of a service."""
-    return [address for address in cluster_ips_of(spec) if address and address != HEADLESS]
+    return [address for address in spec.get("clusterIPs") or [spec.get("clusterIP")] if address and address != HEADLESS]
 
 
 def _cluster_ips_by_service(services: Iterable[Object]) -> ClusterIpsByService:
@@ -324,43 +241,17 @@ def _cluster_ips_by_service(services: Iterable[Object]) -> ClusterIpsByService:
 
 def _port_numbers(spec: Object) -> list[int]:
     """Returns the node ports of a service, each once."""
-    numbers = [port["nodePort"] for port in spec.get("ports") or () if port.get("nodePort")]
+    numbers = node_ports_of(spec)
     if spec.get("healthCheckNodePort"):
         numbers.append(spec["healthCheckNodePort"])
     return list(dict.fromkeys(numbers))
-
-
-def _ports_to_allocate(spec: Object) -> list[tuple[int, list[int]]]:
-    """Returns the index of each port that needs a node port, with the indexes of its duplicates for other protocols.
-
-    Ports with the same number share a node port. If the first such port already has a node port, that is copied to the
-    duplicates, in place.
-    """
-    ports = spec.get("ports") or []
-    first: dict[int, int] = {}
-    needed: dict[int, list[int]] = {}
-    for index, port in enumerate(ports):
-        number = port.get("port", 0)
-        known = first.setdefault(number, index)
-        if port.get("nodePort"):
-            continue
-        if known == index:
-            needed[index] = []
-        elif ports[known].get("nodePort"):
-            port["nodePort"] = ports[known]["nodePort"]
-        else:
-            needed[known].append(index)
-    return list(needed.items())
 
 
 def _invalid(service: Object, field: str, value: Any, message: str) -> StatusError:
     return invalid("", "Service", service["metadata"].get("name", ""), [invalid_value(field, value, message)])
 
 
-def _port_invalid(service: Object, error: PortTakenError) -> StatusError:
-    spec = service["spec"]
-    for index, port in enumerate(spec.get("ports") or ()):
-        if port.get("nodePort") == error.port:
-            return _invalid(service, f"spec.ports[{index}].nodePort", error.port, str(error))
-    message = f"failed to allocate requested HealthCheck NodePort {error.port}: {error}"
-    return _invalid(service, "spec.healthCheckNodePort", error.port, message)
+def _port_error(service: Object, request: PortRequest, why: str) -> StatusError:
+    if request.indexes:
+        return _invalid(service, f"spec.ports[{request.indexes[0]}].nodePort", request.number, why)
+    return internal_error(f"failed to allocate requested HealthCheck NodePort {request.number}: {why}")

@@ -16,7 +16,7 @@ from apiserver.objects.kinds.fields import (
 )
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_long_running_template
 from apiserver.objects.kinds.selectors import parse_selector
-from apiserver.objects.kinds.strategy import empty_status, keep_status, set_missing
+from apiserver.objects.kinds.strategy import empty_status, keep_status, replace_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, format_labels, table_of, workload_columns
 from apiserver.objects.kinds.workloads import (
     ON_DELETE,
@@ -48,17 +48,27 @@ def _default(daemon_set: Object) -> None:
 
 def _prepare_create(daemon_set: Object) -> None:
     empty_status(daemon_set)
-    daemon_set["metadata"].setdefault("annotations", {})[TEMPLATE_GENERATION] = "1"
+    _set_template_generation(daemon_set, max(_template_generation(daemon_set), 1))
 
 
 def _prepare_update(daemon_set: Object, old: Object) -> None:
     keep_status(daemon_set, old)
-    before = (old["metadata"].get("annotations") or {}).get(TEMPLATE_GENERATION, "0")
-    count = int(before) if before.isdecimal() and len(before) < 19 else 0
-    if daemon_set["spec"].get("template") != old["spec"].get("template"):
-        count += 1
-    if count:
-        daemon_set["metadata"].setdefault("annotations", {})[TEMPLATE_GENERATION] = str(count)
+    is_changed = daemon_set["spec"].get("template") != old["spec"].get("template")
+    _set_template_generation(daemon_set, _template_generation(old) + is_changed)
+
+
+def _prepare_status_update(daemon_set: Object, old: Object) -> None:
+    replace_status(daemon_set, old)
+    _set_template_generation(daemon_set, _template_generation(old))
+
+
+def _template_generation(daemon_set: Object) -> int:
+    text = (daemon_set["metadata"].get("annotations") or {}).get(TEMPLATE_GENERATION, "0")
+    return int(text) if text.isdecimal() and len(text) < 19 else 0
+
+
+def _set_template_generation(daemon_set: Object, generation: int) -> None:
+    daemon_set["metadata"].setdefault("annotations", {})[TEMPLATE_GENERATION] = str(generation)
 
 
 def _validate(daemon_set: Object) -> list[Cause]:
@@ -97,7 +107,7 @@ def _validate_strategy(strategy: Object) -> list[Cause]:
         causes += int_or_percent(value, f"{path}.{field}") + at_most_100_percent(value, f"{path}.{field}")
     if percent_value(unavailable) and percent_value(surge):
         causes.append(invalid(f"{path}.maxSurge", surge, "may not be set when maxUnavailable is non-zero"))
-    elif not causes and not percent_value(unavailable) and not percent_value(surge):
+    elif not percent_value(unavailable) and not percent_value(surge):
         causes.append(missing(f"{path}.maxUnavailable", "cannot be 0 when maxSurge is 0"))
     return causes
 
@@ -119,6 +129,7 @@ RESOURCE = declare(
     prepare_update=_prepare_update,
     validate=_validate,
     validate_update=immutable_fields("spec.selector"),
+    prepare_status_update=_prepare_status_update,
     validate_status=status_counts_validator(
         "currentNumberScheduled", "numberMisscheduled", "desiredNumberScheduled", "numberReady", "observedGeneration",
         "updatedNumberScheduled", "numberAvailable", "numberUnavailable", "collisionCount",

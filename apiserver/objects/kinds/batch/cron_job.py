@@ -13,6 +13,7 @@ from apiserver.objects.kinds.batch.job_spec import default_job_spec, validate_jo
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice, fields_not_negative, not_negative
+from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.strategy import empty_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, Cell, column, nested, table_of, workload_columns
 from apiserver.objects.meta import Column, CronError, Object, age, invalid, missing, parse_schedule
@@ -47,7 +48,7 @@ def _validate(cron_job: Object) -> Causes:
         message = 'Unsupported value: true: supported values: "nil", "false"'
         yield Cause("FieldValueNotSupported", message, "spec.jobTemplate.spec.manualSelector")
     yield from fields_not_negative(spec, "spec", "successfulJobsHistoryLimit", "failedJobsHistoryLimit")
-    if len(name) > _MAX_NAME:
+    if len(name) > _MAX_NAME and is_new(cron_job):
         yield invalid("metadata.name", name, f"must be no more than {_MAX_NAME} characters")
 
 
@@ -61,10 +62,7 @@ def _validate_schedule(spec: Object) -> Causes:
     except CronError as error:
         yield invalid(path, schedule, str(error))
     if "TZ" in schedule:
-        why = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead"
-        if spec.get("timeZone") is not None:
-            why = "cannot use both timeZone field and TZ or CRON_TZ in schedule"
-        yield invalid(path, schedule, why)
+        yield invalid(path, schedule, "cannot use TZ or CRON_TZ in schedule, use timeZone field instead")
 
 
 def _validate_time_zone(zone: str, path: str) -> list[Cause]:

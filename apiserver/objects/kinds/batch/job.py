@@ -18,7 +18,7 @@ from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.selectors import parse_selector
 from apiserver.objects.kinds.strategy import replace_status
 from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, nested, table_of, workload_columns
-from apiserver.objects.kinds.workloads import validate_labels_match
+from apiserver.objects.kinds.workloads import template_labels, validate_labels_match
 from apiserver.objects.meta import (
     NOTHING,
     Column,
@@ -86,12 +86,12 @@ def _validate(job: Object) -> list[Cause]:
     causes = [*_validate_generated_selector(job, spec), *validate_job_spec(spec, "spec")]
     given = spec.get("selector")
     if given is None:
-        return [*causes, missing("spec.selector"), *validate_labels_match(NOTHING, spec.get("template") or {})]
-    selector, problems = parse_selector(given)
+        causes.append(missing("spec.selector"))
+    selector, problems = (NOTHING, []) if given is None else parse_selector(given)
     causes += problems
     if not problems:
         causes += validate_labels_match(selector, spec.get("template") or {})
-    if spec.get("completionMode") == INDEXED and spec.get("completions"):
+    if spec.get("completionMode") == INDEXED and spec.get("completions", 0) > 0:
         last = f"{name}-{spec['completions'] - 1}"
         if check_dns1123_label(last):
             causes.append(invalid("metadata.name", name, f"will not able to create pod with invalid DNS label: {last}"))
@@ -99,17 +99,21 @@ def _validate(job: Object) -> list[Cause]:
 
 
 def _validate_generated_selector(job: Object, spec: Object) -> list[Cause]:
-    """Checks that the selector matches the generated labels, unless manualSelector is set."""
+    """Checks that the template has the generated labels and that the selector matches them, unless manualSelector is set."""
     uid, name, given = job["metadata"].get("uid", ""), job["metadata"].get("name", ""), spec.get("selector")
     if spec.get("manualSelector") or given is None or not uid:
         return []
+    expected = {_LEGACY_UID_LABEL: uid, _LEGACY_NAME_LABEL: name, _UID_LABEL: uid, _NAME_LABEL: name}
+    labels, causes = template_labels(spec["template"]), []
+    for label, value in expected.items():
+        path, why = f"spec.template.metadata.labels[{label}]", f"must be '{value}'"
+        if labels.get(label) != value:
+            causes.append(invalid(path, dict(sorted(labels.items())), why) if label in labels else missing(path, why))
     selector, problems = parse_selector(given)
-    if problems or selector.matches(
-        {_UID_LABEL: uid, _LEGACY_UID_LABEL: uid, _NAME_LABEL: name, _LEGACY_NAME_LABEL: name}
-    ):
-        return []
+    if problems or selector.matches(expected):
+        return causes
     shown = {**given, "matchLabels": dict(sorted((given.get("matchLabels") or {}).items()))}
-    return [invalid("spec.selector", shown, "`selector` not auto-generated")]
+    return [*causes, invalid("spec.selector", shown, "`selector` not auto-generated")]
 
 
 _SCHEDULING_DIRECTIVES = ("nodeSelector", "tolerations", "schedulingGates")
@@ -130,9 +134,9 @@ def _validate_completions(spec: Object, before: Object) -> list[Cause]:
     now, was = spec.get("completions"), before.get("completions")
     if now == was:
         return []
-    if spec.get("completionMode") != INDEXED or now is None or was is None:
+    if spec.get("completionMode") != INDEXED:
         return [invalid("spec.completions", now, "field is immutable")]
-    if spec.get("parallelism") != now:
+    if now not in (None, spec.get("parallelism")):
         return [invalid("spec.completions", now, "can only be modified in tandem with spec.parallelism")]
     return []
 

@@ -95,6 +95,7 @@ def _validate_indexes(spec: Object, path: str) -> Causes:
             yield invalid(f"{path}.maxFailedIndexes", failed, f"must be less than or equal to {_INDEXED_LIMIT}")
         if per_index is not None and spec.get("completions", 0) > _INDEXED_LIMIT:
             yield from _validate_many_indexes(spec, path)
+    if mode not in (None, NON_INDEXED):
         return
     for field, value in (("backoffLimitPerIndex", per_index), ("maxFailedIndexes", failed)):
         if value is not None:
@@ -133,6 +134,8 @@ def _validate_failure_policy(spec: Object, path: str) -> Causes:
         codes, conditions = rule.get("onExitCodes"), rule.get("onPodConditions") or []
         if codes is not None:
             yield from _validate_exit_codes(codes, f"{where}.onExitCodes", names)
+        if len(conditions) > 20:
+            yield too_many(f"{where}.onPodConditions", len(conditions), 20)
         for position, condition in enumerate(conditions):
             condition_path = f"{where}.onPodConditions[{position}]"
             yield from label_name(condition.get("type", ""), f"{condition_path}.type")
@@ -150,7 +153,7 @@ def _validate_exit_codes(codes: Object, path: str, names: Collection[str]) -> Ca
         why = "must be one of the container or initContainer names in the pod template"
         yield invalid(f"{path}.containerName", name, why)
     if not values:
-        yield invalid(f"{path}.values", values, "at least one value is required")
+        yield invalid(f"{path}.values", codes.get("values"), "at least one value is required")
     elif len(values) > 255:
         yield too_many(f"{path}.values", len(values), 255)
     seen: set[Any] = set()

@@ -6,26 +6,14 @@ Upstream: pkg/apis/certificates/validation.
 from __future__ import annotations
 
 from apiserver.errors import Cause
-from apiserver.objects.kinds.certificates.signers import validate_signer
+from apiserver.objects.kinds.certificates.signers import check_bundle_name, validate_signer
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import immutable_fields
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.tables import NAME, NONE, column, nested, table_of
-from apiserver.objects.meta import Object, check_dns1123_subdomain, invalid, too_long
+from apiserver.objects.meta import Object, invalid, too_long
 
 _MAX_BYTES = 1024 * 1024
-
-
-def _check_name(name: str, signer: str) -> list[str]:
-    """Returns the errors of a bundle's name. A signer's bundle has the signer as prefix: example.com:signer:name."""
-    if not signer:
-        if ":" in name:
-            return ['ClusterTrustBundle without signer name must not have ":" in its name']
-        return check_dns1123_subdomain(name)
-    prefix = signer.replace("/", ":") + ":"
-    if not name.startswith(prefix):
-        return [f"ClusterTrustBundle for signerName {signer} must be named with prefix {prefix}"]
-    return check_dns1123_subdomain(name.removeprefix(prefix))
 
 
 def _validate_certificates(pem: str) -> list[Cause]:
@@ -57,7 +45,7 @@ def _validate_certificates(pem: str) -> list[Cause]:
 def _validate(bundle: Object) -> list[Cause]:
     spec, name = nested(bundle, "spec"), bundle["metadata"].get("name", "")
     signer = spec.get("signerName", "")
-    causes = [invalid("metadata.name", name, why) for why in _check_name(name, signer)] if name else []
+    causes = [invalid("metadata.name", name, why) for why in check_bundle_name(name, signer)] if name else []
     causes += validate_signer(signer, "spec.signerName") if signer else []
     return causes + _validate_certificates(spec.get("trustBundle", ""))
 

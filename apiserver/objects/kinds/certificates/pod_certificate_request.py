@@ -10,7 +10,7 @@ from __future__ import annotations
 from base64 import b64decode
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.certificates.signers import validate_signer
+from apiserver.objects.kinds.certificates.signers import max_expiration_s, validate_signer
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import check_all, conditions, immutable_fields
 from apiserver.objects.kinds.resource import field_reader
@@ -29,7 +29,7 @@ from apiserver.objects.meta import (
 
 _DECISIONS = ("Issued", "Denied", "Failed")
 _HOUR_S = 3600
-_DAY_S, _MAX_S = 24 * _HOUR_S, 91 * 24 * _HOUR_S
+_DAY_S = 24 * _HOUR_S
 _MAX_UID = 128
 _MAX_REQUEST_BYTES, _MAX_CHAIN_BYTES = 10 * 1024, 100 * 1024
 _REFRESH_MARGIN_S = 600
@@ -47,8 +47,7 @@ def _validate(request: Object) -> list[Cause]:
             causes.append(invalid(path, uid, "must not be empty"))
         elif len(uid) > _MAX_UID:
             causes.append(too_long(path, _MAX_UID))
-    domain = signer.partition("/")[0]
-    longest = _DAY_S if domain == "kubernetes.io" or domain.endswith(".kubernetes.io") else _MAX_S
+    longest = max_expiration_s(signer)
     if not _HOUR_S <= seconds <= longest:
         causes.append(invalid("spec.maxExpirationSeconds", seconds, f"must be in the range [{_HOUR_S}, {longest}]"))
     return causes + _validate_request(b64decode(spec.get("stubPKCS10Request") or ""))

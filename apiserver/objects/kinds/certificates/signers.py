@@ -11,6 +11,7 @@ from apiserver.errors import Cause
 from apiserver.objects.meta import check_dns1123_label, check_dns1123_subdomain, invalid, missing, shown, too_long
 
 _MAX_DOMAIN, _MAX_NAME = 253, 571
+_DAY_S = 24 * 3600
 
 
 def validate_signer(name: str, path: str) -> list[Cause]:
@@ -35,3 +36,21 @@ def _validate_labels(segment: str, path: str, check: Callable[[str], list[str]])
         if errors := check(label):
             return [invalid(path, segment, f"validating label {shown(label)}: {why}") for why in errors]
     return []
+
+
+def check_bundle_name(name: str, signer: str) -> list[str]:
+    """Returns the errors of a bundle's name. A signer's bundle has the signer as prefix: example.com:signer:name."""
+    if not signer:
+        if ":" in name:
+            return ['ClusterTrustBundle without signer name must not have ":" in its name']
+        return check_dns1123_subdomain(name)
+    prefix = signer.replace("/", ":") + ":"
+    if not name.startswith(prefix):
+        return [f"ClusterTrustBundle for signerName {signer} must be named with prefix {prefix}"]
+    return check_dns1123_subdomain(name.removeprefix(prefix))
+
+
+def max_expiration_s(signer: str) -> int:
+    """Returns the longest lifetime of a pod certificate. It is shorter for the signers of Kubernetes."""
+    domain = signer.partition("/")[0]
+    return _DAY_S if domain == "kubernetes.io" or domain.endswith(".kubernetes.io") else 91 * _DAY_S

@@ -9,31 +9,25 @@ from __future__ import annotations
 
 from typing import Any
 
-from apiserver.errors import Cause, Causes
+from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import label_name, unchanged
+from apiserver.objects.kinds.fields import label_name
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.tables import NAME, Table, name_of
 from apiserver.objects.meta import Column, Object, age, invalid, missing
 
-_IMMUTABLE_FIELDS = (
-    "involvedObject", "reason", "message", "source", "firstTimestamp", "lastTimestamp", "count", "reportingComponent",
-    "reportingInstance", "action", "related", "type", "eventTime",
-)  # fmt: skip
-
 
 def validate_common_event_fields(event: Object, controller: str) -> Causes:
     """Validates an event of either API group. `controller` is the group's name for the field reportingComponent.
 
-    An event is in the namespace of its object; events of cluster-scoped objects are in "default" or "kube-system". A
-    new-style event, which has `eventTime`, may refer to an object in another namespace.
+    An event is in the namespace of its object; events of cluster-scoped objects are in "default". A new-style
+    event, which has `eventTime`, may also be in "kube-system", or refer to an object in another namespace.
     """
     involved = (event.get("involvedObject") or {}).get("namespace", "")
     namespace, is_new = event["metadata"].get("namespace", ""), event.get("eventTime") is not None
-    if (not involved and namespace not in ("default", "kube-system")) or (
-        involved and involved != namespace and not is_new
-    ):
+    allowed = (involved or "default",) if not is_new else (namespace,) if involved else ("default", "kube-system")
+    if namespace not in allowed:
         yield invalid("involvedObject.namespace", involved, "does not match event.namespace")
     if not is_new:  # old-style events have no other rules
         return
@@ -49,12 +43,6 @@ def validate_common_event_fields(event: Object, controller: str) -> Causes:
             yield invalid(field, "", "can have at most 128 characters")
     if len((event.get("message") or "").encode()) > 1024:
         yield invalid("message", "", "can have at most 1024 characters")
-
-
-def _validate_update(event: Object, old: Object) -> list[Cause]:
-    if old.get("eventTime") is None:
-        return []
-    return [cause for field in _IMMUTABLE_FIELDS for cause in unchanged(event.get(field), field, old.get(field))]
 
 
 _COLUMNS = (
@@ -113,5 +101,4 @@ RESOURCE = declare(
         "type": field_reader("type"),
     },
     validate=lambda event: validate_common_event_fields(event, "reportingComponent"),
-    validate_update=_validate_update,
 )

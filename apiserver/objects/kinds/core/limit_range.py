@@ -8,7 +8,12 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import label_name, unique
-from apiserver.objects.kinds.resource_lists import container_resource_name, resource_name
+from apiserver.objects.kinds.resource_lists import (
+    can_overcommit,
+    container_resource_name,
+    resource_name,
+    round_quantities,
+)
 from apiserver.objects.meta import Object, forbidden, invalid, missing, parse_quantity
 
 _TYPES = ("Container", "PersistentVolumeClaim", "Pod")
@@ -30,6 +35,8 @@ def _default(limit_range: Object) -> None:
     if not metadata.get("name") and metadata.get("uid"):
         metadata["name"] = metadata["uid"]  # no other kind may be created without a name
     for item in spec.get("limits") or ():
+        for field in _QUANTITY_FIELDS:
+            round_quantities(item.get(field))
         if item.get("type") != "Container":
             continue
         default = {**(item.get("max") or {}), **(item.get("default") or {})}
@@ -59,6 +66,7 @@ def _validate_limit(limit: Object, path: str, limit_type: str) -> Causes:
             yield from (cause for name in given for cause in check(name, f"{path}.{field}[{name}]"))
         elif given:
             yield forbidden(f"{path}.{field}", "may not be specified when `type` is 'Pod'")
+            quantities[field] = {}
     if limit_type == "PersistentVolumeClaim" and "storage" not in {**quantities["min"], **quantities["max"]}:
         yield missing(f"{path}.limits", "either minimum or maximum storage value is required, but neither was provided")
     for name in dict.fromkeys(name for given in quantities.values() for name in given):
@@ -70,6 +78,10 @@ def _validate_limit(limit: Object, path: str, limit_type: str) -> Causes:
                     other = large if small == "default" else small
                     shown = quantities[other if field == "default" else field][name]
                     yield invalid(f"{path}.{field}[{name}]", shown, message.format(low, high))
+        default, request = quantities["default"].get(name), quantities["defaultRequest"].get(name)
+        if default and request and not can_overcommit(name) and parse_quantity(default) != parse_quantity(request):
+            why = f"default value {default} must equal to defaultRequest value {request} in {name}"
+            yield invalid(f"{path}.defaultRequest[{name}]", request, why)
         ratio = quantities["maxLimitRequestRatio"].get(name)
         if ratio is not None and parse_quantity(ratio) < 1:
             yield invalid(f"{path}.maxLimitRequestRatio[{name}]", ratio, f"ratio {ratio} is less than 1")

@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.metadata import update_validator, validate_finalizer
+from apiserver.objects.kinds.fields import check_each
+from apiserver.objects.kinds.metadata import is_new, update_validator, validate_finalizer
 from apiserver.objects.kinds.resource import SubresourceStrategy, field_reader
 from apiserver.objects.kinds.strategy import keep_status, restore, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
@@ -47,6 +48,8 @@ def _prepare_delete(namespace: Object, now: str) -> None:
 
 def _validate(namespace: Object) -> list[Cause]:
     finalizers = (namespace.get("spec") or {}).get("finalizers") or ()
+    if not is_new(namespace):
+        return check_each(finalizers, "spec.finalizers", validate_finalizer)
     return [cause for name in finalizers for cause in validate_finalizer(name, "spec.finalizers")]
 
 

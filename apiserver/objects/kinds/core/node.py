@@ -6,24 +6,41 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/printers/i
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+
+import orjson
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import (
+    POSITIVE,
+    as_go_struct,
     choice,
     cidr,
+    forbid_change,
     label_name,
-    label_value,
     parse_network_or_none,
     warnings_for_cidr,
 )
+from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.pod_template.placement import TAINT_EFFECTS
 from apiserver.objects.kinds.resource import field_reader
-from apiserver.objects.kinds.resource_lists import accept_any_name, resource_list, round_quantities
+from apiserver.objects.kinds.resource_lists import resource_quantity, round_quantities
+from apiserver.objects.kinds.schemas import find_type
+from apiserver.objects.kinds.strategy import no_defaults
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, column, nested, table_of, wide
-from apiserver.objects.meta import Object, duplicate, forbidden, invalid
+from apiserver.objects.meta import (
+    DecodeError,
+    Object,
+    check_label_value,
+    decode_typed,
+    duplicate,
+    find_field,
+    forbidden,
+    invalid,
+)
 
+_TAINTS, _AVOID_PODS = "scheduler.alpha.kubernetes.io/taints", "scheduler.alpha.kubernetes.io/preferAvoidPods"
 _FEATURE = re.compile("[A-Z][A-Za-z0-9]*(/[A-Za-z0-9]+)*")
 _FEATURE_MESSAGE = (
     "must start with an UpperCamelCase segment, with subsequent segments separated by '/' (e.g., MyFeature or "
@@ -32,17 +49,16 @@ _FEATURE_MESSAGE = (
 
 
 def _default(node: Object) -> None:
-    node.setdefault("spec", {})
+    _align_pod_cidrs(node.setdefault("spec", {}))
     status = node.setdefault("status", {})
     round_quantities(status.get("capacity"))
     round_quantities(status.get("allocatable"))
-    if "capacity" in status:
-        status["allocatable"] = {**status["capacity"], **(status.get("allocatable") or {})}
+    if "capacity" in status and "allocatable" not in status:
+        status["allocatable"] = dict(status["capacity"])
 
 
-def _align_pod_cidrs(node: Object) -> None:
+def _align_pod_cidrs(spec: Object) -> None:
     """Synchronizes the legacy field podCIDR with podCIDRs[0]. If they differ, podCIDR wins."""
-    spec = node.get("spec") or {}
     first, networks = spec.get("podCIDR"), spec.get("podCIDRs") or []
     if first and networks[:1] != [first]:
         spec["podCIDRs"] = [first]
@@ -51,38 +67,67 @@ def _align_pod_cidrs(node: Object) -> None:
 
 
 def _validate(node: Object) -> Causes:
-    spec = node.get("spec") or {}
+    yield from _validate_taints((node.get("spec") or {}).get("taints") or (), "metadata.taints")
+    yield from _validate_status(node, node)
+    if is_new(node):  # Kubernetes does not validate the CIDRs that an update assigns
+        yield from _validate_pod_cidrs((node.get("spec") or {}).get("podCIDRs") or [])
+        swap_bytes = find_field(node, "status.nodeInfo.swap.capacity")
+        if swap_bytes is not None and swap_bytes <= 0:
+            yield invalid("metadata.nodeSwapStatus.capacity", swap_bytes, POSITIVE)
+
+
+def _validate_taints(taints: Iterable[Object], path: str) -> Causes:
     seen: set[tuple[str, str]] = set()
-    for index, taint in enumerate(spec.get("taints") or ()):
-        where, key, effect = f"metadata.taints[{index}]", taint.get("key", ""), taint.get("effect", "")
+    for index, taint in enumerate(taints):
+        where, key, effect = f"{path}[{index}]", taint.get("key", ""), taint.get("effect", "")
         yield from label_name(key, f"{where}.key")
-        yield from label_value(taint.get("value", ""), f"{where}.value")
+        if problems := check_label_value(taint.get("value", "")):
+            yield invalid(f"{where}.value", taint["value"], ";".join(problems))
         yield from choice(effect, f"{where}.effect", TAINT_EFFECTS)
         if (key, effect) in seen:
-            cause = duplicate(where, taint)
+            cause = duplicate(where, as_go_struct(taint, key="", value="", effect="", timeAdded=None))
             yield cause._replace(message=f"{cause.message}: taints must be unique by key and effect pair")
         seen.add((key, effect))
-    yield from _validate_status(node, node)
-    networks = spec.get("podCIDRs") or []
+
+
+def _validate_annotations(annotations: Object) -> Causes:
+    """Validates the annotations that hold JSON."""
+    path = "metadata.annotations"
+    if annotations.get(_TAINTS):
+        try:
+            spec = {"taints": orjson.loads(annotations[_TAINTS])}
+            decode_typed(spec, find_type("core.v1.NodeSpec"))
+            yield from _validate_taints(spec.get("taints") or (), f"{path}.{_TAINTS}")
+        except (ValueError, DecodeError) as error:
+            yield invalid(path, _TAINTS, str(error))
+    if annotations.get(_AVOID_PODS):
+        try:
+            orjson.loads(annotations[_AVOID_PODS])
+        except ValueError as error:
+            yield invalid(f"{path}.AvoidPods", _AVOID_PODS, str(error))
+
+
+def _validate_pod_cidrs(networks: list[str]) -> Causes:
     for index, value in enumerate(networks):
         yield from cidr(value, f"spec.podCIDRs[{index}]")
     versions = [network and network.version for network in map(parse_network_or_none, networks)]
-    if len(networks) > 2 or (len(networks) == 2 and None not in versions and versions[0] == versions[1]):
+    if len(networks) > 1 and None in versions:
+        why = f"failed to check with dual stack with error:invalid CIDR address: {networks[versions.index(None)]}"
+        yield Cause("InternalError", f"Internal error: invalid PodCIDRs. {why}", "spec.podCIDRs")
+    if len(networks) > 1 and versions not in ([4, 6], [6, 4]):
         yield invalid("spec.podCIDRs", networks, "may specify no more than one CIDR for each IP family")
 
 
 def _validate_status(node: Object, old: Object) -> Causes:
     status = node.get("status") or {}
-    yield from (
-        cause
-        for field in ("capacity", "allocatable")
-        for cause in resource_list(status.get(field), f"status.{field}", accept_any_name)
-    )
+    yield from _validate_annotations(node["metadata"].get("annotations") or {})
+    for field in ("capacity", "allocatable"):
+        for name, amount in (status.get(field) or {}).items():
+            yield from resource_quantity(name, amount, f"status.{field}.{name}")
     seen = []
-    for index, address in enumerate(status.get("addresses") or ()):
+    for index, address in enumerate(() if is_new(node) else status.get("addresses") or ()):
         if address in seen:
-            shown = {"Type": address.get("type", ""), "Address": address.get("address", "")}  # as Go prints it
-            yield duplicate(f"status.addresses[{index}]", shown)
+            yield duplicate(f"status.addresses[{index}]", as_go_struct(address, type="", address=""))
         seen.append(address)
     for index, feature in enumerate(status.get("declaredFeatures") or ()):
         if not _FEATURE.fullmatch(feature):
@@ -92,7 +137,8 @@ def _validate_status(node: Object, old: Object) -> Causes:
 
 def _validate_update(node: Object, old: Object) -> list[Cause]:
     spec, before = node.get("spec") or {}, old.get("spec") or {}
-    return [
+    causes = forbid_change(spec.get("externalID"), "spec.externalID", before.get("externalID"), "may not be updated")
+    return causes + [
         forbidden(f"spec.{field}", f'node updates may not change {name} except from "" to valid')
         for field, name in (("podCIDRs", "podCIDR"), ("providerID", "providerID"))
         if before.get(field) and spec.get(field) != before[field]
@@ -101,8 +147,6 @@ def _validate_update(node: Object, old: Object) -> list[Cause]:
 
 def _warn(node: Object, old: Object | None) -> list[str]:
     spec, warnings = node.get("spec") or {}, []
-    if spec.get("configSource") is not None:
-        warnings.append("spec.configSource: the feature is no longer supported")
     if spec.get("externalID"):
         warnings.append("spec.externalID: this field is deprecated, and is unused by Kubernetes")
     for index, value in enumerate(spec.get("podCIDRs") or ()):
@@ -156,7 +200,7 @@ RESOURCE = declare(
     ),
     field_labels={"spec.unschedulable": field_reader("spec", "unschedulable", default="false")},
     defaults=_default,
-    prepare_create=_align_pod_cidrs,  # keeps the status, because nodes register with it
+    prepare_create=no_defaults,  # keeps the status, because nodes register with it
     validate=_validate,
     validate_update=_validate_update,
     validate_status=_validate_status,

@@ -5,10 +5,13 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/c
 
 from __future__ import annotations
 
+from posixpath import normpath
+
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.core.persistent_volume_claim import (
     VOLUME_MODES,
     access_modes,
+    basic_quantity,
     format_access_modes,
     format_phase,
     warnings_for_class_annotation,
@@ -16,8 +19,12 @@ from apiserver.objects.kinds.core.persistent_volume_claim import (
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice, optional, positive_quantity, unchanged
-from apiserver.objects.kinds.pod_template.volume_sources import PERSISTENT_SOURCES, validate_volume_source
-from apiserver.objects.kinds.pod_template.volumes import default_volume_source
+from apiserver.objects.kinds.pod_template.volume_sources import (
+    PERSISTENT_SOURCES,
+    validate_iscsi_length,
+    validate_volume_source,
+)
+from apiserver.objects.kinds.pod_template.volumes import default_volume_source, warnings_for_source
 from apiserver.objects.kinds.resource_lists import round_quantities
 from apiserver.objects.kinds.selectors import DEPRECATED_LABELS, node_selector, warnings_for_node_term
 from apiserver.objects.kinds.strategy import initial_status, set_missing
@@ -28,6 +35,7 @@ from apiserver.objects.meta import (
     deep_copy,
     find_field,
     forbidden,
+    invalid,
     missing,
     not_supported,
     shown,
@@ -70,6 +78,7 @@ def _validate(volume: Object) -> Causes:
     if "storage" not in capacity or len(capacity) > 1:
         yield not_supported("spec.capacity", capacity or None, ("storage",))
     for name, size in capacity.items():
+        yield from basic_quantity(size, f"spec.capacity[{name}]")
         yield from positive_quantity(size, f"spec.capacity[{name}]")
     policy, affinity = spec.get("persistentVolumeReclaimPolicy"), spec.get("nodeAffinity") or {}
     yield from choice(policy, "spec.persistentVolumeReclaimPolicy", _RECLAIM_POLICIES, optional=True)
@@ -79,10 +88,13 @@ def _validate(volume: Object) -> Causes:
         yield missing("spec.nodeAffinity.required", "must specify required node constraints")
     yield from validate_volume_source(spec, "spec", PERSISTENT_SOURCES)
     first = next((kind for kind in PERSISTENT_SOURCES if spec.get(kind) is not None), "")
+    if first == "iscsi":
+        name, portal = volume["metadata"].get("name", ""), spec["iscsi"].get("targetPortal", "")
+        yield from validate_iscsi_length(spec, name, "spec.iscsi.targetportal", portal)
     if first == "local" and spec.get("nodeAffinity") is None:
         yield missing("spec.nodeAffinity", "Local volume requires node affinity")
     host = spec.get("hostPath")
-    if host and policy == "Recycle" and host.get("path", "").rstrip("/") == "":
+    if host and policy == "Recycle" and normpath(host.get("path", "")) in ("/", "//"):
         yield forbidden("spec.persistentVolumeReclaimPolicy", "may not be 'recycle' for a hostPath mount of '/'")
     yield from optional(spec.get("storageClassName"), "spec.storageClassName", check_dns1123_subdomain)
     yield from choice(spec.get("volumeMode"), "spec.volumeMode", VOLUME_MODES, nullable=True)
@@ -122,7 +134,7 @@ def validate_inline_volume(spec: Object, path: str) -> list[Cause]:
 def _validate_update(volume: Object, old: Object) -> Causes:
     spec, before = volume.get("spec") or {}, old.get("spec") or {}
     source, was = _source(spec), _source(before)
-    if "csi" in source and _EXPAND_SECRET not in was.get("csi", {}):
+    if "csi" in source and "csi" in was and _EXPAND_SECRET not in was.get("csi", {}):
         source["csi"] = {key: value for key, value in source["csi"].items() if key != _EXPAND_SECRET}
     if source != was:
         why = "spec.persistentvolumesource is immutable after creation"
@@ -130,7 +142,7 @@ def _validate_update(volume: Object, old: Object) -> Causes:
     yield from unchanged(spec.get("volumeMode"), "volumeMode", before.get("volumeMode"))
     affinity = spec.get("nodeAffinity")
     if before.get("nodeAffinity") is not None and not _is_same_affinity(affinity, before["nodeAffinity"]):
-        yield from unchanged(affinity, "nodeAffinity", before["nodeAffinity"])
+        yield invalid("nodeAffinity", affinity, "field is immutable, except for updating from beta label to GA")
     if "volumeAttributesClassName" in before and "volumeAttributesClassName" not in spec:
         yield forbidden("spec.volumeAttributesClassName", "update from non-nil value to nil is forbidden")
 
@@ -161,7 +173,7 @@ def _warn(volume: Object, old: Object | None) -> list[str]:
     needed = (spec.get("nodeAffinity") or {}).get("required") or {}
     for index, term in enumerate(needed.get("nodeSelectorTerms") or ()):
         warnings += warnings_for_node_term(term, f"spec.nodeAffinity.required.nodeSelectorTerms[{index}]")
-    return warnings
+    return warnings + warnings_for_source(spec, "spec", ignored=("flocker", "quobyte"))
 
 
 RESOURCE = declare(

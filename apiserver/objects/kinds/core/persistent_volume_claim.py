@@ -16,7 +16,6 @@ from apiserver.objects.kinds.fields import (
     label_name,
     optional,
     positive_quantity,
-    quantity,
     unchanged,
 )
 from apiserver.objects.kinds.resource_lists import round_quantities, warnings_for_fractions
@@ -29,6 +28,7 @@ from apiserver.objects.meta import (
     deep_copy,
     find_field,
     forbidden,
+    int_value,
     invalid,
     missing,
     not_supported,
@@ -53,37 +53,38 @@ def default_claim_spec(spec: Object) -> None:
 
 def default_claim(claim: Object) -> None:
     default_claim_spec(claim.setdefault("spec", {}))
-    set_missing(claim.setdefault("status", {}), "phase", "Pending")
+    status = claim.setdefault("status", {})
+    set_missing(status, "phase", "Pending")
+    round_quantities(status.get("capacity"))
+    round_quantities(status.get("allocatedResources"))
 
 
 def _prepare_create(claim: Object) -> None:
     claim["status"] = {"phase": "Pending"}
-    if (claim["spec"].get("dataSourceRef") or {}).get("namespace"):
-        del claim["spec"]["dataSourceRef"]  # the feature CrossNamespaceVolumeDataSource is off by default
-    _align_sources(claim["spec"])
+    _align_sources(claim["spec"], {})
 
 
 def _prepare_update(claim: Object, old: Object) -> None:
     keep_status(claim, old)
-    # A stored PVC that has dataSource but no dataSourceRef keeps that form.
-    if "dataSource" not in old["spec"] or "dataSourceRef" in old["spec"]:
-        _align_sources(claim["spec"])
+    _align_sources(claim["spec"], old["spec"])
 
 
-def _align_sources(spec: Object) -> None:
+def _align_sources(spec: Object, before: Object) -> None:
     """Copies dataSource to its successor dataSourceRef, or the reverse, if only one of them is set.
 
-    dataSource can only be a PVC or a VolumeSnapshot; anything else is removed.
+    Unless the stored spec `before` has a source, a dataSource that is neither a PVC nor a VolumeSnapshot is removed.
     """
-    known = (("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot"))
-    source = spec.get("dataSource")
-    if source is not None and (source.get("apiGroup") or "", source.get("kind")) not in known:
-        del spec["dataSource"]
+    if (spec.get("dataSourceRef") or {}).get("namespace") and "dataSourceRef" not in before:
+        del spec["dataSourceRef"]  # the feature CrossNamespaceVolumeDataSource is off by default
     source, source_ref = spec.get("dataSource"), spec.get("dataSourceRef")
     if source is not None and source_ref is None:
-        spec["dataSourceRef"] = dict(source)
-    elif source_ref is not None and source is None:
-        spec["dataSource"] = dict(source_ref)
+        known = (("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot"))
+        if "dataSource" in before or (source.get("apiGroup") or "", source.get("kind")) in known:
+            spec["dataSourceRef"] = dict(source)
+        else:
+            del spec["dataSource"]
+    elif source_ref is not None and source is None and not source_ref.get("namespace"):
+        spec["dataSource"] = {field: value for field, value in source_ref.items() if field != "namespace"}
 
 
 # Validation -----------------------------------------------------------------------------------------------------------
@@ -91,8 +92,12 @@ def _align_sources(spec: Object) -> None:
 
 def access_modes(modes: list[str], path: str) -> Causes:
     yield from (not_supported(path, mode, sorted(_ACCESS_MODES)) for mode in modes if mode not in _ACCESS_MODES)
-    if "ReadWriteOncePod" in modes and len(set(modes)) > 1:
+    if "ReadWriteOncePod" in modes and len(_ACCESS_MODES.keys() & modes) > 1:
         yield forbidden(path, "may not use ReadWriteOncePod with other access modes")
+
+
+def basic_quantity(amount: str, path: str) -> list[Cause]:
+    return [invalid(path, int_value(amount), "must be a valid resource quantity")] if int_value(amount) < 0 else []
 
 
 def validate_claim_spec(spec: Object, path: str) -> list[Cause]:
@@ -113,12 +118,13 @@ def validate_claim_spec(spec: Object, path: str) -> list[Cause]:
     for field in ("dataSource", "dataSourceRef"):
         if spec.get(field) is not None:
             causes += _validate_data_source(spec[field], f"{path}.{field}")
-    if spec.get("dataSource") and spec.get("dataSourceRef"):
-        source, source_ref = spec["dataSource"], spec["dataSourceRef"]
-        is_same = all(source.get(key) == source_ref.get(key) for key in ("apiGroup", "kind", "name"))
-        if not is_same:
-            message = f'Invalid value: "{path}": must match dataSourceRef'
-            causes.append(Cause("FieldValueInvalid", message, f"{path}.dataSource"))
+    source, source_ref = spec.get("dataSource"), spec.get("dataSourceRef")
+    if source is not None and source_ref is not None:  # Kubernetes shows the path as the value
+        if source_ref.get("namespace"):
+            why = "may not be specified when dataSourceRef.namespace is specified"
+            causes.append(invalid(path, f"{path}.dataSource", why))
+        elif any(source.get(key) != source_ref.get(key) for key in ("apiGroup", "kind", "name")):
+            causes.append(invalid(path, f"{path}.dataSource", "must match dataSourceRef"))
     return causes
 
 
@@ -168,10 +174,9 @@ def _validate_update(claim: Object, old: Object) -> Causes:
             if spec.get(key) != before.get(key)
         ]
         yield forbidden("spec", "\n".join([_IMMUTABLE_MESSAGE, *changes, ""]))
-    if size is not None and was is not None and parse_quantity(size) < parse_quantity(was):
-        granted = find_field(old, "status.capacity.storage")
-        if granted is None or parse_quantity(size) <= parse_quantity(granted):
-            yield forbidden("spec.resources.requests.storage", "field can not be less than status.capacity")
+    granted = find_field(old, "status.capacity.storage", "0")
+    if parse_quantity(was or "0") > parse_quantity(size or "0") <= parse_quantity(granted):
+        yield forbidden("spec.resources.requests.storage", "field can not be less than status.capacity")
     yield from unchanged(spec.get("volumeMode"), "volumeMode", before.get("volumeMode"))
     yield from _validate_attributes_class(claim, old)
 
@@ -196,11 +201,12 @@ def _validate_status(claim: Object, old: Object) -> Causes:
     status = nested(claim, "status")
     for field in ("capacity", "allocatedResources"):
         for name, amount in nested(status, field).items():
-            yield from quantity(amount, f"status.{field}[{name}]")
+            yield from basic_quantity(amount, f"status.{field}[{name}]")
     for field in ("allocatedResources", "allocatedResourceStatuses"):
         for name in nested(status, field):
-            yield from label_name(name, f"status.{field}")
-            if name != "storage" and ("/" not in name or "kubernetes.io/" in name):
+            problems = label_name(name, f"status.{field}")
+            yield from problems
+            if not problems and name != "storage" and ("/" not in name or "kubernetes.io/" in name):
                 yield not_supported(f"status.{field}", name, ("storage",))
     for name, state in nested(status, "allocatedResourceStatuses").items():
         if state not in _RESIZE_STATES:

@@ -17,21 +17,22 @@ from apiserver.objects.kinds.core.pod_status import complete_status, validate_st
 from apiserver.objects.kinds.core.pod_subresources import SUBRESOURCE_STRATEGIES
 from apiserver.objects.kinds.core.pod_update import validate_update
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.pod_template.annotations import validate_pod_annotations
+from apiserver.objects.kinds.metadata import is_new
+from apiserver.objects.kinds.pod_template.annotations import drop_obsolete_annotations, validate_pod_annotations
 from apiserver.objects.kinds.pod_template.containers import validate_image_whitespace
 from apiserver.objects.kinds.pod_template.resources import default_pod_resources
-from apiserver.objects.kinds.pod_template.security import copy_app_armor_annotations
+from apiserver.objects.kinds.pod_template.security import copy_app_armor_annotations, validate_profiles_match
 from apiserver.objects.kinds.pod_template.template import (
     default_pod_spec,
-    is_spec_new_or_changed,
     validate_pod_spec,
     warnings_for_name,
     warnings_for_pod_template,
 )
+from apiserver.objects.kinds.pod_template.volumes import validate_ephemeral_claims
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import keep_status, replace_status, restore
 from apiserver.objects.meta import Object, forbidden, missing
-from apiserver.objects.placement import default_requests, pod_affinity_terms, qos_class
+from apiserver.objects.placement import MIRROR, default_requests, pod_affinity_terms, qos_class
 
 
 def _default(pod: Object) -> None:
@@ -43,9 +44,13 @@ def _default(pod: Object) -> None:
             if spec.get("hostNetwork"):
                 for port in container.get("ports") or ():
                     port["hostPort"] = port.get("hostPort") or port.get("containerPort", 0)
+    default_pod_spec(spec)
     if "resources" in spec and not is_enabled("PodLevelResourcesFixDefaulting"):  # otherwise done after admission
         default_pod_resources(spec)
-    default_pod_spec(spec)
+    if spec["terminationGracePeriodSeconds"] < 0:
+        spec["terminationGracePeriodSeconds"] = 1
+    if "annotations" in pod["metadata"]:
+        drop_obsolete_annotations(pod["metadata"])
 
 
 def _prepare_create(pod: Object) -> None:
@@ -116,9 +121,13 @@ def _grace_s(pod: Object, requested_s: int | None) -> int:
 def _validate(pod: Object) -> list[Cause]:
     spec = pod.get("spec") or {}
     causes = validate_pod_spec(spec, "spec")
+    has_ephemeral_volume = False
     for index, volume in enumerate(spec.get("volumes") or ()):
+        has_ephemeral_volume |= "ephemeral" in volume
         if volume.get("image") is not None and not volume["image"].get("reference"):  # a template may leave it out
             causes.append(missing(f"spec.volumes[{index}].image.reference"))
+    if has_ephemeral_volume and pod["metadata"].get("name"):
+        causes += validate_ephemeral_claims(spec["volumes"], pod["metadata"]["name"])
     for field in ("containers", "initContainers"):
         for index, container in enumerate(spec.get(field) or ()):
             image = container.get("image")
@@ -127,11 +136,15 @@ def _validate(pod: Object) -> list[Cause]:
     annotations = pod["metadata"].get("annotations")
     if annotations:
         causes += validate_pod_annotations(annotations, spec, "metadata.annotations")
+        if MIRROR in annotations and spec.get("resourceClaims"):
+            causes.append(forbidden("[]", "static pods do not support resource claims"))
+        if is_new(pod):
+            causes += validate_profiles_match(annotations, spec, "spec")
     if not spec.get("serviceAccountName"):
         causes += _validate_token_projections(spec)
-    if spec.get("schedulingGates") and spec.get("nodeName"):
+    if spec.get("schedulingGates") and spec.get("nodeName") and is_new(pod):
         causes.append(forbidden("spec.nodeName", "cannot be set until all schedulingGates have been cleared"))
-    if spec.get("ephemeralContainers") and "resourceVersion" not in pod["metadata"]:
+    if spec.get("ephemeralContainers") and is_new(pod):
         causes.append(forbidden("spec.ephemeralContainers", "cannot be set on create"))
     return causes
 
@@ -149,7 +162,7 @@ def _validate_token_projections(spec: Object) -> list[Cause]:
 
 
 def _warn(pod: Object, old: Object | None) -> list[str]:
-    if not is_spec_new_or_changed(pod, old):
+    if old is not None:
         return []
     return warnings_for_name(pod, old, "the Pod's hostname") + warnings_for_pod_template(pod, "")
 

@@ -55,12 +55,13 @@ def complete_status(status: Object, old: Object) -> Object:
 
 def _keep_observed_generations(conditions: list[Object], old: list[Object]) -> None:
     """Replaces each condition without observedGeneration with a copy that has the previous value."""
-    known = {}
-    for before in old:
-        known[before.get("type")] = before.get("observedGeneration")
+    known: dict[str | None, list[int | None]] = {}  # a type can occur several times
+    for before in reversed(old):
+        known.setdefault(before.get("type"), []).append(before.get("observedGeneration"))
     for index, condition in enumerate(conditions):
-        if not condition.get("observedGeneration") and known.get(condition.get("type")):
-            conditions[index] = {**condition, "observedGeneration": known[condition.get("type")]}
+        generations = known.get(condition.get("type"))
+        if generations and (generation := generations.pop()) and not condition.get("observedGeneration"):
+            conditions[index] = {**condition, "observedGeneration": generation}
 
 
 def _align_addresses(status: Object) -> None:
@@ -89,7 +90,7 @@ def validate_status(pod: Object, old: Object) -> list[Cause]:
     for field in _CONTAINERS:
         if status.get(field):
             causes += _validate_restarts(status[field], before.get(field) or [], pod["spec"], field)
-            causes += _validate_users(status[field], f"status.{field}")
+            causes += _validate_users(status[field], f"status.{field}", pod["spec"])
     hosts = status.get("hostIPs")
     if hosts and hosts[0].get("ip") != status.get("hostIP"):
         causes.append(invalid("status.hostIPs[0].ip", hosts[0].get("ip", ""), "must be equal to `hostIP`"))
@@ -145,10 +146,12 @@ def _may_restart(spec: Object, field: str, name: str | None, exit_code: int) -> 
     return can_restart_all(spec) or should_restart(container, exit_code, spec.get("restartPolicy", "Always"))
 
 
-def _validate_users(statuses: list[Object], path: str) -> Causes:
+def _validate_users(statuses: list[Object], path: str, spec: Object) -> Causes:
     for index, status in enumerate(statuses):
         user = (status.get("user") or {}).get("linux")
-        if user:
+        if user is not None and (spec.get("os") or {}).get("name") == "windows":
+            yield forbidden(f"{path}[{index}].user.linux", "cannot be set for a windows pod")
+        elif user:
             groups = enumerate(user.get("supplementalGroups") or ())
             ids = {"uid": user.get("uid", 0), "gid": user.get("gid", 0)}
             ids |= {f"supplementalGroups[{location}]": group for location, group in groups}
@@ -159,7 +162,11 @@ def _validate_users(statuses: list[Object], path: str) -> Causes:
 
 def _validate_ips(addresses: list[str], path: str) -> list[Cause]:
     causes = check_each(addresses, path, ip)
-    if not causes and len({":" in address for address in addresses}) < len(addresses):
+    if causes and len(addresses) > 1:
+        malformed = next(address for address in addresses if ip(address, path))
+        why = f"Internal error: failed to check for dual stack with error:invalid IP address: {malformed}"
+        causes.append(Cause("InternalError", why, path))
+    if len(addresses) > 1 and (causes or len({":" in address for address in addresses}) < len(addresses)):
         why = "may specify no more than one IP for each IP family"
         causes.append(invalid(path, [{"IP": address} for address in addresses], why))
     return causes
@@ -197,9 +204,10 @@ def _validate_extended_resource_claim(status: Object, spec: Object, path: str) -
         elif mapping.get("resourceName") not in ((container.get("resources") or {}).get("requests") or ()):
             causes.append(invalid(f"{location}.resourceName", mapping.get("resourceName", ""), _NO_RESOURCE))
         causes += dns_label(mapping.get("requestName", ""), f"{path}.requestName")
-        if mapping in seen:
-            causes += [duplicate(f"{location}.{field}", value) for field, value in mapping.items()]
-        seen.append(mapping)
+        key = {field: mapping.get(field, "") for field in ("containerName", "resourceName")}
+        if key in seen:
+            causes += [duplicate(f"{location}.{field}", value) for field, value in key.items()]
+        seen.append(key)
     return causes + required_string(
         status.get("resourceClaimName", ""), f"{path}.resourceClaimName", check_dns1123_subdomain
     )

@@ -18,7 +18,7 @@ from apiserver.objects.kinds.pod_template.resources import default_pod_resources
 from apiserver.objects.kinds.resource import SubresourceStrategy
 from apiserver.objects.kinds.strategy import restore
 from apiserver.objects.meta import Object, deep_copy, forbidden, invalid, parse_quantity
-from apiserver.objects.placement import MIRROR, POD_RESOURCES, qos_class
+from apiserver.objects.placement import MIRROR, POD_RESOURCES, qos_class, resource_list_of
 
 _REQUEST_METADATA = (
     "name",
@@ -110,9 +110,9 @@ def _validate_container_order(spec: Object, before: Object) -> Iterator[Cause]:
 def _validate_resize(pod: Object, old: Object) -> list[Cause]:
     spec, before = pod["spec"], old["spec"]
     if MIRROR in (old["metadata"].get("annotations") or {}):
-        return [forbidden("", "static pods cannot be resized")]
+        return [forbidden("[]", "static pods cannot be resized")]
     if (before.get("os") or {}).get("name") == "windows":
-        return [forbidden("", "windows pods cannot be resized")]
+        return [forbidden("[]", "windows pods cannot be resized")]
     causes = validate_metadata_update(pod["metadata"], old["metadata"])
     status = old.get("status") or {}
     if qos_class(spec) != (status.get("qosClass") or qos_class(before)):
@@ -126,7 +126,7 @@ def _validate_resize(pod: Object, old: Object) -> list[Cause]:
     ]
     if running and running[0].get("resources") is None:
         causes.append(forbidden("spec", "Pod running on node without support for resize"))
-    if spec.get("resources") or before.get("resources"):
+    if any(resource_list_of(version, field) for version in (spec, before) for field in _QUANTITY_FIELDS):
         if not is_enabled("InPlacePodLevelResourcesVerticalScaling"):
             return [*causes, _POD_LEVEL_DISABLED] if is_enabled("PodLevelResizeErrorNamesGate") else [_POD_LEVEL_FIXED]
         causes += _validate_pod_level_resize(spec.get("resources"), before.get("resources"))
@@ -155,8 +155,10 @@ def _validate_container_resize(spec: Object, before: Object, field: str) -> Iter
         resources, previous = container.get("resources") or {}, old.get("resources") or {}
         yield from _validate_none_removed(resources, previous, f"{path}.resources", "resource")
         has_other_policy = (container.get("resizePolicy") or []) != (old.get("resizePolicy") or [])
-        # Kubernetes rejects the resize of any pod that has a container with ResourceClaims.
-        if _non_resizable(resources) != _non_resizable(previous) or previous.get("claims") or has_other_policy:
+        # Kubernetes compares only the lists that the container had, and rejects any container that had claims.
+        fixed, fixed_before = _non_resizable(resources), _non_resizable(previous)
+        has_other_resources = any(previous.get(name) and fixed[name] != fixed_before[name] for name in _QUANTITY_FIELDS)
+        if has_other_resources or previous.get("claims") or has_other_policy:
             if field == "containers":
                 yield forbidden("spec", f"{_ONLY_CPU_AND_MEMORY} are mutable")
             elif may_resize_init:

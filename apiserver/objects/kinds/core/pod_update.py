@@ -40,11 +40,12 @@ def validate_update(pod: Object, old: Object) -> list[Cause]:
         causes += [
             missing(f"spec.{field}[{index}].image")
             for index, container in enumerate(containers)
-            if not container.get("image", "").strip()
+            if not container.get("image")
         ]
     problems = _validate_deadline(spec.get("activeDeadlineSeconds"), before.get("activeDeadlineSeconds"))
-    if problems:
-        return causes + problems
+    causes += problems
+    if problems and "activeDeadlineSeconds" in spec:
+        return causes
     tolerations = {_without_toleration_seconds(toleration) for toleration in spec.get("tolerations") or ()}
     if any(
         _without_toleration_seconds(toleration) not in tolerations for toleration in before.get("tolerations") or ()
@@ -84,11 +85,8 @@ def _without_mutable_fields(new: Object, old: Object) -> Object:
     rest: Object = deep_copy(new)
     for name in _CONTAINER_LISTS:
         for container, before in zip(rest.get(name) or (), old.get(name) or (), strict=True):
-            if "image" in before:
-                container["image"] = before["image"]
+            restore(container, before, "image")
     restore(rest, old, "activeDeadlineSeconds", "tolerations", "schedulingGates")
-    if old.get("terminationGracePeriodSeconds", 0) < 0 and rest.get("terminationGracePeriodSeconds") == 1:
-        restore(rest, old, "terminationGracePeriodSeconds")
     return rest
 
 
@@ -123,7 +121,7 @@ def _validate_affinity_narrowed(new: Object, old: Object) -> list[Cause]:
         why = "no additions/deletions to non-empty NodeSelectorTerms list are allowed"
         return [invalid(f"{where}.nodeSelectorTerms", terms, why)]
     return [
-        invalid(f"{where}[{index}]", term, "only additions are allowed (no mutations or deletions)")
+        invalid(f"{where}.nodeSelectorTerms[{index}]", term, "only additions are allowed (no mutations or deletions)")
         for index, (term, was) in enumerate(zip(terms, before, strict=True))
         if not _has_only_additions(term, was)
     ]

@@ -9,13 +9,12 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.apps import replica_set
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import not_negative
-from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_long_running_template
 from apiserver.objects.kinds.resource import ScalePaths, field_reader
 from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import container_columns, format_labels, table_of, wide
-from apiserver.objects.kinds.workloads import validate_labels_match, warnings_for_template
-from apiserver.objects.meta import Object, check_long_name, label_selector_of, missing
+from apiserver.objects.kinds.workloads import template_labels, validate_labels_match, warnings_for_template
+from apiserver.objects.meta import NOTHING, Object, check_long_name, missing
 
 
 def _default(controller: Object) -> None:
@@ -38,12 +37,12 @@ def _validate(controller: Object) -> list[Cause]:
     spec = controller.get("spec") or {}
     selector, template = spec.get("selector") or {}, spec.get("template")
     causes = not_negative(spec.get("minReadySeconds"), "spec.minReadySeconds")
-    causes += validate_labels(selector, "spec.selector") if selector else [missing("spec.selector")]
+    causes += [] if selector else [missing("spec.selector")]
     causes += not_negative(spec.get("replicas"), "spec.replicas")
     if template is None:
         return [*causes, missing("spec.template")]
-    if selector:
-        causes += validate_labels_match(label_selector_of({"matchLabels": selector}), template)
+    if not selector.items() <= template_labels(template).items():
+        causes += validate_labels_match(NOTHING, template)
     return [*causes, *validate_long_running_template(template, "ReplicationController")]
 
 

@@ -11,10 +11,15 @@ from typing import Any
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import as_go_struct
-from apiserver.objects.kinds.resource_lists import is_standard_for_quota, quota_resource_name, resource_list
+from apiserver.objects.kinds.resource_lists import (
+    is_standard_for_quota,
+    quota_resource_name,
+    resource_list,
+    round_quantities,
+)
 from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import Object, invalid, missing
+from apiserver.objects.meta import Object, invalid, missing, parse_quantity
 
 _SCOPES = (
     "Terminating", "NotTerminating", "BestEffort", "NotBestEffort", "PriorityClass", "CrossNamespacePodAffinity",
@@ -25,6 +30,12 @@ _POD_RESOURCES = ("pods", "cpu", "memory", "requests.cpu", "requests.memory", "l
 _RESOURCES = {"BestEffort": ("pods",), "VolumeAttributesClass": ("persistentvolumeclaims", "requests.storage")}
 """The standard resources that a scope can limit. All other scopes can limit _POD_RESOURCES."""
 _CONFLICTING_SCOPES = (("BestEffort", "NotBestEffort"), ("Terminating", "NotTerminating"))
+
+
+def _default(quota: Object) -> None:
+    status = quota.get("status") or {}
+    for quantities in (quota.setdefault("spec", {}).get("hard"), status.get("hard"), status.get("used")):
+        round_quantities(quantities)
 
 
 def _validate(quota: Object) -> Causes:
@@ -59,6 +70,10 @@ def _validate(quota: Object) -> Causes:
                 yield invalid(f"{where}.values", values, why)
         else:
             yield invalid(f"{where}.operator", operator, "not a valid selector operator")
+    selected = {expression.get("scopeName") for expression in expressions}
+    for pair in _CONFLICTING_SCOPES:
+        if selected.issuperset(pair):
+            yield invalid("spec.scopeSelector.matchExpressions", scopes or None, "conflicting scopes")
 
 
 def _validate_resources(scope: str, spec: Object, path: str, value: Any) -> list[Cause]:
@@ -75,7 +90,7 @@ def _validate_resources(scope: str, spec: Object, path: str, value: Any) -> list
 
 def _validate_update(quota: Object, old: Object) -> list[Cause]:
     scopes, before = (quota.get("spec") or {}).get("scopes") or [], (old.get("spec") or {}).get("scopes") or []
-    return [] if sorted(scopes) == sorted(before) else [invalid("spec.scopes", scopes, "field is immutable")]
+    return [] if set(scopes) == set(before) else [invalid("spec.scopes", scopes or None, "field is immutable")]
 
 
 def _validate_status(quota: Object, old: Object) -> list[Cause]:
@@ -85,6 +100,17 @@ def _validate_status(quota: Object, old: Object) -> list[Cause]:
         for field in ("hard", "used")
         for cause in resource_list(status.get(field), f"status.{field}", quota_resource_name)
     ]
+
+
+def _warn(quota: Object, old: Object | None) -> list[str]:
+    """Warns about a new quota that allows more requests than limits."""
+    hard, warnings = (quota.get("spec") or {}).get("hard") or {}, []
+    for name in ("cpu", "memory", "storage", "ephemeral-storage") if old is None else ():
+        request = name if name in ("cpu", "memory") and f"requests.{name}" not in hard else f"requests.{name}"
+        limit = f"limits.{name}"
+        if request in hard and limit in hard and parse_quantity(hard[request]) > parse_quantity(hard[limit]):
+            warnings.append(f"ResourceQuota {request} ({hard[request]}) should be less than {limit} ({hard[limit]})")
+    return warnings
 
 
 _REQUEST = "Request represents a minimum amount of cpu/memory that a container may consume."
@@ -111,8 +137,10 @@ RESOURCE = declare(
         AGE,
     ),
     returns_deleted=True,
+    defaults=_default,
     prepare_create=empty_status,
     validate=_validate,
     validate_update=_validate_update,
     validate_status=_validate_status,
+    warn=_warn,
 )

@@ -7,6 +7,8 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/c
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.core.service_update import (
     CLUSTER_IP,
@@ -16,7 +18,6 @@ from apiserver.objects.kinds.core.service_update import (
     is_externally_accessible,
     needs_health_check_node_port,
     prepare_update,
-    sync_cluster_ips,
     validate_update,
 )
 from apiserver.objects.kinds.declare import declare
@@ -52,7 +53,6 @@ from apiserver.objects.meta import (
     forbidden,
     invalid,
     missing,
-    not_supported,
     parse_legacy_ip,
 )
 from apiserver.objects.placement import HEADLESS, is_headless
@@ -62,7 +62,9 @@ FAMILIES = ("IPv4", "IPv6")
 _TYPES = (CLUSTER_IP, EXTERNAL_NAME, LOAD_BALANCER, NODE_PORT)
 _FAMILY_POLICIES = enum("v1.IPFamilyPolicy")
 _TRAFFIC_POLICIES = enum("v1.ServiceExternalTrafficPolicy")
-_KUBELET_PORT = 10250
+_TOPOLOGY_HINTS, _TOPOLOGY_MODE = "service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode"
+_SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
+_ONLY_LOAD_BALANCERS = "may only be used when `type` is 'LoadBalancer'"
 _DEFAULT_AFFINITY_S, _MAX_AFFINITY_S = 10800, 86400
 
 
@@ -73,7 +75,7 @@ def _default(service: Object) -> None:
     if spec["sessionAffinity"] == "ClientIP":
         client = spec.setdefault("sessionAffinityConfig", {}).setdefault("clientIP", {})
         client.setdefault("timeoutSeconds", _DEFAULT_AFFINITY_S)
-    else:
+    elif spec["sessionAffinity"] == "None":
         spec.pop("sessionAffinityConfig", None)
     for entry in spec.get("ports") or ():
         set_missing(entry, "protocol", "TCP")
@@ -85,14 +87,25 @@ def _default(service: Object) -> None:
         for entry in load_balancer_entries(service):
             if entry.get("ip"):
                 entry.setdefault("ipMode", "VIP")
-    if spec["type"] != EXTERNAL_NAME:
+    if spec["type"] in (CLUSTER_IP, NODE_PORT, LOAD_BALANCER):
         spec.setdefault("internalTrafficPolicy", "Cluster")
 
 
 def _prepare_create(service: Object) -> None:
     service["status"] = {"loadBalancer": {}}
-    if service["spec"].get("clusterIP"):
-        sync_cluster_ips(service["spec"])
+    _default_cluster_ips(service["spec"])
+
+
+def _canonicalize(service: Object) -> None:
+    """Gives a Service of type ExternalName the form that Kubernetes gives it on every read."""
+    if service["spec"]["type"] == EXTERNAL_NAME:
+        service["spec"].pop("internalTrafficPolicy", None)
+        _default_cluster_ips(service["spec"])
+
+
+def _default_cluster_ips(spec: Object) -> None:
+    if spec.get("clusterIP"):
+        set_missing(spec, "clusterIPs", [spec["clusterIP"]])
 
 
 # Validation -----------------------------------------------------------------------------------------------------------
@@ -101,34 +114,35 @@ def _prepare_create(service: Object) -> None:
 def _validate(service: Object) -> Causes:
     spec = service.get("spec") or {}
     type_, ports = spec.get("type", ""), spec.get("ports") or []
+    annotations = service["metadata"].get("annotations") or {}
+    mode = annotations.get(_TOPOLOGY_MODE)
+    if mode is not None and annotations.get(_TOPOLOGY_HINTS, mode) != mode:
+        why = f"must match annotations[{_TOPOLOGY_HINTS}] when both are specified"
+        yield invalid(f"metadata.annotations[{_TOPOLOGY_MODE}]", mode, why)
     if not ports and type_ != EXTERNAL_NAME and not is_headless(spec):
         yield missing("spec.ports")
-    yield from _validate_type(spec, type_, ports)
+    yield from _validate_type(spec, type_)
     yield from _validate_ports(ports)
     yield from validate_labels(spec.get("selector") or {}, "spec.selector")
     yield from choice(spec.get("sessionAffinity"), "spec.sessionAffinity", enum("v1.ServiceAffinity"))
     yield from _validate_affinity(spec)
     if type_ != EXTERNAL_NAME:
-        yield from _validate_addresses(spec)
+        yield from validate_addresses(spec)
     for index, address in enumerate(spec.get("externalIPs") or ()):
         yield from ip(address, f"spec.externalIPs[{index}]", allow_special=False)
     yield from choice(type_, "spec.type", _TYPES)
     yield from _validate_unique_ports(ports, type_)
+    yield from _validate_source_ranges(spec, annotations.get(_SOURCE_RANGES))
     yield from _validate_load_balancer(spec, type_)
-    yield from _validate_traffic_policies(spec, type_)
+    yield from _validate_traffic_policies(spec)
 
 
-def _validate_type(spec: Object, type_: str, ports: list[Object]) -> Causes:
-    if type_ == LOAD_BALANCER:
-        why = f"may not expose port {_KUBELET_PORT} externally since it is used by kubelet"
-        for index, entry in enumerate(ports):
-            if entry.get("port") == _KUBELET_PORT:
-                yield invalid(f"spec.ports[{index}]", _KUBELET_PORT, why)
-    if type_ in (LOAD_BALANCER, NODE_PORT) and is_headless(spec):
+def _validate_type(spec: Object, type_: str) -> Causes:
+    if type_ in (LOAD_BALANCER, NODE_PORT) and spec.get("clusterIPs") == [HEADLESS]:
         yield invalid("spec.clusterIPs[0]", HEADLESS, f"may not be set to 'None' for {type_} services")
     if type_ == EXTERNAL_NAME:
         for field in ("clusterIPs", "ipFamilies", "ipFamilyPolicy"):
-            if spec.get(field):
+            if spec.get(field) not in (None, []):
                 yield forbidden(f"spec.{field}", "may not be set for ExternalName services")
         yield from required_string(
             spec.get("externalName", "").removesuffix("."), "spec.externalName", check_dns1123_subdomain
@@ -190,54 +204,68 @@ def _validate_affinity(spec: Object) -> list[Cause]:
     return []
 
 
-def _validate_addresses(spec: Object) -> Causes:
-    """Validates clusterIPs and ipFamilies, and that they match."""
-    addresses, families = spec.get("clusterIPs") or [], spec.get("ipFamilies") or []
+def validate_addresses(spec: Object, known: Collection[str] = ()) -> list[Cause]:
+    """Validates clusterIPs and ipFamilies, and that they match. The addresses in `known` count as valid."""
+    first, addresses, families = spec.get("clusterIP"), spec.get("clusterIPs") or [], spec.get("ipFamilies") or []
     path = "spec.clusterIPs"
-    if addresses and spec.get("clusterIP", "") != addresses[0]:
-        yield invalid(path, addresses, "first value must match `clusterIP`")
-    yield from choice(spec.get("ipFamilyPolicy"), "spec.ipFamilyPolicy", _FAMILY_POLICIES, nullable=True)
+    causes: list[Cause] = []
+    if first and not addresses:
+        causes.append(missing(path))
+    elif addresses and (not first or first != addresses[0]):
+        why = "first value must match `clusterIP`" if first else "must be empty when `clusterIP` is not specified"
+        causes.append(invalid(path, addresses, why))
     seen: set[str] = set()
     for index, family in enumerate(families):
-        if family not in FAMILIES:
-            yield not_supported(f"spec.ipFamilies[{index}]", family, FAMILIES)
-        else:
-            yield from unique(family, f"spec.ipFamilies[{index}]", seen)
-    versions: list[int] = []  # the IP versions of the addresses; 0 for an invalid one
+        causes += choice(family, f"spec.ipFamilies[{index}]", FAMILIES, nullable=True)
+        causes += unique(family, f"spec.ipFamilies[{index}]", seen)
+    causes += choice(spec.get("ipFamilyPolicy"), "spec.ipFamilyPolicy", _FAMILY_POLICIES, nullable=True)
+    malformed: list[Cause] = []
     for index, address in enumerate(addresses):
-        if address == HEADLESS and index == 0:
-            if len(addresses) > 1:
-                yield invalid(path, addresses, "'None' must be the first and only value")
-            continue
-        errors = ip(address, f"{path}[{index}]")
-        yield from errors
-        versions.append(0 if errors else parse_legacy_ip(address).version)
+        if (index, address) != (0, HEADLESS):
+            malformed += [] if address in known and address != HEADLESS else ip(address, f"{path}[{index}]")
+        elif len(addresses) > 1:
+            malformed.append(invalid(path, addresses, "'None' must be the first and only value"))
+    causes += malformed
     if len(addresses) > 2:
-        yield invalid(path, addresses, "may only hold up to 2 values")
-    if versions in ([4, 4], [6, 6]):
-        why = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and fd00::/64"
-        yield invalid(path, addresses, why)
-    for index, (version, family) in enumerate(zip(versions, families, strict=False)):
-        if version and family in FAMILIES and family != f"IPv{version}":
-            why = f"expected an {family} value as indicated by `ipFamilies[{index}]`"
-            yield invalid(f"{path}[{index}]", addresses[index], why)
+        causes.append(invalid(path, addresses, "may only hold up to 2 values"))
+    return causes if malformed or addresses == [HEADLESS] else [*causes, *_validate_versions(addresses, families)]
+
+
+def _validate_versions(addresses: list[str], families: list[str]) -> Causes:
+    actual = [f"IPv{parse_legacy_ip(address).version}" for address in addresses]
+    if len(actual) > 1 and len(set(actual)) == 1:
+        yield invalid("spec.clusterIPs", addresses, "may specify no more than one IP for each IP family")
+    for index, (family, wanted) in enumerate(zip(actual, families, strict=False)):
+        if wanted in FAMILIES and family != wanted:
+            why = f"expected an {wanted} value as indicated by `ipFamilies[{index}]`"
+            yield invalid(f"spec.clusterIPs[{index}]", addresses[index], why)
+
+
+def _validate_source_ranges(spec: Object, annotation: str | None) -> Causes:
+    """Validates loadBalancerSourceRanges, or else the annotation that came before it."""
+    if spec.get("loadBalancerSourceRanges"):
+        path = "spec.LoadBalancerSourceRanges"  # Kubernetes' spelling
+        sources = [(source, f"{path}[{index}]") for index, source in enumerate(spec["loadBalancerSourceRanges"])]
+    elif annotation is not None:
+        path = f"metadata.annotations[{_SOURCE_RANGES}]"
+        sources = [(source, path) for source in annotation.split(",") if annotation.strip()]
+    else:
+        return
+    if spec.get("type") != LOAD_BALANCER:
+        yield forbidden(path, _ONLY_LOAD_BALANCERS)
+    for source, where in sources:
+        yield from cidr(source.strip(), where)
 
 
 def _validate_load_balancer(spec: Object, type_: str) -> list[Cause]:
-    sources, why = spec.get("loadBalancerSourceRanges") or [], "may only be used when `type` is 'LoadBalancer'"
-    path = "spec.LoadBalancerSourceRanges"  # Kubernetes' spelling
-    causes = [forbidden(path, why)] if sources and type_ != LOAD_BALANCER else []
-    for index, source in enumerate(sources):
-        causes += cidr(source.strip(), f"{path}[{index}]")
-    if type_ == LOAD_BALANCER:
-        if spec.get("loadBalancerClass") is not None:
-            causes += label_name(spec["loadBalancerClass"], "spec.loadBalancerClass")
-        return causes
-    fields = ("allocateLoadBalancerNodePorts", "loadBalancerClass")
-    return causes + [forbidden(f"spec.{field}", why) for field in fields if spec.get(field) is not None]
+    if type_ != LOAD_BALANCER:
+        fields = ("allocateLoadBalancerNodePorts", "loadBalancerClass")
+        return [forbidden(f"spec.{field}", _ONLY_LOAD_BALANCERS) for field in fields if spec.get(field) is not None]
+    name = spec.get("loadBalancerClass")
+    return [] if name is None else label_name(name, "spec.loadBalancerClass")
 
 
-def _validate_traffic_policies(spec: Object, type_: str) -> Causes:
+def _validate_traffic_policies(spec: Object) -> Causes:
     external, internal = spec.get("externalTrafficPolicy", ""), spec.get("internalTrafficPolicy")
     if is_externally_accessible(spec):
         yield from choice(external, "spec.externalTrafficPolicy", _TRAFFIC_POLICIES)
@@ -247,7 +275,9 @@ def _validate_traffic_policies(spec: Object, type_: str) -> Causes:
     if health and not needs_health_check_node_port(spec):
         why = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'"
         yield invalid("spec.healthCheckNodePort", health, why)
-    yield from choice(internal, "spec.internalTrafficPolicy", _TRAFFIC_POLICIES, optional=type_ == EXTERNAL_NAME)
+    elif health:
+        yield from port_number(health, "spec.healthCheckNodePort")
+    yield from choice(internal, "spec.internalTrafficPolicy", _TRAFFIC_POLICIES, nullable=True)
     choices = ("PreferClose", "PreferSameZone", "PreferSameNode")
     yield from choice(spec.get("trafficDistribution"), "spec.trafficDistribution", choices, nullable=True)
 
@@ -259,18 +289,17 @@ def _validate_status(service: Object, old: Object) -> Causes:
         return
     for index, entry in enumerate(entries):
         yield from validate_load_balancer_entry(entry, f"{path}[{index}]")
-        yield from choice(entry.get("ipMode"), f"{path}[{index}].ipMode", ("Proxy", "VIP"), nullable=True)
-        if "ipMode" in entry and not entry.get("ip"):
+        if entry.get("ip"):
+            where, why = f"{path}[{index}].ipMode", "must be specified when `ip` is set"
+            yield from choice(entry.get("ipMode"), where, ("Proxy", "VIP"), why, nullable="ipMode" in entry)
+        elif "ipMode" in entry:
             yield forbidden(f"{path}[{index}].ipMode", "may not be specified when `ip` is not set")
 
 
 def _warn(service: Object, old: Object | None) -> list[str]:
     warnings, spec = [], service.get("spec") or {}
-    if "service.kubernetes.io/topology-aware-hints" in (service["metadata"].get("annotations") or {}):
-        warnings.append(
-            "annotation service.kubernetes.io/topology-aware-hints is deprecated, please use "
-            "service.kubernetes.io/topology-mode instead"
-        )
+    if _TOPOLOGY_HINTS in (service["metadata"].get("annotations") or {}):
+        warnings.append(f"annotation {_TOPOLOGY_HINTS} is deprecated, please use {_TOPOLOGY_MODE} instead")
     for index, address in enumerate(spec.get("clusterIPs") or ()):
         warnings += warnings_for_ip(address, f"spec.clusterIPs[{index}]")
     if spec.get("clusterIPs") == [HEADLESS]:
@@ -284,6 +313,10 @@ def _warn(service: Object, old: Object | None) -> list[str]:
         warnings += warnings_for_ip(spec["loadBalancerIP"], "spec.loadBalancerIP")
     for index, source in enumerate(spec.get("loadBalancerSourceRanges") or ()):
         warnings += warnings_for_cidr(source, f"spec.loadBalancerSourceRanges[{index}]")
+    if spec.get("type") == EXTERNAL_NAME and spec.get("externalIPs"):
+        warnings.append(f'spec.externalIPs is ignored when spec.type is "{EXTERNAL_NAME}"')
+    if spec.get("type") != EXTERNAL_NAME and spec.get("externalName"):
+        warnings.append(f'spec.externalName is ignored when spec.type is not "{EXTERNAL_NAME}"')
     return warnings
 
 
@@ -330,6 +363,7 @@ RESOURCE = declare(
     validate=_validate,
     validate_update=validate_update,
     validate_status=_validate_status,
+    canonicalize=_canonicalize,
     warn=_warn,
     warn_status=warnings_for_load_balancer,
 )

@@ -27,6 +27,8 @@ from apiserver.objects.kinds.load_balancers import (
     validate_load_balancer_entry,
     warnings_for_load_balancer,
 )
+from apiserver.objects.kinds.metadata import is_new
+from apiserver.objects.kinds.networking.ingress_class import validate_typed_reference
 from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, SHOWN, column, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, invalid, missing, not_supported
@@ -67,7 +69,7 @@ def _validate(ingress: Object) -> Causes:
     if spec.get("ingressClassName") is not None:
         yield from dns_subdomain(spec["ingressClassName"], "spec.ingressClassName")
         annotated = (ingress["metadata"].get("annotations") or {}).get(_CLASS, spec["ingressClassName"])
-        if annotated != spec["ingressClassName"] and "resourceVersion" not in ingress["metadata"]:  # only on create
+        if annotated != spec["ingressClassName"] and is_new(ingress):
             yield invalid(f"annotations.{_CLASS}", annotated, "must match `ingressClassName` when both are specified")
 
 
@@ -112,7 +114,7 @@ def _validate_backend(backend: Object, path: str) -> list[Cause]:
     if resource is not None and service is not None:
         return [invalid(path, "", "cannot set both resource and service backends")]
     if resource is not None:
-        return _validate_reference(resource, f"{path}.resource")
+        return validate_typed_reference(resource, f"{path}.resource")
     if service is None:
         return [invalid(path, "", "resource or service backend is required")]
     causes = required_string(service.get("name", ""), f"{path}.service.name", check_service_name)
@@ -129,20 +131,13 @@ def _validate_backend(backend: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _validate_reference(reference: Object, path: str) -> list[Cause]:
-    if reference.get("apiGroup") is None:
-        causes = [missing(f"{path}.apiGroup")] if reference.get("kind") == "" else []
-    else:
-        causes = check_all(reference["apiGroup"], f"{path}.apiGroup", check_dns1123_subdomain)
-    return causes + [missing(f"{path}.{field}") for field in ("kind", "name") if not reference.get(field)]
-
-
 def _validate_status(ingress: Object, old: Object) -> list[Cause]:
     return check_each(load_balancer_entries(ingress), "status.loadBalancer.ingress", validate_load_balancer_entry)
 
 
 def _warn(ingress: Object, old: Object | None) -> list[str]:
-    if old is not None or _CLASS not in (ingress["metadata"].get("annotations") or {}):
+    has_class = (ingress.get("spec") or {}).get("ingressClassName") is not None
+    if old is not None or has_class or _CLASS not in (ingress["metadata"].get("annotations") or {}):
         return []
     return ["annotation \"kubernetes.io/ingress.class\" is deprecated, please use 'spec.ingressClassName' instead"]
 

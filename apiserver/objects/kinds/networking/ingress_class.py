@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import dns_subdomain, domain_path, immutable_fields
+from apiserver.objects.kinds.fields import dns_label, dns_subdomain, domain_path, immutable_fields, required_string
+from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, table_of
 from apiserver.objects.meta import Object, forbidden, missing, not_supported, too_long
 
@@ -28,14 +29,23 @@ def _validate(ingress_class: Object) -> list[Cause]:
     return causes if parameters is None else causes + _validate_parameters(parameters, "spec.parameters")
 
 
+def validate_typed_reference(reference: Object, path: str) -> list[Cause]:
+    """Validates a reference that has an apiGroup, a kind and a name."""
+    causes = [] if reference.get("apiGroup") is None else dns_subdomain(reference["apiGroup"], f"{path}.apiGroup")
+    for field in ("kind", "name"):
+        causes += required_string(reference.get(field), f"{path}.{field}", check_path_segment)
+    return causes
+
+
 def _validate_parameters(parameters: Object, path: str) -> list[Cause]:
     scope, namespace = parameters.get("scope"), parameters.get("namespace")
-    causes = [] if parameters.get("apiGroup") is None else dns_subdomain(parameters["apiGroup"], f"{path}.apiGroup")
-    causes += [missing(f"{path}.{field}") for field in ("kind", "name") if not parameters.get(field)]
+    causes = validate_typed_reference(parameters, path)
     if scope is None:
         causes.append(missing(f"{path}.scope"))
     elif scope == "Namespace" and namespace is None:
         causes.append(missing(f"{path}.namespace", "`parameters.scope` is set to 'Namespace'"))
+    elif scope == "Namespace":
+        causes += dns_label(parameters["namespace"], f"{path}.namespace")
     elif scope == "Cluster" and namespace is not None:
         causes.append(forbidden(f"{path}.namespace", "`parameters.scope` is set to 'Cluster'"))
     elif scope not in ("Cluster", "Namespace"):

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import check_all, immutable_fields
+from apiserver.objects.kinds.fields import check_all, immutable_fields, optional, required_string
+from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.tables import NAME, NONE, column, nested, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, ip_error, missing
 
@@ -22,7 +23,9 @@ def _validate(address: Object) -> list[Cause]:
     if parent is None:
         return [missing(path)]
     causes = check_all(parent["group"], f"{path}.group", check_dns1123_subdomain) if parent.get("group") else []
-    return causes + [missing(f"{path}.{field}") for field in ("resource", "name") if not parent.get(field)]
+    for field in ("resource", "name"):
+        causes += required_string(parent.get(field), f"{path}.{field}", check_path_segment)
+    return causes + optional(parent.get("namespace"), f"{path}.namespace", check_path_segment)
 
 
 def _format_parent_ref(parent: Object | None) -> str:

@@ -29,9 +29,7 @@ def _validate(runtime_class: Object) -> Causes:
 def _warn(runtime_class: Object, old: Object | None) -> list[str]:
     selector = (runtime_class.get("scheduling") or {}).get("nodeSelector") or {}
     return [
-        f"scheduling.nodeSelector[{key}]: {deprecated_label_warning(key)}"
-        for key in selector
-        if deprecated_label_warning(key)
+        f"scheduling.nodeSelector: {deprecated_label_warning(key)}" for key in selector if deprecated_label_warning(key)
     ]
 
 

@@ -18,7 +18,21 @@ from apiserver.objects.meta import DecodeError, Object, decode_typed, forbidden,
 from apiserver.objects.placement import DELETION_COST, MIRROR
 
 _TOLERATIONS = "scheduler.alpha.kubernetes.io/tolerations"
+_OBSOLETE = frozenset(
+    f"pod.{stage}.kubernetes.io/{name}"
+    for stage in ("alpha", "beta")
+    for name in ("init-containers", "init-container-statuses")
+)
 _COST = re.compile(r"0|-[0-9]{1,20}|[1-9][0-9]{0,9}")
+
+
+def drop_obsolete_annotations(metadata: Object) -> None:
+    """Removes the annotations that held the init containers before a pod had fields for them."""
+    annotations = metadata.get("annotations")
+    if annotations and not _OBSOLETE.isdisjoint(annotations):
+        del metadata["annotations"]
+        if kept := {key: value for key, value in annotations.items() if key not in _OBSOLETE}:
+            metadata["annotations"] = kept
 
 
 def validate_pod_annotations(annotations: Object, spec: Object, path: str) -> Causes:

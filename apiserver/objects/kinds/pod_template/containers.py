@@ -7,9 +7,7 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/wa
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import lru_cache
 from typing import Any, NamedTuple
 
 from apiserver.errors import Cause, Causes
@@ -17,6 +15,7 @@ from apiserver.features import is_enabled
 from apiserver.objects.kinds.enums import PROTOCOLS, enum
 from apiserver.objects.kinds.fields import (
     PORT_RANGE,
+    as_go_struct,
     choice,
     descending_path,
     no_backsteps,
@@ -30,6 +29,7 @@ from apiserver.objects.kinds.pod_template.environment import (
     validate_environment_from,
     warnings_for_environment,
 )
+from apiserver.objects.kinds.pod_template.images import pull_policy
 from apiserver.objects.kinds.pod_template.probes import (
     PROBES,
     default_handler,
@@ -65,20 +65,9 @@ _EPHEMERAL_FIELDS = frozenset((
 _NOT_EPHEMERAL = "cannot be set for an Ephemeral Container"
 RESTART_CONTAINER = "RestartContainer"
 _SIDECARS_ONLY = f"must not be set to '{RESTART_CONTAINER}' for non-sidecar initContainers"
-_DIGEST = re.compile(r"@[A-Za-z0-9_+.-]+:[0-9a-fA-F]{32,}$")
-_TAG = re.compile(r":([\w][\w.-]*)$")
 
 
 # Defaults -------------------------------------------------------------------------------------------------------------
-
-
-@lru_cache(maxsize=1024)
-def pull_policy(image: str) -> str:
-    """Returns the default imagePullPolicy: IfNotPresent for an image with a digest or a tag other than "latest"."""
-    if _DIGEST.search(image):
-        return "IfNotPresent"
-    tag = _TAG.search(image.rpartition("/")[2])
-    return "Always" if tag is None or tag[1] == "latest" else "IfNotPresent"
 
 
 def default_container(container: Object) -> None:
@@ -135,7 +124,7 @@ def validate_containers(spec: Object, path: str, pod: PodContext) -> Causes:
     for index, container in enumerate(spec.get("initContainers") or ()):
         where = f"{path}.initContainers[{index}]"
         yield from _validate_common_fields(container, where, pod)
-        yield from _validate_unique_name(container, where, names)
+        yield from _validate_unique_name(container, where, names) if container.get("name") or "" in names else ()
         yield from _validate_host_ports((container,), f"{path}.initContainers")
         yield from _validate_restart(container, where, is_init=True)
         if container.get("restartPolicy") == "Always":
@@ -167,7 +156,7 @@ def _validate_ephemeral(given: list[Object], path: str, pod: PodContext, names: 
         if target and target not in targets:
             yield not_found_value(f"{where}.targetContainerName", target)
         for field, value in container.items():
-            if field not in _EPHEMERAL_FIELDS and value not in ([], {}, "", None):
+            if field not in _EPHEMERAL_FIELDS and value not in ([], "", None):
                 yield forbidden(f"{where}.{field}", _NOT_EPHEMERAL)
         if container.get("resources"):
             yield forbidden(f"{where}.resources", _NOT_EPHEMERAL)
@@ -259,7 +248,9 @@ def _validate_restart(container: Object, path: str, *, is_init: bool) -> Causes:
         if codes is None:
             yield missing(f"{where}.exitCodes", "must be specified")
         else:
-            yield from choice(codes.get("operator"), f"{where}.exitCodes.operator", ("In", "NotIn"))
+            yield from choice(
+                codes.get("operator") or "", f"{where}.exitCodes.operator", ("In", "NotIn"), nullable=True
+            )
             values = codes.get("values") or ()
             if len(values) > 255:
                 yield too_many(f"{where}.exitCodes.values", len(values), 255)
@@ -319,12 +310,11 @@ def host_network_ports(spec: Object, path: str) -> list[Cause]:
     """Validates that hostPort equals containerPort, as a pod with hostNetwork requires."""
     return [
         invalid(
-            f"{path}.{field}[{index}].ports[{position}].hostPort",
+            f"{path}.containers[{index}].ports[{position}].hostPort",
             entry["hostPort"],
             "must match `containerPort` when `hostNetwork` is true",
         )
-        for field in ("containers", "initContainers")
-        for index, container in enumerate(spec.get(field) or ())
+        for index, container in enumerate(spec.get("containers") or ())
         for position, entry in enumerate(container.get("ports") or ())
         if entry.get("hostPort") and entry["hostPort"] != entry.get("containerPort")
     ]
@@ -336,8 +326,8 @@ def host_network_ports(spec: Object, path: str) -> list[Cause]:
 def _validate_mounts(container: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
     target_paths: set[str] = set()
     devices = container.get("volumeDevices") or ()
-    device_names = {device.get("name") for device in devices}
-    device_paths = {device.get("devicePath") for device in devices}
+    device_names = {device.get("name", ""): device.get("devicePath", "") for device in devices}
+    device_paths = frozenset(device_names.values())
     for index, mount in enumerate(container["volumeMounts"]):
         name, target_path = mount.get("name", ""), mount.get("mountPath", "")
         if not name:
@@ -388,6 +378,8 @@ def _validate_recursive_read_only(mount: Object, path: str) -> Causes:
 def _validate_devices(container: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
     names: set[str] = set()
     target_paths: set[str] = set()
+    mounts = {mount.get("name", ""): mount.get("mountPath", "") for mount in container.get("volumeMounts") or ()}
+    mount_paths = frozenset(mounts.values())
     for index, device in enumerate(container["volumeDevices"]):
         where, name, target_path = f"{path}[{index}]", device.get("name", ""), device.get("devicePath", "")
         if not name:
@@ -405,8 +397,14 @@ def _validate_devices(container: Object, path: str, volumes: Mapping[str, Object
             yield invalid(f"{where}.devicePath", target_path, "must be unique")
         if no_backsteps(target_path, ""):
             yield invalid(f"{where}.devicePath", target_path, "can not contain backsteps ('..')")
-        names.add(name)
-        target_paths.add(target_path)
+        else:
+            target_paths.add(target_path)
+        if name in mounts:
+            yield invalid(f"{where}.name", name, "must not already exist in volumeMounts")
+        if target_path in mount_paths:
+            yield invalid(f"{where}.devicePath", target_path, "must not already exist as a path in volumeMounts")
+        if name:
+            names.add(name)
 
 
 # Warnings -------------------------------------------------------------------------------------------------------------
@@ -422,6 +420,8 @@ def warnings_for_containers(spec: Object, path: str) -> list[str]:
     """Returns warnings for the resources, environment variables and ports of all containers."""
     warnings: list[str] = []
     port_warnings: list[str] = []
+    name_warnings: list[str] = []
+    ports_by_name: dict[str, str] = {}
     ports_by_number: dict[tuple[Any, Any], list[tuple[str, Any, Any]]] = {}
     for field in CONTAINER_LISTS:
         for index, container in enumerate(spec.get(field) or ()):
@@ -435,10 +435,21 @@ def warnings_for_containers(spec: Object, path: str) -> list[str]:
             for position, port in enumerate(container.get("ports") or ()):
                 earlier = ports_by_number.setdefault((port.get("containerPort"), port.get("protocol")), [])
                 current = f"{where}.ports[{position}]", port.get("hostIP", ""), port.get("hostPort", 0)
+                if current[1] and not current[2]:
+                    port_warnings.append(f"{current[0]}: hostIP set without hostPort: {_format_port(port)}")
+                if port.get("name") and (first := ports_by_name.setdefault(port["name"], current[0])) != current[0]:
+                    effect = f"services and probes that select ports by name will use {first}"
+                    name_warnings.append(f'{current[0]}: duplicate port name "{port["name"]}" with {first}, {effect}')
                 port_warnings += _duplicate_port(current, earlier)
                 if len(earlier) < _MAX_COMPARED:
                     earlier.append(current)
-    return warnings + port_warnings
+    return warnings + port_warnings + name_warnings
+
+
+def _format_port(port: Object) -> str:
+    """Formats a port as Go prints its struct."""
+    fields = as_go_struct(port, name="", hostPort=0, containerPort=0, protocol="", hostIP="")
+    return "{" + " ".join(f"{name}:{value}" for name, value in fields.items()) + "}"
 
 
 def _duplicate_port(port: tuple[str, Any, Any], earlier: list[tuple[str, Any, Any]]) -> Iterator[str]:

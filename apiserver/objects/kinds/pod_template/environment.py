@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
-from apiserver.objects.kinds.fields import check_all, no_backsteps, required_string
+from apiserver.objects.kinds.fields import as_prefix, check_all, no_backsteps, required_string
 from apiserver.objects.meta import (
     Object,
     canonical_quantity,
@@ -88,11 +88,15 @@ def validate_environment_from(sources: list[Object], path: str) -> Causes:
             yield from check_all(source["prefix"], f"{where}.prefix", check_env_name)
         given = [kind for kind in ("configMapRef", "secretRef") if source.get(kind) is not None]
         for kind in given:
-            yield from required_string(source[kind].get("name", ""), f"{where}.{kind}.name", check_dns1123_subdomain)
+            yield from required_string(source[kind].get("name", ""), f"{where}.{kind}.name", _check_prefix)
         if not given:
             yield invalid(path, "", "must specify one of: `configMapRef` or `secretRef`")
         elif len(given) > 1:
             yield invalid(path, "", _TWO_SOURCES)
+
+
+def _check_prefix(name: str) -> list[str]:
+    return check_dns1123_subdomain(as_prefix(name))
 
 
 def warnings_for_environment(variables: list[Object], path: str) -> list[str]:
@@ -121,12 +125,12 @@ _RESOURCES = (
     "limits.cpu", "limits.ephemeral-storage", "limits.memory",
     "requests.cpu", "requests.ephemeral-storage", "requests.memory",
 )  # fmt: skip
-_SUBSCRIPT = re.compile(r"(.*)\['(.*)'\]", re.DOTALL)
+_SUBSCRIPT = re.compile(r"(.+?)\['(.*)'\]", re.DOTALL)
 _SIZES = ("1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei")
 
 
 def default_field_ref(source: Object) -> None:
-    if source.get("fieldRef") and not source["fieldRef"].get("apiVersion"):
+    if source.get("fieldRef") is not None and not source["fieldRef"].get("apiVersion"):
         source["fieldRef"]["apiVersion"] = "v1"
 
 
@@ -145,16 +149,18 @@ def field_ref(reference: Object, path: str, fields: tuple[str, ...]) -> list[Cau
     if match:
         name, key = match.groups()
         if name not in ("metadata.annotations", "metadata.labels"):
-            return [invalid(path, name, "does not support subscript")]
+            why = f"error converting fieldPath: field label does not support subscript: {field_path}"
+            return [invalid(f"{path}.fieldPath", field_path, why)]
         label = key.lower() if name == "metadata.annotations" else key
-        return [invalid(path, key, why) for why in check_qualified_name(label)]
+        return [invalid(path, label, why) for why in check_qualified_name(label)]
     if field_path not in _KNOWN_FIELDS:
         return [
             invalid(
                 f"{path}.fieldPath", field_path, f"error converting fieldPath: field label not supported: {field_path}"
             )
         ]
-    return [] if field_path in fields else [not_supported(f"{path}.fieldPath", field_path, fields)]
+    field = "spec.nodeName" if field_path == "spec.host" else field_path  # its name before v1
+    return [] if field in fields else [not_supported(f"{path}.fieldPath", field, fields)]
 
 
 def resource_ref(reference: Object, path: str, *, in_volume: bool = False) -> Causes:
@@ -168,7 +174,7 @@ def resource_ref(reference: Object, path: str, *, in_volume: bool = False) -> Ca
     elif resource not in _RESOURCES and not huge:
         yield not_supported(f"{path}.resource", resource, _RESOURCES)
     divisor = canonical_quantity(reference.get("divisor") or "0")
-    if divisor == "0":
+    if divisor == "0" or (resource not in _RESOURCES and not huge):
         return
     what = resource.partition(".")[2]
     if what == "cpu":

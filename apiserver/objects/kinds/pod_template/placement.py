@@ -46,7 +46,7 @@ def validate_tolerations(given: list[Object], path: str) -> Causes:
         if operator == "Exists":
             if value:
                 why = "value must be empty when `operator` is 'Exists'"
-                yield invalid(f"{path}[{index}].operator", toleration, why)
+                yield invalid(f"{path}[{index}].operator", value, why)
         elif operator in ("", "Equal"):
             problems = check_label_value(value) if value else ()
             if problems:
@@ -107,15 +107,17 @@ def _validate_match_keys(term: Object, path: str, *fields: str) -> Causes:
         keys = term.get(field) or ()
         if keys and term.get("labelSelector") is None:
             yield forbidden(f"{path}.{field}", "must not be specified when labelSelector is not set")
+            continue
         for index, key in enumerate(keys):
             yield from label_name(key, f"{path}.{field}[{index}]")
-    selector, match_keys = term.get("labelSelector") or {}, list(term.get("matchLabelKeys") or ())
+    selector = term.get("labelSelector") or {}
+    match_keys = {key: index for index, key in enumerate(term.get("matchLabelKeys") or ())}
     seen = set(selector.get("matchLabels") or ())
     for expression in selector.get("matchExpressions") or ():
         key = expression.get("key", "")
         if key in seen and key in match_keys:
             why = "exists in both matchLabelKeys and labelSelector"
-            yield invalid(f"{path}[{match_keys.index(key)}]", key, why)
+            yield invalid(f"{path}[{match_keys[key]}]", key, why)
         seen.add(key)
     mismatch_keys = frozenset(term.get("mismatchLabelKeys") or ())
     for index, key in enumerate(term.get("matchLabelKeys") or ()):
@@ -124,7 +126,8 @@ def _validate_match_keys(term: Object, path: str, *fields: str) -> Causes:
 
 
 def validate_spread(constraints: list[Object], path: str) -> Causes:
-    kinds: dict[tuple[str, str], int] = {}
+    kinds = [(entry.get("topologyKey", ""), entry.get("whenUnsatisfiable", "")) for entry in constraints]
+    last_indexes = {kind: index for index, kind in enumerate(kinds)}
     for index, constraint in enumerate(constraints):
         where, min_domains = f"{path}[{index}]", constraint.get("minDomains")
         skew, action = constraint.get("maxSkew", 0), constraint.get("whenUnsatisfiable", "")
@@ -134,11 +137,8 @@ def validate_spread(constraints: list[Object], path: str) -> Causes:
             yield missing(f"{where}.topologyKey", "can not be empty")
         if action not in enum("v1.UnsatisfiableConstraintAction"):
             yield not_supported(f"{where}.whenUnsatisfiable", action, enum("v1.UnsatisfiableConstraintAction"))
-        kind = (constraint.get("topologyKey", ""), action)
-        if kind in kinds:
-            location = f"{path}[{kinds[kind]}].{{topologyKey, whenUnsatisfiable}}"
-            yield duplicate(location, f"{{{kind[0]}, {kind[1]}}}")
-        kinds.setdefault(kind, index)
+        if last_indexes[kinds[index]] != index:
+            yield duplicate(f"{where}.{{topologyKey, whenUnsatisfiable}}", f"{{{', '.join(kinds[index])}}}")
         if min_domains is not None:
             if min_domains <= 0:
                 yield invalid(f"{where}.minDomains", min_domains, POSITIVE)

@@ -11,25 +11,29 @@ Upstream: pkg/api/pod/util.go, pkg/apis/core/validation, component-helpers/resou
 from __future__ import annotations
 
 from collections.abc import Callable
-from decimal import Decimal
 
 from apiserver.errors import Cause
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.fields import dns_label
-from apiserver.objects.kinds.resource_lists import container_resource_name, resource_list, resource_name
+from apiserver.objects.kinds.resource_lists import can_overcommit, container_resource_name, resource_list, resource_name
 from apiserver.objects.meta import (
     Object,
     ResultCache,
     duplicate,
     forbidden,
-    format_quantity,
+    int_value,
     invalid,
     missing,
     not_found_value,
     not_supported,
     parse_quantity,
 )
-from apiserver.objects.placement import HUGE_PAGES, POD_RESOURCES, is_native, resource_list_of, sum_container_quantities
+from apiserver.objects.placement import (
+    HUGE_PAGES,
+    POD_RESOURCES,
+    pod_quantities,
+    resource_list_of,
+)
 
 
 def default_pod_resources(spec: Object) -> None:
@@ -38,16 +42,16 @@ def default_pod_resources(spec: Object) -> None:
     requests, limits = dict(resources.get("requests") or {}), dict(resources.get("limits") or {})
     if not requests and not limits:
         return
-    requested, limited = sum_container_quantities(spec, "requests"), sum_container_quantities(spec, "limits")
+    requested, limited = _sum_containers(spec, "requests"), _sum_containers(spec, "limits")
     for name, amount in limited.items():
         if name.startswith(HUGE_PAGES) and name not in requests:  # huge pages are never overcommitted
-            limits.setdefault(name, _format(name, amount))
+            limits.setdefault(name, amount)
     is_fixed = is_enabled("PodLevelResourcesFixDefaulting")
     if not limits and not is_fixed:
         return
     for name, amount in requested.items():
         if name in POD_RESOURCES:
-            requests.setdefault(name, _format(name, amount))
+            requests.setdefault(name, amount)
     for name, limit in limits.items():
         if _is_pod_level(name):
             requests.setdefault(name, limit)
@@ -57,9 +61,10 @@ def default_pod_resources(spec: Object) -> None:
             is_fixed
             and _is_pod_level(name)
             and name not in limits
+            and name in limited
             and all(name in resource_list_of(container, "limits") for container in containers)
         ):
-            limits[name] = request if parse_quantity(request) > limited[name] else _format(name, limited[name])
+            limits[name] = max(limited[name], request, key=parse_quantity)
     spec["resources"] = {**resources, "requests": requests} | ({"limits": limits} if limits else {})
 
 
@@ -68,8 +73,9 @@ def _is_pod_level(name: str) -> bool:
     return name in POD_RESOURCES or name.startswith(HUGE_PAGES)
 
 
-def _format(name: str, amount: Decimal) -> str:
-    return format_quantity(amount, "DecimalSI" if name == "cpu" else "BinarySI")
+def _sum_containers(spec: Object, field: str) -> Object:
+    """Returns the sum of the containers' "requests" or "limits", as quantities in the containers' format."""
+    return pod_quantities({**spec, "resources": {}}, field)
 
 
 _valid_cache: ResultCache[bool] = ResultCache()
@@ -89,9 +95,9 @@ def validate_pod_resources(spec: Object, path: str, claims: tuple[str, ...]) -> 
     causes += _check_requirements(resources, path, claims, _validate_pod_resource_name)
     for field, is_checked in (("requests", lambda name: True), ("limits", lambda name: name.startswith(HUGE_PAGES))):
         given = resources.get(field) or {}
-        for name, amount in sum_container_quantities(spec, field).items():
-            if name in given and is_checked(name) and amount > parse_quantity(given[name]):
-                why = f"must be greater than or equal to aggregate container {field} of {_format(name, amount)}"
+        for name, amount in _sum_containers(spec, field).items():
+            if name in given and is_checked(name) and parse_quantity(amount) > parse_quantity(given[name]):
+                why = f"must be greater than or equal to aggregate container {field} of {amount}"
                 causes.append(invalid(f"{path}.{field}[{name}]", given[name], why))
     limits = resources.get("limits") or {}
     for index, container in enumerate(spec.get("containers") or ()):
@@ -133,28 +139,45 @@ def _check_requirements(
     for name, amount in requests.items():
         causes += resource_list({name: amount}, f"{path}.requests", check_name)
         limit = limits.get(name)
-        can_overcommit = is_native(name) and not name.startswith(HUGE_PAGES)
         if limit is None:
-            if not can_overcommit:
+            if not can_overcommit(name):
                 causes.append(missing(f"{path}.limits", "Limit must be set for non overcommitable resources"))
         elif amount != limit:
             requested, allowed = parse_quantity(amount), parse_quantity(limit)
-            if not can_overcommit and requested != allowed:
+            if not can_overcommit(name) and requested != allowed:
                 causes.append(invalid(f"{path}.requests", amount, f"must be equal to {name} limit of {limit}"))
             elif requested > allowed:
                 why = f"must be less than or equal to {name} limit of {limit}"
                 causes.append(invalid(f"{path}.requests", amount, why))
     names = limits.keys() | requests.keys()
-    if any(name.startswith(HUGE_PAGES) for name in names) and not {"cpu", "memory"} & names:
-        causes.append(forbidden(path, "HugePages require cpu or memory"))
+    if any(name.startswith(HUGE_PAGES) for name in names):
+        causes += _validate_whole_pages(limits, f"{path}.limits") + _validate_whole_pages(requests, f"{path}.requests")
+        if not {"cpu", "memory"} & names:
+            causes.append(forbidden(path, "HugePages require cpu or memory"))
     return causes + _validate_claims(resources.get("claims") or (), f"{path}.claims", claims)
+
+
+def _validate_whole_pages(quantities: Object, path: str) -> list[Cause]:
+    return [
+        invalid(f"{path}[{name}]", amount, f"{amount} is not positive integer multiple of {name}")
+        for name, amount in quantities.items()
+        if name.startswith(HUGE_PAGES) and not _is_multiple(amount, name.removeprefix(HUGE_PAGES))
+    ]
+
+
+def _is_multiple(amount: str, page_size: str) -> bool:
+    try:
+        page_bytes = parse_quantity(page_size)
+    except ValueError:
+        return False
+    return page_bytes > 0 and page_bytes == int(page_bytes) and int_value(amount) % int(page_bytes) == 0
 
 
 def _validate_claims(used: list[Object] | tuple[()], path: str, claims: tuple[str, ...]) -> list[Cause]:
     """Validates a container's claims. Each names a whole ResourceClaim or one of its requests; none may overlap."""
     causes: list[Cause] = []
     seen: set[str] = set()
-    known = f": {', '.join(sorted(claims))}" if claims else " which is empty"
+    known = f": {', '.join(sorted({*claims} - {''}))}" if any(claims) else " which is empty"
     for index, claim in enumerate(used):
         where, name, request = f"{path}[{index}]", claim.get("name", ""), claim.get("request", "")
         if not name:

@@ -6,17 +6,21 @@ Upstream: pkg/apis/core/validation, pkg/api/pod/warnings.go.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import current_features, is_enabled
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import ID_RANGE, MAX_INT32, as_go_struct, choice, descending_path
-from apiserver.objects.kinds.pod_template.windows import validate_windows_options
+from apiserver.objects.kinds.pod_template.windows import containers_of, validate_windows_options
 from apiserver.objects.meta import Object, duplicate, forbidden, invalid, missing, shown, too_long
 
 _PROFILES = enum("v1.SeccompProfileType")
 _SYSCTL = re.compile(r"[a-z0-9]([-_a-z0-9]*[a-z0-9])?([./][a-z0-9]([-_a-z0-9]*[a-z0-9])?)*")
+_IPC_SYSCTLS = frozenset(
+    f"kernel.{name}"
+    for name in ("sem", "shm", "shmall", "shmmax", "shmmni", "shm_rmid_forced", "msg", "msgmax", "msgmnb", "msgmni")
+)
 _MAX_SYSCTL = 253
 _MAX_PATH = 4095
 _SYSCTL_MESSAGE = (
@@ -120,20 +124,22 @@ def _validate_sysctls(given: list[Object], path: str, spec: Object) -> Causes:
             yield invalid(where, name, _SYSCTL_MESSAGE)
         elif name in names:
             yield duplicate(where, name)
-        if spec.get("hostNetwork") and name.startswith("net."):
+        dotted = name.replace("/", ".")
+        if spec.get("hostNetwork") and dotted.startswith("net."):
             yield invalid(where, name, "may not be specified when 'hostNetwork' is true")
-        if spec.get("hostIPC") and name.startswith(("kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue.")):
+        if spec.get("hostIPC") and (dotted in _IPC_SYSCTLS or dotted.startswith("fs.mqueue.")):
             yield invalid(where, name, "may not be specified when 'hostIPC' is true")
         names.add(name)
 
 
 def host_namespaces(spec: Object, path: str) -> list[Cause]:
-    """Rejects the host's namespaces for a pod that has its own user namespace (`hostUsers: false`)."""
-    return [
-        forbidden(f"{path}.{field}", "when `hostUsers` is false")
-        for field in ("hostNetwork", "hostPID", "hostIPC")
-        if spec.get(field)
+    """Rejects the host's namespaces and devices for a pod that has its own user namespace (`hostUsers: false`)."""
+    spellings = {"hostNetwork": "hostNetwork", "hostPID": "HostPID", "hostIPC": "HostIPC"}  # as in Kubernetes' errors
+    paths = [f"{path}.{spelling}" for field, spelling in spellings.items() if spec.get(field)]
+    paths += [
+        f"{where}.volumeDevices" for container, where in containers_of(spec, path) if container.get("volumeDevices")
     ]
+    return [forbidden(where, "when `hostUsers` is false") for where in paths]
 
 
 # Annotations with security profiles: deprecated ---------------------------------------------------------
@@ -141,12 +147,12 @@ def host_namespaces(spec: Object, path: str) -> list[Cause]:
 _SECCOMP_POD = "seccomp.security.alpha.kubernetes.io/pod"
 _SECCOMP_CONTAINER = "container.seccomp.security.alpha.kubernetes.io/"
 APP_ARMOR = "container.apparmor.security.beta.kubernetes.io/"
-_APP_ARMOR_PROFILES: Mapping[str, Object] = {
+_PROFILE_NAMES: Mapping[str, Object] = {
     "runtime/default": {"type": "RuntimeDefault"},
     "unconfined": {"type": "Unconfined"},
 }
 _LOCAL = "localhost/"
-_CONTAINER_LISTS = ("initContainers", "containers", "ephemeralContainers")
+_APP_ARMOR_DEPRECATED = 'deprecated since v1.30; use the "appArmorProfile" field instead'
 
 
 def validate_profile_annotations(annotations: Object, spec: Object, path: str) -> Causes:
@@ -159,45 +165,93 @@ def validate_profile_annotations(annotations: Object, spec: Object, path: str) -
                 yield invalid(f"{path}.{key}", value, "must be a valid seccomp profile")
         elif key.startswith(APP_ARMOR):
             name = key.removeprefix(APP_ARMOR)
-            if not any(
-                container.get("name") == name for field in _CONTAINER_LISTS for container in spec.get(field) or ()
-            ):
+            if not any(container.get("name") == name for container, _ in containers_of(spec, "")):
                 yield invalid(f"{path}[{key}]", name, "container not found")
-            if value and value not in _APP_ARMOR_PROFILES and not value.startswith(_LOCAL):
+            if value and value not in _PROFILE_NAMES and not value.startswith(_LOCAL):
                 yield invalid(f"{path}[{key}]", value, f"invalid AppArmor profile name: {shown(value)}")
+
+
+def validate_profiles_match(annotations: Object, spec: Object, path: str) -> Causes:
+    """Validates that a profile is the same in an annotation and in its field. `path` is the field path of the spec."""
+    shared = spec.get("securityContext") or {}
+    if shared.get("seccompProfile") is not None and _SECCOMP_POD in annotations:
+        yield from _validate_match(annotations[_SECCOMP_POD], shared["seccompProfile"], path, "seccomp")
+    for container, where in containers_of(spec, path):
+        own, name = container.get("securityContext") or {}, container.get("name", "")
+        if own.get("seccompProfile") is not None and f"{_SECCOMP_CONTAINER}{name}" in annotations:
+            yield from _validate_match(
+                annotations[f"{_SECCOMP_CONTAINER}{name}"], own["seccompProfile"], where, "seccomp"
+            )
+        profile = own.get("appArmorProfile") or shared.get("appArmorProfile")
+        if profile and f"{APP_ARMOR}{name}" in annotations and not _is_windows(spec):
+            yield from _validate_match(annotations[f"{APP_ARMOR}{name}"], profile, where, "appArmor")
+
+
+def _validate_match(annotation: str, profile: Object, path: str, kind: str) -> Causes:
+    where, annotated = f"{path}.securityContext.{kind}Profile", _parse_profile(annotation)
+    if kind == "seccomp" and annotation == "docker/default":
+        annotated = _PROFILE_NAMES["runtime/default"]
+    if profile.get("type") not in _PROFILES:
+        return
+    if profile["type"] != annotated.get("type"):
+        yield forbidden(f"{where}.type", f"{kind.lower()} type in annotation and field must match")
+    elif profile["type"] == "Localhost" and profile != annotated:
+        yield forbidden(f"{where}.localhostProfile", f"{kind.lower()} profile in annotation and field must match")
+
+
+def _parse_profile(annotation: str) -> Object:
+    """Returns the profile that an annotation names, in the form of the field; {} for an unknown name."""
+    if annotation.startswith(_LOCAL):
+        return {"type": "Localhost", "localhostProfile": annotation.removeprefix(_LOCAL)}
+    return dict(_PROFILE_NAMES.get(annotation, {}))
+
+
+def _is_windows(spec: Object) -> bool:
+    return (spec.get("os") or {}).get("name") == "windows"
+
+
+def _only_annotated(spec: Object, annotations: Object) -> Iterator[tuple[Object, str]]:
+    """Yields the containers whose AppArmor profile is in an annotation and in no field, each with the key."""
+    shared = (spec.get("securityContext") or {}).get("appArmorProfile")
+    for container, _ in containers_of(spec, ""):
+        key = f"{APP_ARMOR}{container.get('name', '')}"
+        has_field = "appArmorProfile" in (container.get("securityContext") or {})
+        if key in annotations and not has_field and _parse_profile(annotations[key]) != shared:
+            yield container, key
 
 
 def copy_app_armor_annotations(spec: Object, annotations: Object) -> None:
     """Copies a pod's AppArmor profiles from its annotations to the fields, because the kubelet reads only the fields."""
-    if (spec.get("os") or {}).get("name") == "windows":
-        return
-    for container in (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):
-        value = annotations.get(f"{APP_ARMOR}{container.get('name', '')}")
-        if not value or "appArmorProfile" in (container.get("securityContext") or {}):
-            continue
-        profile = _APP_ARMOR_PROFILES.get(value)
-        if value.startswith(_LOCAL) and len(value) > len(_LOCAL):
-            profile = {"type": "Localhost", "localhostProfile": value[len(_LOCAL) :]}
-        if profile is not None:
-            container.setdefault("securityContext", {})["appArmorProfile"] = dict(profile)
+    for container, key in () if _is_windows(spec) else _only_annotated(spec, annotations):
+        profile = _parse_profile(annotations[key])
+        if not _validate_app_armor(profile, ""):
+            container.setdefault("securityContext", {})["appArmorProfile"] = profile
+
+
+def warnings_for_app_armor(pod: Object) -> list[str]:
+    """Returns warnings for the AppArmor annotations of a new pod, before they are copied to its fields."""
+    annotations = pod["metadata"].get("annotations")
+    if not annotations or _is_windows(pod["spec"]):
+        return []
+    return [
+        f"metadata.annotations[{key}]: {_APP_ARMOR_DEPRECATED}" for _, key in _only_annotated(pod["spec"], annotations)
+    ]
 
 
 def warnings_for_profiles(spec: Object, annotations: Object, path: str, *, is_template: bool) -> list[str]:
     """Returns warnings for deprecated security profile annotations, whose field path is `path`.
 
-    AppArmor annotations of pods still work, so only those of templates get warnings.
+    For a pod, `warnings_for_app_armor` has those about AppArmor.
     """
-    warnings, security = [], spec.get("securityContext") or {}
-    seccomp = 'non-functional in v1.27+; use the "seccompProfile" field instead'
-    if _SECCOMP_POD in annotations and "seccompProfile" not in security:
-        warnings.append(f"{path}[{_SECCOMP_POD}]: {seccomp}")
-    for field in _CONTAINER_LISTS:
-        for container in spec.get(field) or ():
-            own, name = container.get("securityContext") or {}, container.get("name", "")
-            if f"{_SECCOMP_CONTAINER}{name}" in annotations and "seccompProfile" not in own:
-                warnings.append(f"{path}[{_SECCOMP_CONTAINER}{name}]: {seccomp}")
-            has_field = "appArmorProfile" in security or "appArmorProfile" in own
-            if is_template and not has_field and f"{APP_ARMOR}{name}" in annotations:
-                message = 'deprecated since v1.30; use the "appArmorProfile" field instead'
-                warnings.append(f"{path}[{APP_ARMOR}{name}]: {message}")
+    holders = [(spec, _SECCOMP_POD)]
+    holders += [
+        (container, f"{_SECCOMP_CONTAINER}{container.get('name', '')}") for container, _ in containers_of(spec, "")
+    ]
+    warnings = [
+        f'{path}[{key}]: non-functional in v1.27+; use the "seccompProfile" field instead'
+        for holder, key in holders
+        if key in annotations and "seccompProfile" not in (holder.get("securityContext") or {})
+    ]
+    if is_template:
+        warnings += [f"{path}[{key}]: {_APP_ARMOR_DEPRECATED}" for _, key in _only_annotated(spec, annotations)]
     return warnings

@@ -26,7 +26,7 @@ from apiserver.objects.kinds.fields import (
     warnings_for_ip,
 )
 from apiserver.objects.kinds.metadata import validate_annotations, validate_labels
-from apiserver.objects.kinds.pod_template.annotations import validate_pod_annotations
+from apiserver.objects.kinds.pod_template.annotations import drop_obsolete_annotations, validate_pod_annotations
 from apiserver.objects.kinds.pod_template.containers import (
     CONTAINER_LISTS,
     PodContext,
@@ -43,10 +43,15 @@ from apiserver.objects.kinds.pod_template.placement import (
     warnings_for_pod_affinity,
 )
 from apiserver.objects.kinds.pod_template.resources import validate_pod_resources, validate_resources
-from apiserver.objects.kinds.pod_template.security import host_namespaces, validate_pod_context, warnings_for_profiles
+from apiserver.objects.kinds.pod_template.security import (
+    host_namespaces,
+    validate_pod_context,
+    validate_profiles_match,
+    warnings_for_profiles,
+)
 from apiserver.objects.kinds.pod_template.volumes import default_volume, validate_volumes, warnings_for_volumes
 from apiserver.objects.kinds.pod_template.windows import validate_host_process, validate_os
-from apiserver.objects.kinds.resource_lists import warnings_for_fractions
+from apiserver.objects.kinds.resource_lists import round_quantities, warnings_for_fractions
 from apiserver.objects.meta import (
     MAX_LABEL,
     Object,
@@ -57,6 +62,7 @@ from apiserver.objects.meta import (
     forbidden,
     invalid,
     missing,
+    too_long,
 )
 
 # Defaults -------------------------------------------------------------------------------------------------------------
@@ -70,7 +76,7 @@ _DEFAULTS = {
 
 
 def default_pod_template(template: Object) -> None:
-    template.setdefault("metadata", {})
+    drop_obsolete_annotations(template.setdefault("metadata", {}))
     default_pod_spec(template.setdefault("spec", {}))
 
 
@@ -83,6 +89,9 @@ def default_pod_spec(spec: Object) -> None:
         spec["serviceAccount"] = spec["serviceAccountName"]
     elif spec.get("serviceAccount"):
         spec["serviceAccountName"] = spec["serviceAccount"]
+    if "overhead" in spec or "resources" in spec:
+        for quantities in (spec.get("overhead"), *map((spec.get("resources") or {}).get, ("limits", "requests"))):
+            round_quantities(quantities)
     for field in CONTAINER_LISTS:
         for container in spec.get(field) or ():
             default_container(container)
@@ -102,8 +111,6 @@ _NAMES = (
     ("hostname", check_dns1123_label),
     ("subdomain", check_dns1123_label),
     ("priorityClassName", check_dns1123_subdomain),
-    ("runtimeClassName", check_dns1123_subdomain),
-    ("schedulerName", check_dns1123_subdomain),
 )
 _HOSTNAME_CONFLICTS = ("hostNetwork", "setHostnameAsFQDN")  # these conflict with hostnameOverride
 _MAX_HOSTNAME = 64
@@ -138,7 +145,7 @@ def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
         volumes, claims, get("restartPolicy", ""), get("terminationGracePeriodSeconds", 30), get("hostUsers", True)
     )
     causes += validate_containers(spec, path, pod)
-    if get("resources"):
+    if get("resources") is not None:
         causes += validate_pod_resources(spec, f"{path}.resources", claims)
     if get("hostNetwork"):
         causes += host_network_ports(spec, path)
@@ -148,8 +155,8 @@ def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
         causes += choice(get("dnsPolicy"), f"{path}.dnsPolicy", _DNS_POLICIES)
     if get("nodeSelector"):
         causes += validate_labels(get("nodeSelector"), f"{path}.nodeSelector")
-    if get("securityContext"):
-        causes += validate_pod_context(get("securityContext"), spec, f"{path}.securityContext")
+    if get("securityContext") or get("shareProcessNamespace"):
+        causes += validate_pod_context(get("securityContext") or {}, spec, f"{path}.securityContext")
     if get("affinity"):
         causes += validate_affinity(get("affinity"), f"{path}.affinity")
     if get("dnsConfig") or get("dnsPolicy") == "None":
@@ -173,6 +180,8 @@ def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
             problems = check(value)
             if problems:
                 causes += [invalid(f"{path}.{field}", value, why) for why in problems]
+    if get("runtimeClassName") is not None:
+        causes += dns_subdomain(get("runtimeClassName"), f"{path}.runtimeClassName")
     deadline = get("activeDeadlineSeconds")
     if deadline is not None and not 1 <= deadline <= MAX_INT32:
         why = f"must be between 1 and {MAX_INT32}, inclusive"
@@ -198,7 +207,7 @@ def _validate_hostname_override(spec: Object, path: str) -> list[Cause]:
         if spec.get(field)
     ]
     if len(name) > _MAX_HOSTNAME:
-        causes.append(invalid(path, name, f"must be no more than {_MAX_HOSTNAME} characters"))
+        causes.append(too_long(path, _MAX_HOSTNAME))
     return causes + dns_subdomain(name, path)
 
 
@@ -207,6 +216,8 @@ def validate_pod_template(template: Object, path: str) -> Causes:
     spec = template.get("spec") or {}
     yield from _validate_metadata(template, path)
     yield from validate_pod_spec(spec, f"{path}.spec")
+    if annotations := (template.get("metadata") or {}).get("annotations"):
+        yield from validate_profiles_match(annotations, spec, f"{path}.spec")
     if spec.get("ephemeralContainers"):
         why = "ephemeral containers not allowed in pod template"
         yield forbidden(f"{path}.spec.ephemeralContainers", why)
@@ -228,8 +239,7 @@ def validate_long_running_template(template: Object, kind: str) -> Causes:
     spec, path = template.get("spec") or {}, "spec.template"
     yield from validate_pod_template(template, path)
     policy = spec.get("restartPolicy", "")
-    if policy in ("OnFailure", "Never"):
-        yield from choice(policy, f"{path}.spec.restartPolicy", ("Always",))
+    yield from choice(policy, f"{path}.spec.restartPolicy", ("Always",), nullable=True)
     if spec.get("activeDeadlineSeconds") is not None:
         why = f"activeDeadlineSeconds in {kind} is not Supported"
         yield forbidden(f"{path}.spec.activeDeadlineSeconds", why)
@@ -287,8 +297,7 @@ def _validate_resource_claims(claims: list[Object], path: str) -> Causes:
         if not name:
             yield missing(f"{where}.name")
         else:
-            yield from dns_label(name, f"{where}.name")
-            yield from unique(name, f"{where}.name", names)
+            yield from unique(name, f"{where}.name", names) or dns_label(name, f"{where}.name")
         given = [field for field in ("resourceClaimName", "resourceClaimTemplateName") if claim.get(field) is not None]
         shown = as_go_struct(claim, name="", resourceClaimName=None, resourceClaimTemplateName=None)
         if len(given) > 1:
@@ -362,13 +371,13 @@ def _warnings_for_spec(spec: Object, annotations: Object, path: str) -> list[str
     if spec.get("terminationGracePeriodSeconds", 0) < 0:
         message = "must be >= 0; negative values are invalid and will be treated as 1"
         warnings.append(f"{inner}.terminationGracePeriodSeconds: {message}")
+    if spec.get("affinity"):
+        warnings += warnings_for_pod_affinity(spec["affinity"], f"{inner}.affinity")
     for index, server in enumerate((spec.get("dnsConfig") or {}).get("nameservers") or ()):
         warnings += warnings_for_ip(server, f"{inner}.dnsConfig.nameservers[{index}]")
     for index, alias in enumerate(spec.get("hostAliases") or ()):
         warnings += warnings_for_ip(alias.get("ip", ""), f"{inner}.hostAliases[{index}].ip")
-    return (
-        warnings + warnings_for_pod_affinity(spec["affinity"], f"{inner}.affinity") if "affinity" in spec else warnings
-    )
+    return warnings
 
 
 def _warnings_for_duplicates(items: list[Object], key: str, path: str) -> list[str]:

@@ -11,6 +11,7 @@ import re
 from collections.abc import Callable, Mapping
 
 from apiserver.errors import Cause
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.persistent_volume_claim import validate_claim_spec
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
@@ -25,6 +26,11 @@ from apiserver.objects.kinds.fields import (
     required_string,
 )
 from apiserver.objects.kinds.metadata import validate_template_metadata
+from apiserver.objects.kinds.pod_template.certificate_sources import (
+    CERTIFICATE_FILES,
+    validate_pod_certificate,
+    validate_trust_bundle,
+)
 from apiserver.objects.kinds.pod_template.environment import FILE_FIELDS, field_ref, resource_ref
 from apiserver.objects.meta import (
     Object,
@@ -73,6 +79,10 @@ def validate_volume_source(holder: Object, path: str, names: tuple[str, ...] = P
             causes += _validate_secret(source, where, is_persistent)
         if kind == "iscsi":
             causes += _validate_iscsi(source, where, is_persistent)
+        if kind == "glusterfs" and source.get("endpointsNamespace") is not None:
+            causes += _validate_endpoints_namespace(source["endpointsNamespace"], f"{where}.endpointsNamespace")
+        if kind == "azureFile" and source.get("secretNamespace") == "":
+            causes.append(missing(f"{where}.secretNamespace"))
         if kind == "csi":
             causes += _validate_persistent_csi(source, where) if is_persistent else _validate_csi(source, where)
     return causes if given else [missing(path, "must specify a volume type")]
@@ -153,13 +163,18 @@ def _check_projected(source: Object, path: str) -> list[Cause]:
                 causes.append(missing(f"{where}.{kind}.name"))
             if kind == "serviceAccountToken":
                 causes += _validate_token(projection, f"{where}.{kind}", path)
+            elif kind == "clusterTrustBundle":
+                causes += validate_trust_bundle(projection, f"{where}.{kind}")
+            elif kind == "podCertificate":
+                causes += validate_pod_certificate(projection, f"{where}.{kind}")
             elif kind == "downwardAPI":
                 causes += _validate_downward_api(projection, f"{where}.{kind}")
             else:
                 causes += check_each(projection.get("items"), f"{where}.{kind}.items", _validate_key_to_path)
-            for item_path in filter(None, [item.get("path") for item in projection.get("items") or ()]):
+            for item_path in () if kind == "serviceAccountToken" else projected_paths(projection):
                 if item_path in paths:
-                    causes.append(invalid(path, projection.get("name", item_path), "conflicting duplicate paths"))
+                    value = projection.get("name", "") if kind in ("secret", "configMap") else item_path
+                    causes.append(invalid(path, value, "conflicting duplicate paths"))
                 paths.add(item_path)
         if len(given) > 1:
             causes.append(forbidden(where, "may not specify more than 1 volume type per source"))
@@ -167,6 +182,12 @@ def _check_projected(source: Object, path: str) -> list[Cause]:
 
 
 _PROJECTIONS = ("secret", "configMap", "downwardAPI", "serviceAccountToken", "clusterTrustBundle", "podCertificate")
+
+
+def projected_paths(source: Object) -> list[str]:
+    """Returns the paths of the files that a volume source, or a source of a projected volume, names."""
+    paths = [item.get("path", "") for item in source.get("items") or ()]
+    return [path for path in (*paths, *(source.get(field, "") for field in ("path", *CERTIFICATE_FILES))) if path]
 
 
 def _validate_token(projection: Object, path: str, volume_path: str) -> list[Cause]:
@@ -193,7 +214,7 @@ _DISK_URIS = {
 }
 """The pattern of an Azure disk's URI, by whether the disk is managed."""
 _ISCSI_NAMES = (
-    re.compile(r"iqn\.\d{4}-\d{2}\.([a-zA-Z0-9.-]+)(:[^,;*&$|\s]+)"),
+    re.compile(r"(?:iqn.*)?iqn\.\d{4}-\d{2}\.([a-zA-Z0-9.-]+)(:[^,;*&$|\s]+)"),
     re.compile("eui.[a-zA-Z0-9]{16}"),
     re.compile("naa.[a-zA-Z0-9]{32}"),
 )
@@ -220,7 +241,7 @@ def _validate_nfs(source: Object, path: str) -> list[Cause]:
 
 def _validate_partition(source: Object, path: str) -> list[Cause]:
     number = source.get("partition", 0)
-    return [] if 0 <= number <= 255 else [invalid(f"{path}.partition", number, "must be between 0 and 255, inclusive")]
+    return [] if 0 <= number <= 255 else [invalid(f"{path}.partition", number, "must be between 1 and 255, inclusive")]
 
 
 def _validate_lun(source: Object, path: str) -> list[Cause]:
@@ -233,6 +254,8 @@ def _validate_iscsi(source: Object, path: str, is_persistent: bool) -> list[Caus
     causes += _validate_lun(source, path)
     if (source.get("chapAuthDiscovery") or source.get("chapAuthSession")) and source.get("secretRef") is None:
         causes.append(missing(f"{path}.secretRef"))
+    if is_persistent and source.get("secretRef") is not None and not source["secretRef"].get("name"):
+        causes.append(missing(f"{path}.secretRef.name"))
     name = source.get("initiatorName")
     return causes if name is None else causes + _validate_iscsi_name(name, f"{path}.initiatorname", is_persistent)
 
@@ -242,6 +265,20 @@ def _validate_iscsi_name(name: str, path: str, is_persistent: bool) -> list[Caus
         return []
     is_short = is_persistent or name.startswith(("iqn", "eui", "naa"))
     return [invalid(path, name, "must be valid format" + ("" if is_short else " starting with iqn, eui, or naa"))]
+
+
+def validate_iscsi_length(holder: Object, name: str, path: str, value: str) -> list[Cause]:
+    """Validates that a volume's name and its iSCSI portal fit an interface name. The error shows `path` and `value`."""
+    source = holder.get("iscsi") or {}
+    if source.get("initiatorName") is None or len(f"{name}:{source.get('targetPortal', '')}".encode()) <= 64:
+        return []
+    why = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if iscsi.initiatorName is specified."
+    return [invalid(path, value, why)]
+
+
+def _validate_endpoints_namespace(name: str, path: str) -> list[Cause]:
+    why = "if the endpointnamespace is set, it must be a valid namespace name"
+    return dns_label(name, path) if name else [invalid(path, name, why)]
 
 
 def _validate_fc(source: Object, path: str) -> list[Cause]:
@@ -295,7 +332,9 @@ def _validate_azure_disk(source: Object, path: str) -> list[Cause]:
     causes += choice(kind, f"{path}.kind", _DISK_KINDS, nullable=True)
     is_managed = kind == "Managed"
     if kind is not None and not uri.startswith("/subscriptions/" if is_managed else "https://"):
-        causes.append(not_supported(f"{path}.diskURI", uri, (_DISK_URIS[is_managed],)))
+        pattern = _DISK_URIS[is_managed]
+        pattern = pattern if is_enabled("AzureDiskUriCorrected") else pattern.replace(".core", "")
+        causes.append(not_supported(f"{path}.diskURI", uri, (pattern,)))
     return causes
 
 

@@ -7,16 +7,29 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/wa
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
-from apiserver.errors import Cause
+from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.persistent_volume_claim import default_claim_spec, warnings_for_claim_spec
-from apiserver.objects.kinds.pod_template.containers import pull_policy
+from apiserver.objects.kinds.pod_template.certificate_sources import CERTIFICATE_FILES
 from apiserver.objects.kinds.pod_template.environment import default_field_ref
-from apiserver.objects.kinds.pod_template.volume_sources import validate_volume_source
+from apiserver.objects.kinds.pod_template.images import pull_policy
+from apiserver.objects.kinds.pod_template.volume_sources import (
+    projected_paths,
+    validate_iscsi_length,
+    validate_volume_source,
+)
 from apiserver.objects.kinds.strategy import set_missing
-from apiserver.objects.meta import Object, check_dns1123_label, duplicate, invalid, missing
+from apiserver.objects.meta import (
+    Object,
+    check_dns1123_label,
+    check_dns1123_subdomain,
+    duplicate,
+    invalid,
+    missing,
+    shown,
+)
 
 # Defaults -------------------------------------------------------------------------------------------------------------
 
@@ -49,7 +62,7 @@ def default_volume(volume: Object) -> None:
         if "serviceAccountToken" in source:
             source["serviceAccountToken"].setdefault("expirationSeconds", _TOKEN_S)
     claim = (volume.get("ephemeral") or {}).get("volumeClaimTemplate")
-    if claim:
+    if claim is not None:
         claim.setdefault("metadata", {})
         default_claim_spec(claim.setdefault("spec", {}))
 
@@ -77,6 +90,8 @@ def validate_volumes(given: list[Object], path: str) -> tuple[Mapping[str, Objec
     for index, volume in enumerate(given):
         where, name = f"{path}[{index}]", volume.get("name", "")
         errors = validate_volume_source(volume, where)
+        if "iscsi" in volume:
+            errors += validate_iscsi_length(volume, name, f"{where}.name", name)
         if not name:
             errors.append(missing(f"{where}.name"))
         for why in check_dns1123_label(name) if name else ():
@@ -88,6 +103,20 @@ def validate_volumes(given: list[Object], path: str) -> tuple[Mapping[str, Objec
         else:
             volumes[name] = volume
     return volumes, causes
+
+
+def validate_ephemeral_claims(volumes: list[Object], pod_name: str) -> Causes:
+    """Validates the names of the PVCs that are created for the ephemeral volumes of a pod."""
+    generated = {f"{pod_name}-{volume.get('name', '')}" for volume in volumes if "ephemeral" in volume}
+    for index, volume in enumerate(volumes):
+        where, name = f"spec.volumes[{index}]", volume.get("name", "")
+        if name and "ephemeral" in volume:
+            for why in check_dns1123_subdomain(f"{pod_name}-{name}"):
+                yield invalid(f"{where}.name", name, f"PVC name {shown(f'{pod_name}-{name}')}: {why}")
+        claim_name = (volume.get("persistentVolumeClaim") or {}).get("claimName")
+        if claim_name in generated:
+            why = "must not reference a PVC that gets created for an ephemeral volume"
+            yield invalid(f"{where}.persistentVolumeClaim.claimName", claim_name, why)
 
 
 # Warnings -------------------------------------------------------------------------------------------------------------
@@ -105,16 +134,64 @@ _DEPRECATED_SOURCES = {
 }
 
 
+_MAX_COMPARED = 100
+"""The maximum number of earlier files of a volume to compare a file with. Without it, there could be billions of pairs."""
+
+
+def warnings_for_source(source: Object, path: str, *, ignored: tuple[str, ...] = ()) -> list[str]:
+    """Returns warnings for a deprecated source of a pod's volume or of a PersistentVolume."""
+    return [
+        f"{path}.{'storageOS' if kind == 'storageos' else kind}: {message}"
+        for kind, message in _DEPRECATED_SOURCES.items()
+        if kind in source and kind not in ignored
+    ]
+
+
 def warnings_for_volumes(volumes: list[Object], path: str) -> list[str]:
     warnings = []
     for index, volume in enumerate(volumes):
-        where = f"{path}[{index}]"
-        for kind, message in _DEPRECATED_SOURCES.items():
-            if kind in volume:
-                warnings.append(f"{where}.{'storageOS' if kind == 'storageos' else kind}: {message}")
-        if "projected" in volume and not all(volume["projected"].get("sources") or ()):
-            warnings.append(f'volume "{volume.get("name", "")}" (Projected) has no sources provided')
+        warnings += warnings_for_source(volume, f"{path}[{index}]")
         claim = (volume.get("ephemeral") or {}).get("volumeClaimTemplate")
         if claim:
-            warnings += warnings_for_claim_spec(claim.get("spec") or {}, f"{where}.ephemeral.volumeClaimTemplate.spec")
+            where = f"{path}[{index}].ephemeral.volumeClaimTemplate.spec"
+            warnings += warnings_for_claim_spec(claim.get("spec") or {}, where)
+    for volume in volumes:
+        warnings += _warnings_for_files(volume)
     return warnings
+
+
+def _warnings_for_files(volume: Object) -> Iterator[str]:
+    """Warns about files whose paths overlap, and about empty sources of a projected volume."""
+    name = f"volume {shown(volume.get('name', ''))}"
+    for kind in ("configMap", "secret", "downwardAPI"):
+        if kind in volume:
+            for overlap in _find_overlaps([(path, "") for path in projected_paths(volume[kind])]):
+                yield f"{name} ({_describe(kind, volume[kind])}): overlapping paths: {overlap}"
+    files: list[tuple[str, str]] = []
+    for entry in (volume.get("projected") or {}).get("sources") or ():
+        if not entry:
+            yield f"{name} (Projected) has no sources provided"
+        for kind, source in entry.items():
+            if kind == "podCertificate":
+                given = [field for field in reversed(CERTIFICATE_FILES) if source.get(field)]
+                files += [(source[field], f" (PodCertificate {CERTIFICATE_FILES[field]})") for field in given]
+            else:
+                files += [(path, f" ({_describe(kind, source)})") for path in projected_paths(source)]
+    yield from (f"{name} (Projected): overlapping paths: {overlap}" for overlap in _find_overlaps(files))
+
+
+def _describe(kind: str, source: Object) -> str:
+    name = source.get("name") or source.get("secretName") or source.get("signerName")
+    return kind[0].upper() + kind[1:] + (f" {shown(name)}" if name else "")
+
+
+def _find_overlaps(files: list[tuple[str, str]]) -> Iterator[str]:
+    """Describes each pair of files that have the same path, or of which one is inside the other.
+
+    A file is its path and a note on its source.
+    """
+    files = [(path.rstrip("/"), note) for path, note in files]
+    for index, (path, note) in enumerate(files):
+        for other, other_note in files[: min(index, _MAX_COMPARED)]:
+            if f"{path}/".startswith(f"{other}/") or other.startswith(f"{path}/"):
+                yield f"{shown(path)}{note} with {shown(other)}{other_note}"

@@ -30,11 +30,17 @@ _DNS = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9-]{0,61}[a-zA-Z0-9])?(?:\.[a-zA-Z0-9
 _FORBIDDEN_IN_USER = re.compile(r'["/\\:;|=,+*?<>@\[\]]')
 
 
-def _containers(spec: Object, path: str) -> Iterator[tuple[Object, str]]:
-    """Yields the security context of each container, with its field path."""
+def containers_of(spec: Object, path: str) -> Iterator[tuple[Object, str]]:
+    """Yields the containers of all three lists, each with its field path. `path` is that of the spec."""
     for field in ("initContainers", "containers", "ephemeralContainers"):
         for index, container in enumerate(spec.get(field) or ()):
-            yield container.get("securityContext") or {}, f"{path}.{field}[{index}].securityContext"
+            yield container, f"{path}.{field}[{index}]"
+
+
+def _containers(spec: Object, path: str) -> Iterator[tuple[Object, str]]:
+    """Yields the security context of each container, with its field path."""
+    for container, where in containers_of(spec, path):
+        yield container.get("securityContext") or {}, f"{where}.securityContext"
 
 
 def validate_os(spec: Object, path: str) -> list[Cause]:

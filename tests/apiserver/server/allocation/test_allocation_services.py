@@ -78,6 +78,14 @@ async def test_two_servers_never_allocate_the_same_address_or_port(servers):
     assert next_service["spec"]["ports"][0]["nodePort"] == ports[3]
 
 
+@pytest.mark.parametrize("sent", [{"clusterIP": "10.96.0.9"}, {"clusterIP": "None"}, {"clusterIP": ""}, {}], ids=str)
+async def test_a_service_can_be_replaced_with_its_own_manifest(servers, sent: Object):
+    client, _ = servers
+    created = await client.create("services", service("s", **sent))
+    for again in (sent, {"clusterIP": created["spec"]["clusterIP"]}):
+        assert (await client.update("services", service("s", **again)))["spec"] == created["spec"]
+
+
 async def test_an_ip_address_object_refers_to_its_service(servers):
     client, _ = servers
     created = await client.create("services", service("s", clusterIP="10.96.0.9"))
@@ -337,16 +345,12 @@ async def test_a_port_that_another_server_takes_during_a_failed_write_is_rejecte
             async def put_if(self, key: bytes, value: bytes, **named: int) -> Any:
                 if not self.has_failed:
                     self.has_failed = True
-                    await NodePortAllocator(kv, range(30000, 32768), find_no_ports).allocate(
-                        [30080], 0, "default/other"
-                    )
+                    await NodePortAllocator(kv, range(30000, 32768), find_no_ports).allocate([30080], "default/other")
                     raise RequestTimeoutError
                 return await kv.put_if(key, value, **named)
 
         with pytest.raises(PortTakenError, match="provided port is already allocated"):
-            await NodePortAllocator(FailingOnce(), range(30000, 32768), find_no_ports).allocate(
-                [30080], 0, "default/mine"
-            )
+            await NodePortAllocator(FailingOnce(), range(30000, 32768), find_no_ports).allocate([30080], "default/mine")
 
 
 class SlowStore:

@@ -8,11 +8,11 @@ test_validation = validation("""
 Node
 spec.taints = [{"key": "a", "effect": "Odd"}, {"key": "b", "effect": "NoSchedule"}, {"key": "b", "effect": "NoSchedule"}]
 > metadata.taints[0].effect: Unsupported value: "Odd": supported values: "NoSchedule", "PreferNoSchedule", "NoExecute"
-> metadata.taints[2]: Duplicate value: {"key":"b","effect":"NoSchedule"}: taints must be unique by key and effect pair
+> metadata.taints[2]: Duplicate value: {"Key":"b","Value":"","Effect":"NoSchedule","TimeAdded":null}: taints must be unique by key and effect pair
 
 Node
 then spec.taints = [{"key": "k", "effect": "NoSchedule"}, {"key": "k", "effect": "NoSchedule"}]
-> metadata.taints[1]: Duplicate value: {"key":"k","effect":"NoSchedule"}: taints must be unique by key and effect pair
+> metadata.taints[1]: Duplicate value: {"Key":"k","Value":"","Effect":"NoSchedule","TimeAdded":null}: taints must be unique by key and effect pair
 
 Node
 spec.providerID = "a"
@@ -21,8 +21,8 @@ then spec.providerID = "b"
 
 Node
 then status = {"capacity": {"cpu": "-1", "attachable-volumes-x": "3"}}
-> status.capacity[cpu]: Invalid value: "-1": must be greater than or equal to 0
-> status.allocatable[cpu]: Invalid value: "-1": must be greater than or equal to 0
+> status.capacity.cpu: Invalid value: "-1": must be greater than or equal to 0
+> status.allocatable.cpu: Invalid value: "-1": must be greater than or equal to 0
 """)
 
 
@@ -57,8 +57,9 @@ def test_new_nodes_keep_their_status():
     assert node["status"]["capacity"] == node["status"]["allocatable"] == {"cpu": "4"}
 
 
-def test_duplicate_addresses_are_rejected():
+def test_duplicate_addresses_are_rejected_in_an_update():
     address = {"type": "InternalIP", "address": "fd00::1"}
-    (cause,) = find("v1 nodes").validate({"metadata": {"name": "n"}, "status": {"addresses": [address, address]}})
+    node = {"metadata": {"name": "n", "resourceVersion": "1"}, "status": {"addresses": [address, address]}}
+    (cause,) = find("v1 nodes").validate(node)
     assert cause.field == "status.addresses[1]"
     assert cause.message == 'Duplicate value: {"Type":"InternalIP","Address":"fd00::1"}'

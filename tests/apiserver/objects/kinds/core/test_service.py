@@ -116,7 +116,8 @@ def test_updates_can_omit_allocated_addresses_and_node_ports():
     service = create(services, {"metadata": {}, "spec": {"type": "NodePort", "ports": [{"port": 80}]}})
     service["spec"].update(clusterIP="10.96.0.7", clusterIPs=["10.96.0.7"])
     service["spec"]["ports"][0]["nodePort"] = 30080
-    sent = decode_body(services, encode({"spec": {"type": "NodePort", "ports": [{"port": 80}, {"port": 81}]}})).obj
+    ports = [{"port": 81}, {"port": 80, "name": "other"}]  # a port is known by its name, here the empty one
+    sent = decode_body(services, encode({"spec": {"type": "NodePort", "ports": ports}})).obj
     services.defaults(sent)
     services.prepare_update(sent, service)
     assert (sent["spec"]["clusterIP"], sent["spec"]["clusterIPs"]) == ("10.96.0.7", ["10.96.0.7"])

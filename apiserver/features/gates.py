@@ -276,6 +276,9 @@ GATES: dict[str, Gate] = {
         requires="PodLevelResources",
         rules="Pod-level requests and limits are defaulted after admission, and an update may omit them.",
     ),
+    "PodLevelResourcesFixKubeletQOSClass": Gate(
+        {"1.37": BETA}, requires="PodLevelResources", rules="Empty pod-level resources do not make a pod BestEffort."
+    ),
     "PodTopologyLabelsAdmission": Gate(
         {"1.34": ALPHA, "1.35": BETA},
         rules="A pod gets the zone and region labels of its node, and the labels of its Binding.",
@@ -457,7 +460,6 @@ GATES: dict[str, Gate] = {
     "PodGroupPreemptionPolicy": Gate({"1.37": ALPHA}, requires="GenericWorkload"),
     "PodIndexLabel": Gate({"1.34": GA_LOCKED, "1.35": NO_GATE_ON}),
     "PodLevelResourceManagers": Gate({"1.36": ALPHA, "1.37": BETA_OFF}, requires="PodLevelResources"),
-    "PodLevelResourcesFixKubeletQOSClass": Gate({"1.37": BETA}, requires="PodLevelResources"),
     "PodLifecycleSleepAction": Gate({"1.34": GA_LOCKED, "1.37": NO_GATE_ON}),
     "PodLifecycleSleepActionAllowZero": Gate({"1.34": GA_LOCKED, "1.37": NO_GATE_ON}),
     "PodLogsQuerySplitStreams": Gate({"1.34": ALPHA}),

@@ -28,6 +28,12 @@ _ANY_FINALIZER = frozenset((
     "policy",
 ))  # fmt: skip
 """The groups whose objects may have finalizers without a domain."""
+_ANY_PREFIX_ON_UPDATE = frozenset((
+    "CertificateSigningRequest", "CronJob", "CSIDriver", "CustomResourceDefinition", "DaemonSet", "Deployment",
+    "Event", "HorizontalPodAutoscaler", "Lease", "PodDisruptionBudget", "PodTemplate", "PriorityClass", "ReplicaSet",
+    "ResourceQuota", "ResourceSlice", "Service", "ServiceCIDR", "StatefulSet",
+))  # fmt: skip
+"""The kinds whose rule for names does not apply to a generateName that an update sets."""
 
 
 def declare(
@@ -60,7 +66,13 @@ def declare(
         "schema_name": f"{group.partition('.')[0] or 'core'}.{version}.{kind}",
         "columns": table.columns,
         "row": table.row,
-        "validate": Validator(validate, check_name, namespaced, any_finalizer or group in _ANY_FINALIZER),
+        "validate": Validator(
+            validate,
+            check_name,
+            namespaced,
+            any_finalizer or group in _ANY_FINALIZER,
+            kind not in _ANY_PREFIX_ON_UPDATE,
+        ),
         "validate_update": update_validator(validate_update),
     }
     overrides |= _with_dropped_fields(kind, overrides)

@@ -177,13 +177,13 @@ def _drop(use: _Use) -> None:
         use.ancestors[0].pop("lifecycle", None)
     elif use.gate == "ImageVolume":
         spec, name = use.ancestors[1], use.holder.get("name")
-        _remove_named(spec, "volumes", name)
+        _remove_items(spec, "volumes", lambda volume: volume is use.holder)
         for field in ("initContainers", "containers", "ephemeralContainers"):
             for container in spec.get(field) or ():
-                _remove_named(container, "volumeMounts", name)
+                _remove_items(container, "volumeMounts", lambda mount: mount.get("name") == name)
 
 
-def _remove_named(holder: Object, field: str, name: str | None) -> None:
-    """Removes the items with this name from a list, and the list if it becomes empty."""
-    if kept := [item for item in holder.pop(field, None) or () if item.get("name") != name]:
+def _remove_items(holder: Object, field: str, matches: Callable[[Object], bool]) -> None:
+    """Removes the matching items from a list, and the list if it becomes empty."""
+    if kept := [item for item in holder.pop(field, None) or () if not matches(item)]:
         holder[field] = kept

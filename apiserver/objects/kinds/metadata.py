@@ -48,7 +48,7 @@ class Validator:
     a stored object may predate the kind's rule for names.
     """
 
-    __slots__ = ("rules", "_check_name", "_namespaced", "_any_finalizer")
+    __slots__ = ("rules", "_check_name", "_namespaced", "_any_finalizer", "_rechecks_prefix")
 
     def __init__(
         self,
@@ -56,8 +56,10 @@ class Validator:
         check_name: CheckName,
         namespaced: bool,
         any_finalizer: bool = False,
+        rechecks_prefix: bool = False,
     ) -> None:
-        """Creates the hook. With `any_finalizer`, finalizers need no domain."""
+        """Creates the hook. With `any_finalizer`, finalizers need no domain. See `name_prefix` for the rest."""
+        self._rechecks_prefix = rechecks_prefix
         self.rules = rules
         self._check_name = check_name
         self._namespaced = namespaced
@@ -68,6 +70,10 @@ class Validator:
 
     def metadata(self, obj: Object) -> list[Cause]:
         return self._metadata(obj, check_path_segment)
+
+    def name_prefix(self, obj: Object) -> list[Cause]:
+        """Validates a generateName that an update has changed."""
+        return _validate_prefix(obj["metadata"], self._check_name, "metadata") if self._rechecks_prefix else []
 
     def _metadata(self, obj: Object, check_name: CheckName) -> list[Cause]:
         metadata = obj.get("metadata") or {}
@@ -111,12 +117,17 @@ def validate_metadata(metadata: Object, check_name: CheckName, namespaced: bool,
     return causes
 
 
+def _validate_prefix(metadata: Object, check_name: CheckName, path: str) -> list[Cause]:
+    base = metadata.get("generateName")
+    if not base:
+        return []
+    checked = f"{base}a" if check_name is check_path_segment else as_prefix(base)
+    return [invalid(child(path, "generateName"), base, why) for why in check_name(checked)]
+
+
 def _validate_name(metadata: Object, check_name: CheckName, path: str) -> list[Cause]:
-    causes = []
-    base, name = metadata.get("generateName", ""), metadata.get("name", "")
-    if base:
-        checked = f"{base}a" if check_name is check_path_segment else as_prefix(base)
-        causes += [invalid(child(path, "generateName"), base, why) for why in check_name(checked)]
+    causes = _validate_prefix(metadata, check_name, path) if "generateName" in metadata else []
+    name = metadata.get("name", "")
     if not name:
         causes.append(missing(child(path, "name"), "name or generateName is required"))
     for why in check_name(name) if name else ():
@@ -160,7 +171,11 @@ def validate_template_metadata(metadata: Object, path: str) -> list[Cause]:
     """Validates the metadata of a PVC or ResourceClaim template, which may have only labels and annotations."""
     causes = validate_annotations(metadata.get("annotations") or {}, child(path, "annotations"))
     causes += validate_labels(metadata.get("labels") or {}, child(path, "labels"))
-    return causes + [forbidden(child(path, name), "cannot be set") for name in _NOT_IN_TEMPLATES if metadata.get(name)]
+    return causes + [
+        forbidden(child(path, "uID" if name == "uid" else name), "cannot be set")  # Kubernetes' spelling
+        for name in _NOT_IN_TEMPLATES
+        if metadata.get(name) or (name == "deletionGracePeriodSeconds" and name in metadata)
+    ]
 
 
 def _validate_owners(owners: list[Object], path: str) -> list[Cause]:

@@ -13,6 +13,7 @@ The following hooks mutate `obj`, which is a private copy. No hook mutates `old`
     prepare_status_update(obj, old)   restores what a write to /status may not change, such as the spec
     prepare_delete(obj, now)          on the first delete, sets fields besides metadata.deletionTimestamp
     set_timestamps(obj, old, now)     sets server-side timestamps, after prepare_…; `old` is None on create
+    warn_before_create(obj)           (optional) returns warnings about what prepare_create is about to change
     warn_status(obj)                  (optional) returns warnings for a write to /status
 
 The following hooks are read-only. The validating hooks return or yield the errors:
@@ -95,12 +96,14 @@ class SubresourceStrategy(NamedTuple):
     """The hooks of a subresource that updates some fields of the object, such as pods/resize.
 
     They replace prepare_update and validate_update. `fields` holds the fields that a write to the subresource can
-    change, and therefore own in managedFields; None means all fields.
+    change, and therefore own in managedFields; None means all fields. `check_supported` returns an error if the object
+    does not support the subresource at all; that error is then the only one.
     """
 
     prepare: Callable[[Object, Object], None]
     validate_update: Callable[[Object, Object], list[Cause]]
     fields: FieldNode | None = None
+    check_supported: Callable[[Object, Object], list[Cause]] = strategy.no_update_causes
 
 
 class HubConversion(NamedTuple):
@@ -164,6 +167,7 @@ class Resource:
     unconditional_update: bool = True  # a PUT without resourceVersion is accepted
     create_on_update: bool = False  # a PUT of a missing object creates it
     shares_fields: bool = False  # an update shares unchanged fields with the stored object, which saves copying them
+    validates_annotations: bool = False  # `validate` reads annotations, so it also runs if only metadata changes
     has_spec_finalizers: bool = False  # spec.finalizers also delay the deletion (namespaces)
     lifetime_s: int = 0  # the TTL in seconds since the last write (events); 0 for no TTL
     returns_deleted: bool = False  # a delete responds with the object, not with a Status
@@ -188,6 +192,7 @@ class Resource:
     canonicalize: Callable[[Object], None] | None = None
     set_timestamps: Callable[[Object, Object | None, str], None] | None = None
     warn: Callable[[Object, Object | None], list[str]] | None = None
+    warn_before_create: Callable[[Object], list[str]] | None = None
     warn_status: Callable[[Object], list[str]] | None = None
     prepare_delete: Callable[[Object, str], None] = strategy.no_prepare_delete
     grace_s: Callable[[Object, int | None], int] | None = None

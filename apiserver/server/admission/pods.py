@@ -232,27 +232,42 @@ def default_tolerations(not_ready_s: int = TOLERATION_SECONDS, unreachable_s: in
 # RuntimeClass ---------------------------------------------------------------------------------------------------------
 
 RUNTIME_CLASSES = "runtimeclasses.node.k8s.io"
+_OTHER_OVERHEAD = "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead"
+
+
+async def _find_runtime_class(attributes: Attributes) -> Object:
+    """Returns the RuntimeClass of the pod, or {} if it names none."""
+    name = attributes.obj["spec"].get("runtimeClassName")
+    known = await attributes.objects.find_cached(RUNTIME_CLASSES, "", name) if name else {}
+    if known is None:
+        raise reject(attributes, f'pod rejected: RuntimeClass "{name}" not found')
+    return known
 
 
 async def _apply_runtime_class(attributes: Attributes) -> None:
     spec = attributes.obj["spec"]
-    name = spec.get("runtimeClassName")
-    runtime_class: Object = {}
-    if name:
-        known = await attributes.objects.find_cached(RUNTIME_CLASSES, "", name)
-        if known is None:
-            raise reject(attributes, f'pod rejected: RuntimeClass "{name}" not found')
-        runtime_class = known
+    if not spec.get("runtimeClassName"):
+        return
+    runtime_class = await _find_runtime_class(attributes)
     overhead = (runtime_class.get("overhead") or {}).get("podFixed")
     if overhead:
         if spec.get("overhead") and not _is_same_resource_list(spec["overhead"], overhead):
-            raise reject(attributes, "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead")
+            raise reject(attributes, _OTHER_OVERHEAD)
         spec["overhead"] = dict(overhead)
-    elif spec.get("overhead"):
-        message = "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead"
-        raise reject(attributes, message)
     if runtime_class.get("scheduling"):
         _merge_scheduling(attributes, spec, runtime_class["scheduling"])
+
+
+async def _check_overhead(attributes: Attributes) -> None:
+    """Rejects an overhead that is not that of the pod's RuntimeClass."""
+    spec = attributes.obj["spec"]
+    if not spec.get("overhead") and not spec.get("runtimeClassName"):
+        return
+    overhead = ((await _find_runtime_class(attributes)).get("overhead") or {}).get("podFixed")
+    if overhead and not _is_same_resource_list(spec.get("overhead") or {}, overhead):
+        raise reject(attributes, _OTHER_OVERHEAD)
+    if spec.get("overhead") and not overhead:
+        raise reject(attributes, "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead")
 
 
 def _is_same_resource_list(one: Object, other: Object) -> bool:
@@ -279,7 +294,11 @@ def _merge_scheduling(attributes: Attributes, spec: Object, scheduling: Object) 
         spec["tolerations"] = tolerations
 
 
-RUNTIME_CLASS = Plugin("RuntimeClass", (PluginStep(_apply_runtime_class, (CREATE,), PODS),))
+RUNTIME_CLASS = Plugin(
+    "RuntimeClass",
+    mutate=(PluginStep(_apply_runtime_class, (CREATE,), PODS),),
+    validate=(PluginStep(_check_overhead, (CREATE,), PODS),),
+)
 
 
 # PodTopologyLabels ----------------------------------------------------------------------------------------------------

@@ -182,6 +182,9 @@ class Registry(Persistence):
         fill_system_fields(resource, obj, attributes.namespace, uid, now)
         for prepare in steps.prepare:
             await prepare(attributes)
+        if resource.warn_before_create is not None:
+            for warning in resource.warn_before_create(obj):
+                attributes.options.warn(warning)
         resource.prepare_create(obj)
         if resource.set_timestamps is not None:
             resource.set_timestamps(obj, None, now)

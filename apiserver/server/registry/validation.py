@@ -95,7 +95,7 @@ def _validate_update(write: Write, old: Object, is_checked: bool, obj: Object) -
     resource, subresource = write.resource.rules, write.subresource
     strategy = resource.subresource_strategies.get(subresource)
     if strategy is not None:
-        return resource.validate(obj) + strategy.validate_update(obj, old)
+        return strategy.check_supported(obj, old) or resource.validate(obj) + strategy.validate_update(obj, old)
     if resource.is_custom and subresource == "status":
         return [*resource.validate_status(obj, old)]
     if resource.validate_change is not None:
@@ -104,9 +104,13 @@ def _validate_update(write: Write, old: Object, is_checked: bool, obj: Object) -
     if not isinstance(validate, Validator):
         causes = validate(obj)
     else:
-        causes = [] if is_checked and has_same_metadata(obj, old) else validate.metadata(obj)
+        has_new_metadata = not is_checked or not has_same_metadata(obj, old)
+        causes = validate.metadata(obj) if has_new_metadata else []
         if subresource == "status":
             causes += resource.validate_status(obj, old)
-        elif not write.is_internal and not has_same_content(obj, old):
-            causes += _new_causes(validate.rules, obj, old)
+        elif not write.is_internal:
+            if has_new_metadata and obj["metadata"].get("generateName") != old["metadata"].get("generateName"):
+                causes += validate.name_prefix(obj)
+            if not has_same_content(obj, old) or (resource.validates_annotations and has_new_metadata):
+                causes += _new_causes(validate.rules, obj, old)
     return causes if write.is_internal else causes + resource.validate_update(obj, old)

@@ -8,12 +8,15 @@ from __future__ import annotations
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import immutable_fields, not_negative
+from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, table_of
 from apiserver.objects.meta import Object, missing
 
 
 def _validate(revision: Object) -> list[Cause]:
     causes, data = not_negative(revision.get("revision"), "revision"), revision.get("data")
+    if not is_new(revision):
+        return causes
     if data is None:
         causes.append(missing("data", "data is mandatory"))
     elif not isinstance(data, dict):

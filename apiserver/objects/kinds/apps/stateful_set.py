@@ -23,6 +23,7 @@ from apiserver.objects.kinds.fields import (
     optional,
     percent_value,
 )
+from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.pod_template.template import default_pod_template, is_spec_new_or_changed
 from apiserver.objects.kinds.resource import ScalePaths
 from apiserver.objects.kinds.strategy import empty_status, set_missing
@@ -73,11 +74,12 @@ def _validate(stateful_set: Object) -> Causes:
         if retention is not None and retention.get(field) not in ("Delete", "Retain"):
             where = f"spec.persistentVolumeClaimRetentionPolicy.{field}"
             yield not_supported(where, retention.get(field, ""), ("Retain", "Delete"))
-    for index, claim in enumerate(spec.get("volumeClaimTemplates") or ()):
+    immutable = spec if is_new(stateful_set) else {}  # in an update, a change of these fields is the only error
+    for index, claim in enumerate(immutable.get("volumeClaimTemplates") or ()):
         yield from validate_claim_spec(claim.get("spec") or {}, f"spec.volumeClaimTemplates[{index}].spec")
     yield from fields_not_negative(spec, "spec", "replicas", "minReadySeconds")
     yield from not_negative((spec.get("ordinals") or {}).get("start"), "spec.ordinals.start")
-    yield from optional(spec.get("serviceName"), "spec.serviceName", check_dns1123_label)
+    yield from optional(immutable.get("serviceName"), "spec.serviceName", check_dns1123_label)
     spec = {**spec, "template": _pod_template(spec)}
     yield from validate_selector_and_template(spec, "StatefulSet", "empty selector is invalid for statefulset", "")
 

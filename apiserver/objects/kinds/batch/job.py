@@ -16,7 +16,6 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import unchanged
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.selectors import parse_selector
-from apiserver.objects.kinds.strategy import replace_status
 from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, nested, table_of, workload_columns
 from apiserver.objects.kinds.workloads import template_labels, validate_labels_match
 from apiserver.objects.meta import (
@@ -53,7 +52,7 @@ def _default(job: Object) -> None:
 
 
 def _copy_labels(job: Object) -> None:
-    """Copies the template's labels to a Job that has none."""
+    """Copies the template's labels to a Job that has none, as Kubernetes does when it reads the Job."""
     labels, metadata = job["spec"]["template"]["metadata"].get("labels"), job["metadata"]
     if labels and (not metadata.get("labels") or metadata["labels"] is labels):
         metadata["labels"] = dict(labels)
@@ -73,12 +72,6 @@ def _prepare_create(job: Object) -> None:
         ):
             labels.setdefault(label, value)
         spec.setdefault("selector", {}).setdefault("matchLabels", {}).setdefault(_UID_LABEL, uid)
-    _copy_labels(job)
-
-
-def _prepare_status(job: Object, old: Object) -> None:
-    replace_status(job, old)
-    _copy_labels(job)
 
 
 def _validate(job: Object) -> list[Cause]:
@@ -215,9 +208,9 @@ RESOURCE = declare(
     field_labels={"status.successful": field_reader("status", "succeeded", default="0")},
     defaults=_default,
     prepare_create=_prepare_create,
-    prepare_status_update=_prepare_status,
     validate=_validate,
     validate_update=_validate_update,
     validate_status=validate_job_status,
+    canonicalize=_copy_labels,
     warn=warnings_for_job_spec("spec"),
 )

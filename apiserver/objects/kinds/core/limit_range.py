@@ -14,6 +14,7 @@ from apiserver.objects.kinds.resource_lists import (
     resource_name,
     round_quantities,
 )
+from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.meta import Object, forbidden, invalid, missing, parse_quantity
 
 _TYPES = ("Container", "PersistentVolumeClaim", "Pod")
@@ -31,9 +32,7 @@ _ORDER = (
 
 def _default(limit_range: Object) -> None:
     """Sets defaults. A container's default limit is the maximum; its default request is that limit, or the minimum."""
-    metadata, spec = limit_range["metadata"], limit_range.setdefault("spec", {})
-    if not metadata.get("name") and metadata.get("uid"):
-        metadata["name"] = metadata["uid"]  # no other kind may be created without a name
+    spec = limit_range.setdefault("spec", {})
     for item in spec.get("limits") or ():
         for field in _QUANTITY_FIELDS:
             round_quantities(item.get(field))
@@ -44,6 +43,11 @@ def _default(limit_range: Object) -> None:
         for field, quantities in (("default", default), ("defaultRequest", request)):
             if quantities:
                 item[field] = quantities
+
+
+def _prepare_create(limit_range: Object) -> None:
+    """Names a LimitRange that has no name. No other kind may be created without one."""
+    set_missing(limit_range["metadata"], "name", limit_range["metadata"].get("uid", ""))
 
 
 def _validate(limit_range: Object) -> Causes:
@@ -91,4 +95,6 @@ def _validate_limit(limit: Object, path: str, limit_type: str) -> Causes:
             yield invalid(f"{path}.maxLimitRequestRatio[{name}]", ratio, why)
 
 
-RESOURCE = declare("v1 limitranges", create_on_update=True, defaults=_default, validate=_validate)
+RESOURCE = declare(
+    "v1 limitranges", create_on_update=True, defaults=_default, prepare_create=_prepare_create, validate=_validate
+)

@@ -69,11 +69,10 @@ def _align_pod_cidrs(spec: Object) -> None:
 def _validate(node: Object) -> Causes:
     yield from _validate_taints((node.get("spec") or {}).get("taints") or (), "metadata.taints")
     yield from _validate_status(node, node)
-    if is_new(node):  # Kubernetes does not validate the CIDRs that an update assigns
-        yield from _validate_pod_cidrs((node.get("spec") or {}).get("podCIDRs") or [])
-        swap_bytes = find_field(node, "status.nodeInfo.swap.capacity")
-        if swap_bytes is not None and swap_bytes <= 0:
-            yield invalid("metadata.nodeSwapStatus.capacity", swap_bytes, POSITIVE)
+    yield from _validate_pod_cidrs((node.get("spec") or {}).get("podCIDRs") or [])
+    swap_bytes = find_field(node, "status.nodeInfo.swap.capacity")
+    if swap_bytes is not None and swap_bytes <= 0:
+        yield invalid("metadata.nodeSwapStatus.capacity", swap_bytes, POSITIVE)
 
 
 def _validate_taints(taints: Iterable[Object], path: str) -> Causes:
@@ -201,6 +200,7 @@ RESOURCE = declare(
     field_labels={"spec.unschedulable": field_reader("spec", "unschedulable", default="false")},
     defaults=_default,
     prepare_create=no_defaults,  # keeps the status, because nodes register with it
+    validates_annotations=True,
     validate=_validate,
     validate_update=_validate_update,
     validate_status=_validate_status,

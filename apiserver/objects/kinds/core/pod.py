@@ -20,8 +20,12 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.pod_template.annotations import drop_obsolete_annotations, validate_pod_annotations
 from apiserver.objects.kinds.pod_template.containers import validate_image_whitespace
-from apiserver.objects.kinds.pod_template.resources import default_pod_resources
-from apiserver.objects.kinds.pod_template.security import copy_app_armor_annotations, validate_profiles_match
+from apiserver.objects.kinds.pod_template.resources import default_pod_resources, recorded_qos_class
+from apiserver.objects.kinds.pod_template.security import (
+    copy_app_armor_annotations,
+    validate_profiles_match,
+    warnings_for_app_armor,
+)
 from apiserver.objects.kinds.pod_template.template import (
     default_pod_spec,
     validate_pod_spec,
@@ -32,7 +36,7 @@ from apiserver.objects.kinds.pod_template.volumes import validate_ephemeral_clai
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import keep_status, replace_status, restore
 from apiserver.objects.meta import Object, forbidden, missing
-from apiserver.objects.placement import MIRROR, default_requests, pod_affinity_terms, qos_class
+from apiserver.objects.placement import MIRROR, default_requests, pod_affinity_terms
 
 
 def _default(pod: Object) -> None:
@@ -57,7 +61,7 @@ def _prepare_create(pod: Object) -> None:
     spec, metadata = pod["spec"], pod["metadata"]
     if "resources" in spec and is_enabled("PodLevelResourcesFixDefaulting"):
         default_pod_resources(spec)
-    status = pod["status"] = {"phase": "Pending", "qosClass": qos_class(spec)}
+    status = pod["status"] = {"phase": "Pending", "qosClass": recorded_qos_class(spec)}
     if "affinity" in spec or "topologySpreadConstraints" in spec:
         _expand_match_label_keys(spec, metadata.get("labels") or {})
     if metadata.get("annotations"):
@@ -200,6 +204,7 @@ RESOURCE = declare(
     validate=_validate,
     validate_update=validate_update,
     validate_status=validate_status,
+    warn_before_create=warnings_for_app_armor,
     warn=_warn,
     warn_status=warnings_for_status,
 )

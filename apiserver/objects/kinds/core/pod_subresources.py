@@ -14,11 +14,11 @@ from apiserver.errors import Cause
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.features import drop_on_update
 from apiserver.objects.kinds.metadata import validate_metadata_update
-from apiserver.objects.kinds.pod_template.resources import default_pod_resources
+from apiserver.objects.kinds.pod_template.resources import default_pod_resources, recorded_qos_class
 from apiserver.objects.kinds.resource import SubresourceStrategy
 from apiserver.objects.kinds.strategy import restore
 from apiserver.objects.meta import Object, deep_copy, forbidden, invalid, parse_quantity
-from apiserver.objects.placement import MIRROR, POD_RESOURCES, qos_class, resource_list_of
+from apiserver.objects.placement import MIRROR, POD_RESOURCES, resource_list_of
 
 _REQUEST_METADATA = (
     "name",
@@ -51,9 +51,12 @@ def _copy_ephemeral_containers(spec: Object, new: Object) -> None:
     restore(spec, new if new.get("ephemeralContainers") else {}, "ephemeralContainers")
 
 
+def _check_supports_ephemeral(pod: Object, old: Object) -> list[Cause]:
+    is_mirror = MIRROR in (old["metadata"].get("annotations") or {})
+    return [forbidden("[]", "static pods do not support ephemeral containers")] if is_mirror else []
+
+
 def _validate_ephemeral_containers(pod: Object, old: Object) -> list[Cause]:
-    if MIRROR in (old["metadata"].get("annotations") or {}):
-        return [forbidden("[]", "static pods do not support ephemeral containers")]
     causes = validate_metadata_update(pod["metadata"], old["metadata"])
     path = "spec.ephemeralContainers"
     new = {container.get("name"): container for container in pod["spec"].get("ephemeralContainers") or ()}
@@ -107,15 +110,25 @@ def _validate_container_order(spec: Object, before: Object) -> Iterator[Cause]:
                 yield forbidden(f"spec.{field}[{index}].name", f"{field} may not be renamed or reordered on resize")
 
 
-def _validate_resize(pod: Object, old: Object) -> list[Cause]:
-    spec, before = pod["spec"], old["spec"]
+def _has_pod_level_resources(*pods: Object) -> bool:
+    return any(resource_list_of(pod["spec"], field) for pod in pods for field in _QUANTITY_FIELDS)
+
+
+def _check_supports_resize(pod: Object, old: Object) -> list[Cause]:
+    if _has_pod_level_resources(pod, old) and not is_enabled("PodLevelResizeErrorNamesGate"):
+        return [_POD_LEVEL_FIXED]
     if MIRROR in (old["metadata"].get("annotations") or {}):
         return [forbidden("[]", "static pods cannot be resized")]
-    if (before.get("os") or {}).get("name") == "windows":
+    if (old["spec"].get("os") or {}).get("name") == "windows":
         return [forbidden("[]", "windows pods cannot be resized")]
+    return []
+
+
+def _validate_resize(pod: Object, old: Object) -> list[Cause]:
+    spec, before = pod["spec"], old["spec"]
     causes = validate_metadata_update(pod["metadata"], old["metadata"])
     status = old.get("status") or {}
-    if qos_class(spec) != (status.get("qosClass") or qos_class(before)):
+    if recorded_qos_class(spec) != (status.get("qosClass") or recorded_qos_class(before)):
         causes.append(
             invalid("spec", status.get("qosClass", ""), "Pod QOS Class may not change as a result of resizing")
         )
@@ -126,9 +139,9 @@ def _validate_resize(pod: Object, old: Object) -> list[Cause]:
     ]
     if running and running[0].get("resources") is None:
         causes.append(forbidden("spec", "Pod running on node without support for resize"))
-    if any(resource_list_of(version, field) for version in (spec, before) for field in _QUANTITY_FIELDS):
+    if _has_pod_level_resources(pod, old):
         if not is_enabled("InPlacePodLevelResourcesVerticalScaling"):
-            return [*causes, _POD_LEVEL_DISABLED] if is_enabled("PodLevelResizeErrorNamesGate") else [_POD_LEVEL_FIXED]
+            return [*causes, _POD_LEVEL_DISABLED]
         causes += _validate_pod_level_resize(spec.get("resources"), before.get("resources"))
     misplaced = list(_validate_container_order(spec, before))
     return causes + (
@@ -194,8 +207,12 @@ SUBRESOURCE_STRATEGIES = {
         drop_on_update(_prepare_with(_copy_ephemeral_containers), "Pod"),
         _validate_ephemeral_containers,
         {"f:spec": {"f:ephemeralContainers": {}}},
+        _check_supports_ephemeral,
     ),
     "resize": SubresourceStrategy(
-        _prepare_resize, _validate_resize, {"f:spec": {f"f:{field}": _RESIZED_FIELDS for field in _CONTAINER_LISTS}}
+        _prepare_resize,
+        _validate_resize,
+        {"f:spec": {f"f:{field}": _RESIZED_FIELDS for field in _CONTAINER_LISTS}},
+        _check_supports_resize,
     ),
 }

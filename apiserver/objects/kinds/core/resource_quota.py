@@ -19,7 +19,7 @@ from apiserver.objects.kinds.resource_lists import (
 )
 from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import Object, invalid, missing, parse_quantity
+from apiserver.objects.meta import Object, invalid, missing
 
 _SCOPES = (
     "Terminating", "NotTerminating", "BestEffort", "NotBestEffort", "PriorityClass", "CrossNamespacePodAffinity",
@@ -102,17 +102,6 @@ def _validate_status(quota: Object, old: Object) -> list[Cause]:
     ]
 
 
-def _warn(quota: Object, old: Object | None) -> list[str]:
-    """Warns about a new quota that allows more requests than limits."""
-    hard, warnings = (quota.get("spec") or {}).get("hard") or {}, []
-    for name in ("cpu", "memory", "storage", "ephemeral-storage") if old is None else ():
-        request = name if name in ("cpu", "memory") and f"requests.{name}" not in hard else f"requests.{name}"
-        limit = f"limits.{name}"
-        if request in hard and limit in hard and parse_quantity(hard[request]) > parse_quantity(hard[limit]):
-            warnings.append(f"ResourceQuota {request} ({hard[request]}) should be less than {limit} ({hard[limit]})")
-    return warnings
-
-
 _REQUEST = "Request represents a minimum amount of cpu/memory that a container may consume."
 _LIMIT = (
     "Limits control the maximum amount of cpu/memory that a container may use independent of contention on the node."
@@ -142,5 +131,4 @@ RESOURCE = declare(
     validate=_validate,
     validate_update=_validate_update,
     validate_status=_validate_status,
-    warn=_warn,
 )

@@ -93,6 +93,7 @@ RESOURCE = declare(
     table=table_of(NAME, column("Type", "type"), column("Data", "data", show=len), AGE),
     field_labels={"type": field_reader("type")},
     defaults=_default,
+    validates_annotations=True,
     validate=_validate,
     validate_update=_validate_update,
     warn=_warn,

@@ -360,6 +360,7 @@ RESOURCE = declare(
     defaults=_default,
     prepare_create=_prepare_create,
     prepare_update=prepare_update,
+    validates_annotations=True,
     validate=_validate,
     validate_update=validate_update,
     validate_status=_validate_status,

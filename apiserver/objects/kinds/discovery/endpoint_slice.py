@@ -6,25 +6,32 @@ Upstream: pkg/apis/discovery/v1/defaults.go, pkg/apis/discovery/validation, pkg/
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
-from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import PROTOCOLS, enum
 from apiserver.objects.kinds.fields import (
     choice,
     dns_label,
     dns_subdomain,
-    immutable_fields,
     ip,
     label_name,
     label_value,
     optional,
     too_many,
+    unchanged,
     unique,
     warnings_for_ip,
 )
+from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.strategy import spec_changed
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, table_of, truncated_list
-from apiserver.objects.meta import Object, check_dns1123_label, invalid, missing, parse_legacy_ip
+from apiserver.objects.meta import (
+    Object,
+    check_dns1123_label,
+    check_dns1123_subdomain,
+    invalid,
+    missing,
+    parse_legacy_ip,
+)
 
 _ADDRESS_TYPES = enum("v1.AddressType")
 _MAX_ENDPOINTS, _MAX_ADDRESSES, _MAX_PORTS, _MAX_HINTS = 1000, 100, 20000, 8
@@ -49,16 +56,10 @@ def is_api_server_endpoints(obj: Object) -> bool:
 
 
 def _validate(endpoint_slice: Object) -> list[Cause]:
-    address_type, endpoints = endpoint_slice.get("addressType", ""), endpoint_slice.get("endpoints") or []
-    ports = endpoint_slice.get("ports") or []
+    address_type, ports = endpoint_slice.get("addressType", ""), endpoint_slice.get("ports") or []
     causes = choice(address_type, "addressType", _ADDRESS_TYPES)
-    if len(endpoints) > _MAX_ENDPOINTS:
-        causes.append(too_many("endpoints", len(endpoints), _MAX_ENDPOINTS))
-    else:
-        for index, endpoint in enumerate(endpoints):
-            causes += _validate_endpoint(
-                endpoint, f"endpoints[{index}]", address_type, is_api_server_endpoints(endpoint_slice)
-            )
+    if is_new(endpoint_slice):
+        causes += _validate_endpoints(endpoint_slice)
     if len(ports) > _MAX_PORTS:
         return [*causes, too_many("ports", len(ports), _MAX_PORTS)]
     names: set[str] = set()
@@ -72,6 +73,37 @@ def _validate(endpoint_slice: Object) -> list[Cause]:
     return causes
 
 
+def _validate_update(endpoint_slice: Object, old: Object) -> list[Cause]:
+    """Validates an update. Unchanged endpoints stay valid."""
+    causes = [] if endpoint_slice.get("endpoints") == old.get("endpoints") else [*_validate_endpoints(endpoint_slice)]
+    return causes + unchanged(endpoint_slice.get("addressType"), "addressType", old.get("addressType"))
+
+
+def _validate_endpoints(endpoint_slice: Object) -> Causes:
+    address_type, endpoints = endpoint_slice.get("addressType", ""), endpoint_slice.get("endpoints") or []
+    if len(endpoints) > _MAX_ENDPOINTS:
+        yield too_many("endpoints", len(endpoints), _MAX_ENDPOINTS)
+        return
+    for index, endpoint in enumerate(endpoints):
+        yield from _validate_endpoint(
+            endpoint, f"endpoints[{index}]", address_type, is_api_server_endpoints(endpoint_slice)
+        )
+
+
+def _validate_fqdn(name: str, path: str) -> list[Cause]:
+    if not name:
+        return [missing(path)]
+    name = name.removesuffix(".")
+    if problems := check_dns1123_subdomain(name):
+        return [invalid(path, name, ",".join(problems))]
+    if "." not in name:
+        return [invalid(path, name, "should be a domain with at least two segments separated by dots")]
+    for label in name.split("."):
+        if problems := check_dns1123_label(label):
+            return [invalid(path, label, ",".join(problems))]
+    return []
+
+
 def _validate_endpoint(endpoint: Object, path: str, address_type: str, is_api_server: bool) -> Causes:
     addresses = endpoint.get("addresses") or []
     if not addresses:
@@ -81,12 +113,12 @@ def _validate_endpoint(endpoint: Object, path: str, address_type: str, is_api_se
     for index, address in enumerate(addresses):
         where = f"{path}.addresses[{index}]"
         if address_type == "FQDN":
-            yield from dns_subdomain(address, where)
-            continue
-        errors = ip(address, where, allow_special=is_api_server, is_canonical=address_type != "IPv4")
-        if not errors and address_type in ("IPv4", "IPv6") and f"IPv{parse_legacy_ip(address).version}" != address_type:
-            errors = [invalid(f"{path}.addresses", address, f"must be an {address_type} address")]
-        yield from errors
+            yield from _validate_fqdn(address, where)
+        elif address_type in ("IPv4", "IPv6"):
+            errors = ip(address, where, is_canonical=address_type == "IPv6")
+            if not errors and f"IPv{parse_legacy_ip(address).version}" != address_type:
+                yield invalid(f"{path}.addresses", address, f"must be an {address_type} address")
+            yield from errors or ip(address, where, allow_special=is_api_server)
     if endpoint.get("nodeName") is not None:
         yield from dns_subdomain(endpoint["nodeName"], f"{path}.nodeName")
     if endpoint.get("hostname") is not None:
@@ -104,12 +136,16 @@ def _validate_endpoint(endpoint: Object, path: str, address_type: str, is_api_se
 
 
 def _warn(endpoint_slice: Object, old: Object | None) -> list[str]:
-    if is_enabled("StrictIPCIDRValidation") or endpoint_slice.get("addressType") != "IPv4":
-        return []
-    return [
+    warnings = (
+        ["spec.addressType: FQDN endpoints are deprecated"] if endpoint_slice.get("addressType") == "FQDN" else []
+    )
+    manager = (endpoint_slice["metadata"].get("labels") or {}).get("endpointslice.kubernetes.io/managed-by")
+    if manager in ("endpointslice-controller.k8s.io", "endpointslicemirroring-controller.k8s.io"):
+        return warnings  # these controllers write only canonical addresses
+    return warnings + [
         warning
         for index, endpoint in enumerate(endpoint_slice.get("endpoints") or ())
-        for position, address in enumerate(endpoint["addresses"])
+        for position, address in enumerate(endpoint.get("addresses") or ())
         for warning in warnings_for_ip(address, f"endpoints[{index}].addresses[{position}]")
     ]
 
@@ -136,5 +172,5 @@ RESOURCE = declare(
     generation_changed=_generation_changed,
     validate=_validate,
     warn=_warn,
-    validate_update=immutable_fields("addressType"),
+    validate_update=_validate_update,
 )

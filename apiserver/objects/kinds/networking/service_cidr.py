@@ -9,6 +9,7 @@ from apiserver.errors import Cause
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import unchanged
+from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.strategy import empty_status, keep_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
 from apiserver.objects.meta import Object, cidr_error, invalid, missing, parse_cidr
@@ -25,11 +26,14 @@ def _prepare_update(service_cidr: Object, old: Object) -> None:
 
 
 def _validate(service_cidr: Object) -> list[Cause]:
-    cidrs = nested(service_cidr, "spec").get("cidrs") or []
+    return _validate_cidrs(nested(service_cidr, "spec").get("cidrs") or []) if is_new(service_cidr) else []
+
+
+def _validate_cidrs(cidrs: list[str]) -> list[Cause]:
     if not cidrs:
         return [missing("spec.cidrs", "at least one CIDR required")]
     if len(cidrs) > 2:
-        return [invalid("spec", {"cidrs": cidrs}, "may only hold up to 2 values")]
+        return [invalid("spec.cidrs", {"CIDRs": cidrs}, "may only hold up to 2 values")]
     causes: list[Cause] = []
     versions = []
     for index, value in enumerate(cidrs):
@@ -39,16 +43,20 @@ def _validate(service_cidr: Object) -> list[Cause]:
         else:
             versions.append(parse_cidr(value).version)
     if versions in ([4, 4], [6, 6]):
-        why = "may specify no more than one CIDR for each IP family, i.e 192.168.0.0/24 and 2001:db8::/96"
+        why = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/96"
         causes.append(invalid("spec.cidrs", cidrs, why))
     return causes
 
 
 def _validate_update(service_cidr: Object, old: Object) -> list[Cause]:
     cidrs, before = nested(service_cidr, "spec").get("cidrs") or [], nested(old, "spec").get("cidrs") or []
-    if len(before) == 1 and len(cidrs) == 2 and cidrs[0] == before[0]:
-        return []  # from single to dual stack
-    return unchanged(cidrs, "spec.cidrs", before)
+    is_upgrade = (len(before), len(cidrs)) == (1, 2)  # from single to dual stack
+    if len(cidrs) != len(before) and not is_upgrade:
+        return [invalid("spec.cidrs", cidrs, "field is immutable")]
+    causes = [
+        cause for index, was in enumerate(before) for cause in unchanged(cidrs[index], f"spec.cidrs[{index}]", was)
+    ]
+    return causes + _validate_cidrs(cidrs) if is_upgrade else causes
 
 
 RESOURCE = declare(

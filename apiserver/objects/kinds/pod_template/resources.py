@@ -32,6 +32,7 @@ from apiserver.objects.placement import (
     HUGE_PAGES,
     POD_RESOURCES,
     pod_quantities,
+    qos_class,
     resource_list_of,
 )
 
@@ -66,6 +67,19 @@ def default_pod_resources(spec: Object) -> None:
         ):
             limits[name] = max(limited[name], request, key=parse_quantity)
     spec["resources"] = {**resources, "requests": requests} | ({"limits": limits} if limits else {})
+
+
+def recorded_qos_class(spec: Object) -> str:
+    """Returns the QoS class for a pod's status. In older versions, an empty spec.resources hides those of the containers."""
+    shared = spec.get("resources")
+    if (
+        shared is None
+        or shared.get("requests")
+        or shared.get("limits")
+        or is_enabled("PodLevelResourcesFixKubeletQOSClass")
+    ):
+        return qos_class(spec)
+    return "BestEffort"
 
 
 def _is_pod_level(name: str) -> bool:

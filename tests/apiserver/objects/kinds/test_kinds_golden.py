@@ -65,6 +65,8 @@ def _create(interaction: dict[str, Any], uid: str = "") -> dict[str, Any]:
     causes = resource.validate(_admitted(resource, obj))
     if causes:
         raise invalid(resource.group, resource.kind, metadata.get("name", ""), causes)
+    if resource.canonicalize is not None:
+        resource.canonicalize(obj)
     return served.from_hub(resource.as_stored(obj))
 
 

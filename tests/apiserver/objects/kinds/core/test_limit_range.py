@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.apiserver.objects.kinds.cases import accepted, defaults, validation
+from tests.apiserver.objects.kinds.cases import accepted, defaults, find, validation
 
 test_validation = validation("""
 LimitRange
@@ -41,6 +41,11 @@ test_defaults = defaults(
             }
         ],
     ),
-    ("metadata", {"uid": "u"}, {"uid": "u", "name": "u"}),
     ("spec.limits", [{"type": "Pod", "max": {"cpu": "1"}}], [{"type": "Pod", "max": {"cpu": "1"}}]),
 )
+
+
+def test_a_limit_range_without_a_name_is_named_after_its_uid():
+    limit_range = {"metadata": {"uid": "u"}}
+    find("v1 limitranges").prepare_create(limit_range)
+    assert limit_range["metadata"]["name"] == "u"

@@ -8,6 +8,7 @@ The following hooks mutate `obj`, which is a private copy. No hook mutates `old`
 `defaults` runs only if the spec has changed:
 
     defaults(obj)                     sets fields that the client omitted; runs on every write
+    default_status(status)            (optional) returns the status with its defaults, on a write to /status
     prepare_create(obj)               sets server-controlled fields: removes the status, sets the phase …
     prepare_update(obj, old)          restores what an update may not change, such as the status
     prepare_status_update(obj, old)   restores what a write to /status may not change, such as the spec
@@ -95,14 +96,14 @@ class ScalePaths(NamedTuple):
 class SubresourceStrategy(NamedTuple):
     """The hooks of a subresource that updates some fields of the object, such as pods/resize.
 
-    They replace prepare_update and validate_update. `fields` holds the fields that a write to the subresource can
-    change, and therefore own in managedFields; None means all fields. `check_supported` returns an error if the object
-    does not support the subresource at all; that error is then the only one.
+    They replace prepare_update and validate_update. `reset_fields` holds the fields that a write to the subresource
+    cannot own in managedFields. `check_supported` returns an error if the object does not support the subresource at
+    all; that error is then the only one.
     """
 
     prepare: Callable[[Object, Object], None]
     validate_update: Callable[[Object, Object], list[Cause]]
-    fields: FieldNode | None = None
+    reset_fields: FieldNode | None = None
     check_supported: Callable[[Object, Object], list[Cause]] = strategy.no_update_causes
 
 
@@ -164,6 +165,7 @@ class Resource:
     columns: tuple[Column, ...] = ONLY_NAME.columns
     has_status: bool = False
     tracks_generation: bool = False
+    counts_dropped_fields: bool = False  # a change of a disabled field raises the generation, although it is dropped
     unconditional_update: bool = True  # a PUT without resourceVersion is accepted
     create_on_update: bool = False  # a PUT of a missing object creates it
     shares_fields: bool = False  # an update shares unchanged fields with the stored object, which saves copying them
@@ -176,6 +178,8 @@ class Resource:
     delete_warning: str = ""  # the Warning header for a delete without a propagationPolicy
     # The fields that a write to /status cannot own in managedFields.
     status_reset_fields: FieldNode = field(default_factory=lambda: {"f:spec": {}})
+    reset_fields: FieldNode | None = None  # those of other writes; None means the status, if it is a subresource
+    reset_fields_gate: str = ""  # a feature gate without which writes can own all fields
     deprecation: str = ""  # the Warning header on every response
     scale: ScalePaths | None = None
     defaults: Callable[[Object], None] = strategy.no_defaults
@@ -188,6 +192,7 @@ class Resource:
     generation_changed: Callable[[Object, Object], bool] = strategy.spec_changed
     row: Callable[[Object, float], list[Any]] = ONLY_NAME.row
     field_labels: Mapping[str, Callable[[Object], str]] = field(default_factory=dict)
+    default_status: Callable[[Object], Object] | None = None
     validate_change: Callable[[Object, Object], Causes] | None = None
     canonicalize: Callable[[Object], None] | None = None
     set_timestamps: Callable[[Object, Object | None, str], None] | None = None
@@ -262,6 +267,15 @@ class Resource:
     def shape(self) -> Shape:
         """The type in the form that server-side apply needs."""
         return shape_of(self.schema, is_custom=self.is_custom)
+
+    @cached_property
+    def may_not_fit(self) -> bool:
+        """Whether a decoded object can fail to fit `shape`.
+
+        An item of a list may lack its key. A custom resource may also predate its schema, or have a list of type `set`
+        whose items are objects.
+        """
+        return self.is_custom or self.shape.has_optional_keys
 
     @cached_property
     def api_version(self) -> str:

@@ -182,7 +182,7 @@ from apiserver.objects.meta.times import (
     parse_duration,
     parse_time,
 )
-from apiserver.objects.meta.typed import DecodeError, decode_changed, decode_typed
+from apiserver.objects.meta.typed import DecodeError, decode_changed, decode_typed, wrap_integers
 from apiserver.objects.meta.zero_values import after_protobuf, with_zero_values
 from kvcluster.lazy import lazy_getattr
 

@@ -8,7 +8,7 @@ contains `.`; other nodes only lead to members.
     {"f:spec": {"f:replicas": {}}}            .spec.replicas only
 
 The root is never a member, so `{}` at the root is the empty set. No function changes a set, so sets may share nodes. As in
-structured-merge-diff, a member does not include the fields below it; only `without_prefixes` and `within_prefixes` work on whole
+structured-merge-diff, a member does not include the fields below it; only `without_prefixes` works on whole
 subtrees.
 
 Upstream: structured-merge-diff's package fieldpath.
@@ -130,21 +130,6 @@ def without_prefixes(left: Node, prefixes: Node) -> Node:
 
 
 ANY = "*"
-
-
-def within_prefixes(left: Node, prefixes: Node) -> Node:
-    """Returns the subset of `left` at or below the members of `prefixes`. The step ANY matches every step."""
-    rest: Node = {}
-    for label, node in left.items():
-        other = prefixes.get(label)
-        if other is None and label != SELF:
-            other = prefixes.get(ANY)
-        if other is None:
-            continue
-        made = node if is_member(other) else make_node(False, within_prefixes(_steps(node), other))
-        if made is not None:
-            rest[label] = made
-    return rest
 
 
 def _steps(node: Node) -> Node:

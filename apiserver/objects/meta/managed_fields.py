@@ -14,6 +14,7 @@ Upstream: apimachinery pkg/util/managedfields; structured-merge-diff, package me
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError, bad_request
@@ -30,7 +31,6 @@ from apiserver.objects.meta.field_set import (
     paths,
     sort_field_set,
     union,
-    within_prefixes,
     without_prefixes,
 )
 from apiserver.objects.meta.field_versions import FieldVersion, FindVersion, prune, wrap_errors
@@ -77,7 +77,6 @@ class WriteContext(NamedTuple):
     Attributes:
         now: The time of the write, as a string.
         reset: The fields that the write cannot change, with everything below them.
-        only: If not empty, the only fields that the write can change.
         find_version: Finds the versions of other entries. If it is None, all versions have the same fields.
     """
 
@@ -86,7 +85,6 @@ class WriteContext(NamedTuple):
     subresource: str
     now: str
     reset: Node = LEAF
-    only: Node = LEAF
     find_version: FindVersion | None = None
 
     def manager(self, operation: str) -> Manager:
@@ -95,8 +93,6 @@ class WriteContext(NamedTuple):
 
     def writable(self, fields: Node) -> Node:
         """Returns the subset of the fields that the write can change."""
-        if self.only:
-            return within_prefixes(fields, self.only)
         return without_prefixes(fields, self.reset) if self.reset else fields
 
 
@@ -274,8 +270,13 @@ def _fields_of(shape: Shape, obj: Object) -> Node:
     return dict(sorted({**rest, **known}.items()))
 
 
-def create_entries(shape: Shape, obj: Object, writer: WriteContext) -> list[Object]:
-    """Returns the managedFields entries of a new object."""
+def create_entries(shape: Shape, obj: Object, writer: WriteContext, requested: Any = None) -> list[Object]:
+    """Returns the managedFields entries of a new object. `requested` is the managedFields in the request."""
+    if requested:
+        empty = shape.type.zero() | {"apiVersion": obj["apiVersion"], "kind": obj["kind"]}
+        with suppress(ValueError, AttributeError, TypeError):  # invalid entries are ignored
+            if decode_managed(requested):
+                return update_entries(shape, empty, obj, writer, requested)
     fields = _strip_server_fields(writer.writable(_fields_of(shape, obj)))
     if not fields:
         return []
@@ -440,7 +441,7 @@ def _apply(
         with wrap_errors("failed to prune fields"):
             merged = _prune(shape, merged, last, {**owners, manager: owners[manager]._replace(fields=named)}, writer)
     changed, removed = compare(shape, live, merged)
-    has_changes = bool(changed or removed)
+    has_changes = bool(changed or removed) or merged != live  # a new order of items changes no field
     changes = {writer.api_version: (writer.writable(changed), writer.writable(removed))}
     if others:
         changes |= _compare_others(others, merged, owners, writer)

@@ -48,6 +48,7 @@ class Shape:
         fields: The shapes of the fields of a struct. An atomic value has `fields` and `item` only for its validation.
         item: The shape of items, and of fields that a STRUCT does not name.
         steps: The label and the shape of each field.
+        has_optional_keys: Whether it has a LIST_MAP, at any depth, whose items may lack all keys.
         labels: A cache of the labels of items, such as `k:{"name":"c"}`.
         fitting: The JSON of the fields that `fits_shape` has accepted.
         usual_class: The Python class of most valid values, or None.
@@ -55,8 +56,8 @@ class Shape:
     """
 
     __slots__ = (
-        "fields", "fitting", "item", "keys", "key_defaults", "kind", "labels", "name", "scalar_class", "steps",
-        "type", "usual_class",
+        "fields", "fitting", "has_optional_keys", "item", "keys", "key_defaults", "kind", "labels", "name",
+        "scalar_class", "steps", "type", "usual_class",
     )  # fmt: skip
 
     def __init__(self, kind: int, type_: Type) -> None:
@@ -69,6 +70,7 @@ class Shape:
         self.item: Shape | None = None
         self.keys: tuple[str, ...] = ()
         self.key_defaults: dict[str, Any] = {}
+        self.has_optional_keys = False
         self.fitting: SizedCache[bool] = SizedCache()
         self.labels: dict[Any, str] = {}
         self.steps: dict[str, tuple[str, Shape]] = {}
@@ -155,16 +157,19 @@ def _shape(type_: Type, field: Field | None, shapes: _ShapeCache, *, is_custom: 
             field = type_.item.fields.get(key)
             if field is not None and field.default is not None:
                 shape.key_defaults[key] = field.default
-            elif field is not None and shapes is _shapes and key in type_.item.required:
+            elif field is not None and shapes is _shapes and key in (type_.item.present or type_.item.required):
                 shape.key_defaults[key] = (
                     "" if field.type.kind == STRING else 0
                 )  # openapi-gen makes Go's zero value the default
+    children = [*shape.fields.values(), *filter(None, [shape.item])]
+    lacks_defaults = shape.kind == LIST_MAP and not shape.key_defaults
+    shape.has_optional_keys = lacks_defaults or any(child.has_optional_keys for child in children)
     return shape
 
 
 def _kind_of(type_: Type, list_type: str, is_custom: bool) -> int:
     kind = type_.kind
-    if list_type == "atomic" or type_.is_atomic:
+    if list_type == "atomic" or (type_.is_atomic and list_type != "granular"):
         return LEAF
     if kind is STRUCT_TYPE:
         return STRUCT

@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from functools import lru_cache
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_RFC3339 = re.compile(r"\d{4}-\d{2}-\d{2}T\d{2}:\d{2}:\d{2}(?:[.,](\d{1,9}))?(?:(Z)|([+-])(\d{2}):(\d{2}))", re.ASCII)
+_RFC3339 = re.compile(r"\d{4}-\d{2}-\d{2}T\d{2}:\d{2}:\d{2}(?:[.,](\d+))?(?:(Z)|([+-])(\d{2}):(\d{2}))", re.ASCII)
 
 _MICROS = re.compile(r"[.,]\d{6}", re.ASCII)
 _CANONICAL_MICROS = re.compile(r"\.\d{6}Z", re.ASCII)
@@ -53,7 +53,7 @@ def format_local_time(seconds: float) -> str:
 
 
 def parse_time(text: str, layout: str = "2006-01-02T15:04:05Z07:00") -> float:
-    """Parses RFC 3339, with any offset and up to nine fractional digits, into seconds since the epoch.
+    """Parses RFC 3339, with any offset and fraction, into seconds since the epoch.
 
     Raises ValueError, whose message names `layout` as the expected format.
     """

@@ -280,8 +280,10 @@ def _decode_struct(obj: Any, type_: Type, path: _Path, owner: Type, unknown: lis
                 obj[key] = made
             if not made:
                 is_optional_collection = (kind is LIST or kind is MAP) and key not in type_.present
-                if (is_optional_collection and not type_.keeps_empty) or key in drops_zero or made is None:
+                if (is_optional_collection and not type_.keeps_empty) or key in drops_zero:
                     dropped.append(key)
+                elif made is None and type_.name == "meta.v1.ObjectMeta":
+                    dropped.append(key)  # the zero time; elsewhere it is stored as null
     for key in dropped:
         del obj[key]
     for key in type_.present:
@@ -321,6 +323,20 @@ def _decode_map(value: Any, type_: Type, path: _Path, owner: Type, unknown: list
         if made is not inner:
             value[key] = made
     return value
+
+
+def wrap_integers(value: Any, type_: Type) -> Any:
+    """Returns a copy of a value in which each int32 is cut to its 32 bits, as the unstructured converter does.
+
+    kube-apiserver uses that converter for strategic merge patches and server-side apply.
+    """
+    if type(value) is list:
+        return [wrap_integers(item, type_.item or type_) for item in value]
+    if type(value) is dict:
+        fields = type_.fields
+        return {key: wrap_integers(inner, fields[key].type) if key in fields else inner for key, inner in value.items()}
+    is_cut = type_.kind is INT32 and type(value) is int and _INT64_RANGE[0] <= value <= _INT64_RANGE[1]
+    return (value + 2**31) % 2**32 - 2**31 if is_cut else value
 
 
 def _zero(type_: Type) -> Any:

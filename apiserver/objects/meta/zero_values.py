@@ -27,11 +27,13 @@ class _Plan(NamedTuple):
     Attributes:
         nested: For each field that contains such a struct: its plan, and whether the field is a STRUCT, LIST or MAP.
         collections: The lists and maps that are always present.
+        sufficient: The fields with which the struct is complete, or None if their values must be visited.
     """
 
     type: Type
     nested: dict[str, tuple[_Plan, str]]
     collections: tuple[str, ...]
+    sufficient: frozenset[str] | None
 
 
 def with_zero_values(obj: Object, type_: Type) -> Object:
@@ -50,16 +52,20 @@ def after_protobuf(obj: Object, type_: Type, known: Object | None = None) -> Obj
 
 
 def _complete(obj: Object, plan: _Plan, drops_empty: bool, known: Object) -> Object:
-    type_, nested, collections = plan
+    type_, nested, collections, _ = plan
     result = obj
     for name in obj:
         if name in nested and (value := obj[name]) is not None and value is not known.get(name):
             inner, kind = nested[name]
             completed: Any = value
+            sufficient = inner.sufficient  # hot path: most structs need no call
             if kind is STRUCT:
-                completed = _complete(value, inner, drops_empty, _NOTHING)
+                if sufficient is None or not sufficient <= value.keys():
+                    completed = _complete(value, inner, drops_empty, _NOTHING)
             else:
                 for key, item in enumerate(value) if kind is LIST else value.items():
+                    if sufficient is not None and sufficient <= item.keys():
+                        continue
                     if (completed_item := _complete(item, inner, drops_empty, _NOTHING)) is not item:
                         completed = completed.copy() if completed is value else completed
                         completed[key] = completed_item
@@ -85,4 +91,5 @@ def _find_plan(type_: Type) -> _Plan | None:
         if inner.kind is STRUCT and inner is not type_ and (plan := _find_plan(inner)) is not None:
             nested[name] = plan, field.type.kind
     collections = tuple(name for name in type_.present if type_.fields[name].type.kind in (LIST, MAP))
-    return _Plan(type_, nested, collections) if nested or type_.present else None
+    sufficient = None if nested or collections else frozenset(type_.present)
+    return _Plan(type_, nested, collections, sufficient) if nested or type_.present else None

@@ -48,6 +48,7 @@ from apiserver.objects.meta import (
     summarize_body,
     too_long,
     with_zero_values,
+    wrap_integers,
     yaml_weight,
 )
 from apiserver.objects.meta import invalid as invalid_value
@@ -291,11 +292,14 @@ def _read_patch(kind: str, body: bytes, schema: Type | None) -> Patch:
     if kind == "strategic":
         decoded = decode_patch(body, bad_request)
         patch = _with_integers(decoded.obj) if _WHOLE_FLOAT.search(body) else decoded.obj
+        if schema is not None and _LONG_INTEGER.search(body):
+            patch = wrap_integers(patch, schema)
         return Patch(lambda old: strategic_merge(old, patch, schema), decoded.duplicates, patch)
     decoded = decode_patch(body, not_a_patch)
     return Patch(lambda old: merge_patch(old, decoded.obj), decoded.duplicates)
 
 
+_LONG_INTEGER = re.compile(rb":\s*-?[0-9]{10}")
 _WHOLE_FLOAT = re.compile(rb"[:\[,]\s*-?[0-9]+(\.0+|[eE]\+?[0-9]+)\s*[,}\]]")
 
 

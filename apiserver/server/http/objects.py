@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 
 from apiserver.errors import StatusError, bad_request, invalid
-from apiserver.objects.kinds import Resource, decode_object
+from apiserver.objects.kinds import Resource, check_type_meta, decode_object
 from apiserver.objects.meta import Object, deep_copy, offload
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.http.bodies import (
@@ -65,8 +65,8 @@ def find_object(registry: Registry, request: Request, target: RequestTarget) -> 
 
 
 def _type_change_error(resource: Resource, name: str, obj: Object) -> StatusError:
-    """Returns the error for a patch that changes kind or apiVersion."""
-    if not resource.is_custom or not obj.get("kind"):
+    """Returns the error for a patch that changes the kind or apiVersion of a custom resource."""
+    if not obj.get("kind"):
         return bad_request("the patch may not change kind or apiVersion")
     expected = {"kind": resource.kind, "apiVersion": resource.api_version}
     causes = [
@@ -154,11 +154,17 @@ async def patch(registry: Registry, request: Request, target: RequestTarget) -> 
 
     def change(old: Object) -> Object:
         obj = decoded_patch.apply(old)
-        if not isinstance(obj, dict) or not isinstance(obj.get("metadata"), dict):
+        if not isinstance(obj, dict) or (resource.is_custom and not isinstance(obj.get("metadata"), dict)):
             raise bad_request("the result of the patch is not an object with metadata")
         if kind == "strategic":  # upstream patches the Go type, which has neither apiVersion nor kind
             obj["apiVersion"], obj["kind"] = resource.api_version, resource.kind
+        if not resource.is_custom and not obj.get("apiVersion"):
+            check_names(resource, {}, target.namespace, target.name)  # upstream cannot decode the metadata
         try:
+            if not resource.is_custom and (
+                obj.get("kind") != resource.kind or obj.get("apiVersion") != resource.api_version
+            ):
+                check_type_meta(obj, resource.group, resource.version, resource.kind)
             warnings = decode_object(
                 obj, resource.schema, resource.version, resource.kind, decoded_patch.duplicates, options.field_validation,
                 is_custom=resource.is_custom, known=old,

@@ -5,17 +5,22 @@ Upstream: apiserver/pkg/endpoints/handlers/patch.go.
 
 from __future__ import annotations
 
-from apiserver.errors import bad_request, conflict
+from contextlib import suppress
+
+from apiserver.errors import StatusError, bad_request, conflict
 from apiserver.objects.kinds import Resource, decode_object
 from apiserver.objects.meta import (
     LAST_APPLIED,
+    DecodeError,
     Object,
     apply_configuration,
     check_live,
+    decode_typed,
     deep_copy,
     encode,
     format_time,
     sorted_json,
+    wrap_integers,
 )
 from apiserver.server.admission import WriteOptions
 from apiserver.server.registry.field_versions import VersionConverter
@@ -54,16 +59,13 @@ async def apply_object(
     shape = resource.shape
 
     def change(live: Object) -> Object:
-        if resource.is_custom and not resource.conforms(live):
+        if resource.may_not_fit and not resource.conforms(live):
             check_live(shape, live)
-        obj, entries = apply_configuration(shape, live, config, writer, force=force)
-        obj = deep_copy(obj)
-        keeps_metadata = resource.is_custom and bool(live and obj.get("metadata")) and has_same_metadata(obj, live)
-        # Other requests drop nulls from custom resources; here they stay, and the schema rejects them.
-        decoded = {"metadata": obj.get("metadata")} if resource.is_custom else obj
-        if not keeps_metadata:  # stored metadata is already in canonical form
-            decode_object(decoded, resource.schema, resource.version, resource.kind, field_validation="Ignore")
-        metadata = obj["metadata"] = decoded.get("metadata") or {}
+        merged, entries = apply_configuration(shape, live, config, writer, force=force)
+        obj = (
+            _decode_custom(resource, merged, live) if resource.is_custom else _decode_builtin(resource, merged, config)
+        )
+        metadata = obj["metadata"]
         if not live and metadata.get("uid"):
             message = (
                 f"uid mismatch: the provided object specified uid {metadata['uid']}, and no existing object was found"
@@ -82,6 +84,32 @@ async def apply_object(
     options = options._replace(tracks_fields=False)
     write = Write(resource, namespace, name, change, subresource, options, sets_defaults=not resource.is_custom)
     return await registry.update_or_create(write)
+
+
+def _decode_builtin(resource: Resource, merged: Object, config: Object) -> Object:
+    """Returns a copy of the merged object in canonical form. Raises 500, as upstream, for an invalid value."""
+    with suppress(DecodeError):
+        decode_typed(obj := deep_copy(merged), resource.schema)
+        return obj
+    try:
+        decode_typed(obj := wrap_integers(deep_copy(merged), resource.schema), resource.schema)
+    except DecodeError as error:
+        metadata = config.get("metadata") or {}
+        kind = f"{resource.group}/{resource.version}, Kind={resource.kind}"
+        what = f"new object ({metadata.get('namespace') or ''}/{metadata.get('name') or ''}; {kind})"
+        why = f"unable to convert unstructured object to {kind}: {error.converted}"
+        raise StatusError(500, "", f"failed to convert {what} to proper version: {why}") from None
+    return obj
+
+
+def _decode_custom(resource: Resource, merged: Object, live: Object) -> Object:
+    """Returns a copy of the merged object with canonical metadata. Its nulls stay, so that the schema rejects them."""
+    obj: Object = deep_copy(merged)
+    if not (live and obj.get("metadata") and has_same_metadata(obj, live)):  # stored metadata is already canonical
+        decoded = {"metadata": obj.get("metadata")}
+        decode_object(decoded, resource.schema, resource.version, resource.kind, field_validation="Ignore")
+        obj["metadata"] = decoded.get("metadata") or {}
+    return obj
 
 
 def check_configuration(config: Object, api_version: str, kind: str) -> None:

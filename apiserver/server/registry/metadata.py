@@ -16,6 +16,7 @@ from random import Random
 from typing import Any
 
 from apiserver.errors import StatusError, bad_request, conflict, invalid
+from apiserver.features import is_enabled
 from apiserver.objects.kinds import Resource
 from apiserver.objects.kinds import restore as restore_fields
 from apiserver.objects.meta import (
@@ -248,18 +249,19 @@ def drop_duplicate_owners(obj: Object, warn: Callable[[str], object], *, is_muta
 
 
 def build_write_context(
-    resource: Resource, subresource: str, options: WriteOptions, now: str, find_version: FindVersion
+    resource: Resource, subresource: str, options: WriteOptions, now: str, find_version: FindVersion | None
 ) -> WriteContext:
     """Returns the field manager's WriteContext for a request. `resource` is in the requested version."""
-    reset, only = _NOTHING, _NOTHING
     strategy = resource.rules.subresource_strategies.get(subresource) if subresource else None
-    if subresource == "status":
+    if resource.reset_fields_gate and not is_enabled(resource.reset_fields_gate):
+        reset = _NOTHING
+    elif subresource == "status":
         reset = resource.status_reset_fields
-    elif strategy is not None and strategy.fields is not None:
-        only = strategy.fields
-    elif resource.has_status:
-        reset = _STATUS
-    return WriteContext(options.manager, resource.api_version, subresource, now, reset, only, find_version)
+    elif strategy is not None:
+        reset = strategy.reset_fields or _NOTHING
+    else:
+        reset = resource.reset_fields or (_STATUS if resource.has_status else _NOTHING)
+    return WriteContext(options.manager, resource.api_version, subresource, now, reset, find_version)
 
 
 def track_create(resource: Resource, obj: Object, options: WriteOptions, now: str) -> None:
@@ -269,13 +271,14 @@ def track_create(resource: Resource, obj: Object, options: WriteOptions, now: st
 
     Objects with a TTL (events) have none, because managedFields would be nearly half of their size.
     """
-    obj["metadata"].pop("managedFields", None)
-    if resource.lifetime_s or (resource.is_custom and not _can_track(resource, obj)):
+    sent = obj["metadata"].pop("managedFields", None)
+    if resource.lifetime_s or (resource.may_not_fit and not _can_track(resource, obj)):
         return
     view = resource.from_hub(deep_copy(obj)) if resource.uses_hub_hooks else obj
-    if resource.has_status:
+    writer = build_write_context(resource, "", options, now, None)
+    if "f:status" in writer.reset:  # hot path: its fields need not be collected
         view = {key: value for key, value in view.items() if key != "status"}
-    entries = create_entries(resource.shape, view, WriteContext(options.manager, resource.api_version, "", now))
+    entries = create_entries(resource.shape, view, writer, sent)
     if entries:
         obj["metadata"]["managedFields"] = entries
 
@@ -285,7 +288,7 @@ def track_update(resource: Resource, obj: Object, old: Object, writer: WriteCont
     metadata = obj["metadata"]
     sent: Any = metadata.get("managedFields")
     entries: list[Object] = []
-    if (sent or old["metadata"].get("managedFields")) and (not resource.is_custom or _can_track(resource, obj, old)):
+    if (sent or old["metadata"].get("managedFields")) and (not resource.may_not_fit or _can_track(resource, obj, old)):
         before, after = old, obj
         if resource.uses_hub_hooks:
             before, after = resource.from_hub(deep_copy(old)), resource.from_hub(deep_copy(obj))
@@ -314,8 +317,7 @@ def restore_invalid_managed_fields(metadata: Object, before: Any, warn: Callable
 def _can_track(resource: Resource, *objects: Object) -> bool:
     """Returns whether the objects fit the resource's shape, which is the schema that the field manager uses.
 
-    If they do not, the write drops all managedFields (upstream: UpdateNoErrors). Only a custom resource can fail to
-    fit: it may predate its schema, or have a list of type `set` whose items are objects.
+    If they do not, the write drops all managedFields (upstream: UpdateNoErrors). See `Resource.may_not_fit`.
     """
     return all(resource.conforms(obj) or fits_shape(resource.shape, obj) for obj in objects)
 

@@ -275,6 +275,8 @@ class Registry(Persistence):
         has_new_spec = not shares_fields or (not write.is_internal and obj.get("spec") is not old["spec"])
         if has_new_spec and write.sets_defaults:
             resource.defaults(obj)
+        if subresource == "status" and resource.default_status is not None:
+            obj["status"] = resource.default_status(obj["status"])
         if options.tracks_fields and not write.is_internal:
             writer = build_write_context(served, subresource, options, now, VersionConverter(self, served, subresource))
             if resource.conversion is None:

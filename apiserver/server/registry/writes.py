@@ -89,6 +89,7 @@ def prepare_update(write: Write, obj: Object, old: Object, now: str) -> None:
     resource, subresource = write.resource.rules, write.subresource
     restore_system_fields(obj, old)
     if not write.is_internal:
+        has_changed = resource.counts_dropped_fields and resource.generation_changed(obj, old)
         strategy = resource.subresource_strategies.get(subresource)
         if strategy is not None:
             strategy.prepare(obj, old)
@@ -97,7 +98,11 @@ def prepare_update(write: Write, obj: Object, old: Object, now: str) -> None:
         else:
             resource.prepare_update(obj, old)
         # After the strategy, so that a discarded change does not raise the generation.
-        if resource.tracks_generation and subresource != "status" and resource.generation_changed(obj, old):
+        if (
+            resource.tracks_generation
+            and subresource != "status"
+            and (has_changed or resource.generation_changed(obj, old))
+        ):
             obj["metadata"]["generation"] = old["metadata"].get("generation", 0) + 1
     if resource.set_timestamps is not None:
         resource.set_timestamps(obj, old, now)

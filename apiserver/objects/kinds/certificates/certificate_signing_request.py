@@ -180,12 +180,14 @@ RESOURCE = declare(
     ),
     check_name=check_path_segment,
     field_labels={"spec.signerName": field_reader("spec", "signerName")},
+    reset_fields={"f:spec": {}, "f:status": {}},
+    status_reset_fields={"f:spec": {}, "f:status": {"f:conditions": {}}},
     prepare_create=empty_status,
     prepare_update=_prepare_update,
     prepare_status_update=_prepare_status_update,
     subresource_strategies={
         "approval": SubresourceStrategy(
-            _prepare_approval, update_validator(_validate_update), {"f:status": {"f:conditions": {}}}
+            _prepare_approval, update_validator(_validate_update), {"f:spec": {}, "f:status": {"f:certificate": {}}}
         )
     },
     validate=_validate,

@@ -72,7 +72,7 @@ RESOURCE = declare(
     prepare_create=_prepare_create,
     prepare_update=_prepare_update,
     prepare_delete=_prepare_delete,
-    subresource_strategies={"finalize": SubresourceStrategy(keep_status, update_validator())},
+    subresource_strategies={"finalize": SubresourceStrategy(keep_status, update_validator(), {"f:status": {}})},
     validate=_validate,
     validate_status=_validate_status,
 )

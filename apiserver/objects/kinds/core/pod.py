@@ -13,7 +13,12 @@ from typing import Any
 from apiserver.errors import Cause
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.pod_row import TABLE
-from apiserver.objects.kinds.core.pod_status import complete_status, validate_status, warnings_for_status
+from apiserver.objects.kinds.core.pod_status import (
+    complete_status,
+    default_status,
+    validate_status,
+    warnings_for_status,
+)
 from apiserver.objects.kinds.core.pod_subresources import SUBRESOURCE_STRATEGIES
 from apiserver.objects.kinds.core.pod_update import validate_update
 from apiserver.objects.kinds.declare import declare
@@ -182,6 +187,7 @@ RESOURCE = declare(
     tracks_generation=True,
     returns_deleted=True,
     shares_fields=True,
+    default_status=default_status,
     status_reset_fields={"f:spec": {}, "f:metadata": {"f:deletionTimestamp": {}, "f:ownerReferences": {}}},
     field_labels={
         "spec.nodeName": field_reader("spec", "nodeName"),

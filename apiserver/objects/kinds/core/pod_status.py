@@ -49,7 +49,6 @@ def complete_status(status: Object, old: Object) -> Object:
         if field in old and not status.get(field):
             status[field] = old[field]
     _keep_observed_generations(status.get("conditions") or [], old.get("conditions") or [])
-    _align_addresses(status)
     return status
 
 
@@ -64,14 +63,13 @@ def _keep_observed_generations(conditions: list[Object], old: list[Object]) -> N
             conditions[index] = {**condition, "observedGeneration": generation}
 
 
-def _align_addresses(status: Object) -> None:
-    """Makes podIP the first of podIPs. If they differ, podIP wins."""
+def default_status(status: Object) -> Object:
+    """Returns a status in which podIP is the first of podIPs. If they differ, podIP wins."""
     address, addresses = status.get("podIP"), status.get("podIPs")
     first = addresses[0].get("ip") if addresses else None
     if address and address != first:
-        status["podIPs"] = [{"ip": address}]
-    elif first:
-        status["podIP"] = first
+        return {**status, "podIPs": [{"ip": address}]}
+    return {**status, "podIP": first} if first and not address else status
 
 
 def validate_status(pod: Object, old: Object) -> list[Cause]:

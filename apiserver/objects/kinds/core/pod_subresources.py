@@ -200,19 +200,11 @@ def _non_resizable(resources: Object | None) -> Object:
     return {**rest, "claims": given.get("claims") or []}
 
 
-_RESIZED_FIELDS: Object = {"*": {f"f:{field}": {} for field in _RESIZED}}
-
 SUBRESOURCE_STRATEGIES = {
     "ephemeralcontainers": SubresourceStrategy(
         drop_on_update(_prepare_with(_copy_ephemeral_containers), "Pod"),
         _validate_ephemeral_containers,
-        {"f:spec": {"f:ephemeralContainers": {}}},
-        _check_supports_ephemeral,
+        check_supported=_check_supports_ephemeral,
     ),
-    "resize": SubresourceStrategy(
-        _prepare_resize,
-        _validate_resize,
-        {"f:spec": {f"f:{field}": _RESIZED_FIELDS for field in _CONTAINER_LISTS}},
-        _check_supports_resize,
-    ),
+    "resize": SubresourceStrategy(_prepare_resize, _validate_resize, check_supported=_check_supports_resize),
 }

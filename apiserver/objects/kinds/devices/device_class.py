@@ -37,6 +37,7 @@ RESOURCE = declare(
     "resource.k8s.io/v1 deviceclasses",
     table=ONLY_AGE,
     tracks_generation=True,
+    returns_deleted=True,
     check_name=check_long_name,
     validate=_validate,
     validation_cost=lambda device_class: COMPILE_WEIGHT * selectors_size([nested(device_class, "spec")]),

@@ -202,7 +202,6 @@ def _state(claim: Object) -> str:
 RESOURCE = declare(
     "resource.k8s.io/v1 resourceclaims",
     table=table_of(NAME, column("State", _state), AGE),
-    status_reset_fields={"f:spec": {}, "f:metadata": {}},
     defaults=_default,
     prepare_create=empty_status,
     prepare_status_update=_prepare_status_update,

@@ -139,6 +139,8 @@ RESOURCE = declare(
         AGE,
     ),
     tracks_generation=True,
+    returns_deleted=True,
+    counts_dropped_fields=True,
     field_labels={
         "spec.nodeName": field_reader("spec", "nodeName"),
         "spec.driver": field_reader("spec", "driver"),

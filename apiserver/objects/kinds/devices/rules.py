@@ -87,6 +87,8 @@ def pool_name(name: str, path: str) -> list[Cause]:
 def qualified_name(name: str, path: str) -> list[Cause]:
     """Validates the name of an attribute or capacity: an identifier with an optional domain prefix."""
     segments = name.split("/", 2)
+    if not is_enabled("DeviceErrorsReworded") and (not name or len(segments) > 2):
+        return [] if name else [missing(path, "name required")]
     if len(segments) == 1:
         return _validate_identifier(name, path)
     if len(segments) > 2:
@@ -101,7 +103,7 @@ def qualified_name(name: str, path: str) -> list[Cause]:
 def full_name(name: str, path: str) -> Causes:
     """Validates a fully qualified name, which must have a domain prefix."""
     yield from qualified_name(name, path)
-    if "/" not in name:
+    if "/" not in name and (name or is_enabled("DeviceErrorsReworded")):
         why = "a fully qualified name must be a domain and a name separated by a slash"
         yield invalid(path, name, why if is_enabled("DeviceErrorsReworded") else "must include a domain")
 

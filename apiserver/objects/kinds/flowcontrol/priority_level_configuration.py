@@ -39,6 +39,9 @@ def _validate(level: Object) -> Causes:
     if _ROUND_TRIP in nested(level["metadata"], "annotations"):
         yield forbidden("metadata.annotations", f"annotation '{_ROUND_TRIP}' is forbidden")
     yield from _validate_spec(level)
+    spec = nested(level, "spec")
+    if level["metadata"].get("name") == EXEMPT and (spec.get("type") != "Exempt" or "limited" in spec):
+        yield invalid("spec", spec, "spec of 'exempt' except the 'spec.exempt' field must equal the fixed value")
     yield from validate_fixed_spec(level, {CATCH_ALL: {"type": "Limited", "limited": _CATCH_ALL_LIMITS}})
 
 

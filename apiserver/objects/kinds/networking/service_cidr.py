@@ -62,6 +62,7 @@ def _validate_update(service_cidr: Object, old: Object) -> list[Cause]:
 RESOURCE = declare(
     "networking.k8s.io/v1 servicecidrs",
     table=table_of(NAME, column("CIDRs", "spec.cidrs", show=",".join), AGE),
+    reset_fields_gate="ServiceCIDRStatusFieldWiping",
     prepare_create=_prepare_create,
     prepare_update=_prepare_update,
     prepare_status_update=replace_only_status,

@@ -9,7 +9,7 @@ from apiserver.errors import Causes
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, unchanged, unique
-from apiserver.objects.kinds.strategy import default_fields
+from apiserver.objects.kinds.strategy import default_fields, spec_changed
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNSET, column, joined, table_of
 from apiserver.objects.meta import Object, invalid, missing, not_supported
 
@@ -31,6 +31,12 @@ def _default(driver: Object) -> None:
     _default_fields(driver)
     if is_enabled("VolumeLimitScaling"):
         driver["spec"].setdefault("preventPodSchedulingIfMissing", False)
+
+
+def _prepare_update(driver: Object, old: Object) -> None:
+    """Counts the changes of the spec. Unlike other kinds, a new CSIDriver has no generation."""
+    if spec_changed(driver, old):
+        driver["metadata"]["generation"] = old["metadata"].get("generation", 0) + 1
 
 
 def _validate(driver: Object) -> Causes:
@@ -94,6 +100,7 @@ RESOURCE = declare(
     unconditional_update=False,
     returns_deleted=True,
     defaults=_default,
+    prepare_update=_prepare_update,
     validate=_validate,
     warn=_warn,
     validate_update=_validate_update,

@@ -72,7 +72,7 @@ def _validate_update(storage_class: Object, old: Object) -> Causes:
 
 def _warn(storage_class: Object, old: Object | None) -> list[str]:
     return [
-        f"allowedTopologies[{position}].matchLabelExpressions[{index}].key: {expression['key']} is "
+        f"allowedTopologies[{position}].matchLabelExpressions[{index}].key: "
         f"{deprecated_label_warning(expression['key'])}"
         for position, term in enumerate(storage_class.get("allowedTopologies") or ())
         for index, expression in enumerate(term.get("matchLabelExpressions") or ())

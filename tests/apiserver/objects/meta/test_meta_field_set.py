@@ -14,7 +14,6 @@ from apiserver.objects.meta.field_set import (
     paths,
     set_of_path,
     union,
-    within_prefixes,
     without_prefixes,
 )
 
@@ -60,7 +59,6 @@ def test_prefixes_match_everything_below_them(left, right):
     a, b = field_set(left), field_set(right)
     below = {path for path in left if any(path[: len(prefix)] == prefix for prefix in right)}
     assert members_of(without_prefixes(a, b)) == left - below
-    assert members_of(within_prefixes(a, b)) == below
 
 
 @given(PATHS)

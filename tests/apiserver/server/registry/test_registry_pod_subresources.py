@@ -97,8 +97,8 @@ async def test_only_resize_can_change_resources(api, pod):
     assert (container["resources"]["requests"], container["image"]) == ({"cpu": "150m", "memory": "64Mi"}, "i")
     (entry,) = [each for each in seen["metadata"]["managedFields"] if each.get("subresource")]
     assert (entry["subresource"], entry["fieldsV1"]) == (
-        "resize",
-        {"f:spec": {"f:containers": {'k:{"name":"c"}': {"f:resources": {"f:requests": {"f:cpu": {}}}}}}},
+        "resize",  # as upstream, the manager also owns the image, whose change was discarded
+        {"f:spec": {"f:containers": {'k:{"name":"c"}': {"f:image": {}, "f:resources": {"f:requests": {"f:cpu": {}}}}}}},
     )
     assert seen["metadata"]["generation"] == pod["metadata"]["generation"] + 1
 

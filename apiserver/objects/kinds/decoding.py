@@ -25,6 +25,7 @@ from apiserver.objects.meta import (
     decode_json,
     decode_typed,
     decode_yaml,
+    go_quote,
     invalid,
     join_api_version,
     split_api_version,
@@ -145,15 +146,17 @@ def _problems(unknown: list[str], parsed: Decoded | tuple[str, ...], *, is_custo
     """
     if not isinstance(parsed, Decoded) or is_custom or not parsed.duplicates:
         duplicates = parsed.duplicates if isinstance(parsed, Decoded) else parsed
-        return [f'duplicate field "{path}"' for path in duplicates] + [f'unknown field "{path}"' for path in unknown]
+        return [f"duplicate field {go_quote(path)}" for path in duplicates] + [
+            f"unknown field {go_quote(path)}" for path in unknown
+        ]
     key_positions = parsed.key_positions
-    problems = [(key_positions.get(path, 0), f'unknown field "{path}"') for path in unknown]
+    problems = [(key_positions.get(path, 0), f"unknown field {go_quote(path)}") for path in unknown]
     for path in parsed.duplicates:
         if not any(
             path == unknown_path or path.startswith((f"{unknown_path}.", f"{unknown_path}["))
             for unknown_path in unknown
         ):
-            problems.append((key_positions[f"{path} again"], f'duplicate field "{path}"'))
+            problems.append((key_positions[f"{path} again"], f"duplicate field {go_quote(path)}"))
     return [message for _, message in sorted(problems)]
 
 

@@ -15,6 +15,7 @@ The following hooks mutate `obj`, which is a private copy. No hook mutates `old`
     prepare_delete(obj, now)          on the first delete, sets fields besides metadata.deletionTimestamp
     set_timestamps(obj, old, now)     sets server-side timestamps, after prepare_…; `old` is None on create
     warn_before_create(obj)           (optional) returns warnings about what prepare_create is about to change
+    default_stored(obj)               (optional) sets the defaults that kube-apiserver adds when it reads the stored object
     warn_status(obj)                  (optional) returns warnings for a write to /status
 
 The following hooks are read-only. The validating hooks return or yield the errors:
@@ -84,13 +85,14 @@ class Subresource(NamedTuple):
 class ScalePaths(NamedTuple):
     """The paths of the fields that the scale subresource reads.
 
-    `selector` is the path of a LabelSelector or of its string form. It may be empty.
+    `selector` is the path of a LabelSelector, of its string form, or of a map of labels. It may be empty.
     """
 
     spec_replicas: str = "spec.replicas"
     status_replicas: str = "status.replicas"
     selector: str = "spec.selector"
     selector_is_string: bool = False
+    selector_is_map: bool = False
 
 
 class SubresourceStrategy(NamedTuple):
@@ -194,6 +196,7 @@ class Resource:
     field_labels: Mapping[str, Callable[[Object], str]] = field(default_factory=dict)
     default_status: Callable[[Object], Object] | None = None
     validate_change: Callable[[Object, Object], Causes] | None = None
+    default_stored: Callable[[Object], None] | None = None
     canonicalize: Callable[[Object], None] | None = None
     set_timestamps: Callable[[Object, Object | None, str], None] | None = None
     warn: Callable[[Object, Object | None], list[str]] | None = None
@@ -250,6 +253,8 @@ class Resource:
 
     def as_stored(self, obj: Object, old: Object | None = None) -> Object:
         """Returns an object of the storage version as kube-apiserver reads it back. `old` is the stored object, if any."""
+        if self.default_stored is not None:
+            self.default_stored(obj)
         return obj if self.is_custom else after_protobuf(obj, self.stored.schema, old)
 
     def as_compared(self, old: Object, obj: Object) -> Object:

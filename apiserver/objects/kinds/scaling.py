@@ -43,7 +43,9 @@ def scale_of(resource: Resource, obj: Object) -> Object:
     status: Object = {"replicas": find_field(obj, paths.status_replicas, 0)}
     selector = find_field(obj, paths.selector) if paths.selector else None
     if selector is not None:
-        status["selector"] = selector if paths.selector_is_string else str(label_selector_of(selector))
+        selector = {"matchLabels": selector} if paths.selector_is_map else selector
+        if text := selector if paths.selector_is_string else str(label_selector_of(selector)):
+            status["selector"] = text
     metadata = obj["metadata"]
     return {
         "kind": "Scale",

@@ -66,6 +66,7 @@ from apiserver.objects.meta.codec import (
     equal_json,
     go_float,
     go_format,
+    go_quote,
     go_type,
     load_config_file,
     load_documents,

@@ -15,6 +15,7 @@ from apiserver.server.admission.chain import (
     CONNECT,
     CREATE,
     DELETE,
+    EMPTY_VALUES,
     NO_STEPS,
     UPDATE,
     Attributes,
@@ -28,6 +29,7 @@ from apiserver.server.admission.chain import (
 )
 from apiserver.server.admission.default_classes import DEFAULT_INGRESS_CLASS, DEFAULT_STORAGE_CLASS
 from apiserver.server.admission.ignored import IGNORED_OBJECTS
+from apiserver.server.admission.kinds import body_type, request_kind
 from apiserver.server.admission.limits import LIMIT_RANGER
 from apiserver.server.admission.namespaces import NAMESPACE_LIFECYCLE
 from apiserver.server.admission.node_restriction import NODE_RESTRICTION

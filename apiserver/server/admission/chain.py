@@ -27,6 +27,7 @@ CREATE = "CREATE"
 UPDATE = "UPDATE"
 DELETE = "DELETE"
 CONNECT = "CONNECT"
+EMPTY_VALUES: tuple[object, ...] = ("", [], {})
 
 
 class ObjectLister(Protocol):
@@ -69,8 +70,8 @@ class Attributes:
         options: The user and the options of the request.
         requested: The resource in the version that the client requested.
         is_unnamed: Whether the request has no name, because the server generates it (generateName).
-        is_patched: Whether a webhook or policy has patched the object. That may add unknown fields or nulls to a custom
-            resource. As upstream, validation and later steps see them, and they are pruned when the object is stored.
+        is_patched: Whether a webhook or policy has patched the object. That may add unknown fields, nulls or empty
+            metadata to a custom resource. As upstream, later steps see them, and they are pruned when it is stored.
     """
 
     operation: str
@@ -195,6 +196,12 @@ class Chain(dict[tuple[str, Resource, str], Steps]):
         plugins = tuple(plugins)
         self._phases = [[step for plugin in plugins for step in getattr(plugin, phase)] for phase in Steps._fields]
         self._is_empty = is_empty
+        self._configured = {registered.step for phase in self._phases for registered in phase if registered.applies_to}
+
+    def has_configured_steps(self, key: tuple[str, Resource, str]) -> bool:
+        """Returns whether webhooks or policies may get such requests."""
+        steps = self[key]
+        return not self._configured.isdisjoint((*steps.mutate, *steps.validate))
 
     def __missing__(self, key: tuple[str, Resource, str]) -> Steps:
         def select(phase: list[PluginStep]) -> tuple[Step, ...]:

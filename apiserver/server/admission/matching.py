@@ -22,7 +22,7 @@ from apiserver.errors import not_found
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import LARGE_BYTES, Object, label_selector_of, offload
 from apiserver.server.admission.chain import CONNECT, Attributes
-from apiserver.server.admission.reviews import find_subresource_with_own_kind
+from apiserver.server.admission.kinds import find_subresource_with_own_kind
 
 EXEMPT_GROUP = "admissionregistration.k8s.io"
 """The API group that is exempt from webhooks and policies, so that a webhook or policy can always be deleted."""

@@ -10,13 +10,15 @@ from contextlib import suppress
 from typing import Any
 
 from apiserver.errors import StatusError, invalid
-from apiserver.objects import kinds  # loads the modules for OpenAPI on first use
 from apiserver.objects.kinds import Resource, check_type_meta, find_type
 from apiserver.objects.meta import DecodeError, Object, decode_typed, deep_copy, equal_json
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.server.admission.chain import CONNECT, Attributes, Reinvoke
+from apiserver.server.admission.chain import CONNECT, EMPTY_VALUES, Attributes, Reinvoke
+from apiserver.server.admission.kinds import body_type, find_subresource_with_own_kind, request_kind
 from apiserver.server.admission.matching import objects_in
-from apiserver.server.admission.reviews import as_review_object, find_subresource_with_own_kind, request_kind
+from apiserver.server.admission.reviews import as_review_object
+
+_CONNECT_OPTIONS = {"kind", "apiVersion", "stdin", "stdout", "stderr", "tty", "container", "command", "ports", "path"}
 
 
 def decode_patched(attributes: Attributes, version: Resource, patched: Any, *, is_strict: bool = False) -> None:
@@ -36,17 +38,18 @@ def decode_patched(attributes: Attributes, version: Resource, patched: Any, *, i
         check_type_meta(patched, expected["group"], expected["version"], expected["kind"])
     except StatusError as error:
         raise DecodeError(error.message.partition(": ")[2]) from None
-    schema_name = version.schema_name if subresource is None else kinds.subresource_schema(version, subresource)
-    if not schema_name:  # the options of a CONNECT request
+    if attributes.operation == CONNECT:  # the published types lack the options of such requests
+        for field in patched.keys() - _CONNECT_OPTIONS:
+            del patched[field]
         return
-    unknown = decode_typed(patched, version.schema if subresource is None else find_type(schema_name))
+    unknown = decode_typed(patched, body_type(version, attributes.subresource))
     if unknown and is_strict:
         fields = ", ".join(f'unknown field "{path}"' for path in sorted(unknown))
         raise DecodeError(f"strict decoding error: {fields}")
 
 
 def _decode_custom_metadata(attributes: Attributes, version: Resource, patched: Object) -> None:
-    """Decodes only the metadata of a custom resource, and drops malformed metadata fields.
+    """Decodes only the metadata of a custom resource, and drops malformed metadata fields. Empty ones stay.
 
     Upstream decodes into an Unstructured, which also leaves the other fields unchanged.
     """
@@ -64,7 +67,7 @@ def _decode_custom_metadata(attributes: Attributes, version: Resource, patched: 
         with suppress(DecodeError):
             field = {name: value}
             decode_typed(field, find_type("meta.v1.ObjectMeta"))
-            patched["metadata"].update(field)
+            patched["metadata"].update({name: value} if value in EMPTY_VALUES else field)
     decode_typed(deep_copy(patched), version.schema)  # rejects malformed embedded objects
 
 

@@ -179,9 +179,10 @@ async def _find_priority_class(attributes: Attributes, spec: Object) -> Object:
 
 
 async def _keep_priority(attributes: Attributes) -> None:
-    spec, before = attributes.obj["spec"], ((attributes.old or {}).get("spec") or {}).get("priority")
-    if spec.get("priority") is None and before is not None:
-        attributes.obj["spec"] = {**spec, "priority": before}
+    spec, before = attributes.obj["spec"], (attributes.old or {}).get("spec") or {}
+    for field in ("priority", "preemptionPolicy"):
+        if spec.get(field) is None and before.get(field) is not None:
+            spec = attributes.obj["spec"] = {**spec, field: before[field]}
 
 
 async def _check_priority_class(attributes: Attributes) -> None:

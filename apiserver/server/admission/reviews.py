@@ -10,9 +10,10 @@ import re
 from typing import Any, NamedTuple
 
 from apiserver.errors import PatchError, StatusError, internal_error
-from apiserver.objects.kinds import Resource, Subresource
-from apiserver.objects.meta import Object, json_patch, parse_json, split_api_version
+from apiserver.objects.kinds import Resource
+from apiserver.objects.meta import Object, json_patch, parse_json, split_api_version, with_zero_values
 from apiserver.server.admission.chain import CONNECT, Attributes
+from apiserver.server.admission.kinds import body_type, request_kind
 
 GROUP, KIND = "admission.k8s.io", "AdmissionReview"
 VERSIONS = ("v1", "v1beta1")
@@ -50,24 +51,6 @@ def _resource(resource: Resource) -> Object:
     return {"group": resource.group, "version": resource.version, "resource": resource.plural}
 
 
-def find_subresource_with_own_kind(version: Resource, subresource: str) -> Subresource | None:
-    """Returns the subresource if its body has a different kind than the resource, such as Scale or Eviction."""
-    declared = version.find_subresource(subresource)
-    return None if declared is None or declared.kind == version.kind else declared
-
-
-def request_kind(resource: Resource, subresource: str) -> Object:
-    """Returns the kind of the body: a subresource may have its own kind, such as Scale."""
-    declared = find_subresource_with_own_kind(resource, subresource)
-    if declared is None:
-        return {"group": resource.group, "version": resource.version, "kind": resource.kind}
-    return {
-        "group": declared.group or resource.group,
-        "version": declared.version or resource.version,
-        "kind": declared.kind,
-    }
-
-
 def _options(attributes: Attributes) -> Object | None:
     if attributes.operation == CONNECT:
         return None
@@ -79,7 +62,9 @@ def _options(attributes: Attributes) -> Object | None:
 
 def as_review_object(attributes: Attributes, obj: Object | None, version: Resource) -> Object | None:
     """Returns an object as webhooks receive it. `obj` must be in `version`."""
-    return obj
+    if obj is None or attributes.operation == CONNECT:
+        return obj
+    return with_zero_values(obj, body_type(version, attributes.subresource))
 
 
 def build_review(request: Object, api_version: str, obj: Object | None, old: Object | None) -> Object:

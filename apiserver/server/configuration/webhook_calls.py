@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from math import ceil
@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 import aiohttp
 
 from apiserver.errors import StatusError
-from apiserver.objects.meta import DEADLINE, Object, decode_yaml, encode, parse_json
+from apiserver.objects.meta import DEADLINE, Object, encode, parse_json
 from apiserver.server.admission import CallError
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session, tls_context
 
@@ -42,6 +42,10 @@ _STATUSES = {
     403: "the server does not allow access to the requested resource",
     404: "the server could not find the requested resource",
     405: "the server does not allow this method on the requested resource",
+    406: "the server was unable to respond with a content type that the client supports",
+    409: "the server reported a conflict",
+    415: "the server does not support the supplied content type",
+    422: "the server rejected our request due to an error in our request",
     429: "the server has received too many requests and has asked us to try again later",
     503: "the server is currently unable to handle the request",
     504: "the server was unable to return a response in the time allotted, but may still be processing the request",
@@ -177,23 +181,10 @@ async def _receive(response: aiohttp.ClientResponse) -> bytes:
     return b"".join(chunks)
 
 
-def _parse_yaml(body: bytes) -> object:
-    try:
-        return decode_yaml(body).obj
-    except StatusError as error:
-        raise CallError(error.message) from None
-
-
-_DECODERS: dict[str, Callable[[bytes], object]] = {
-    "application/json": lambda body: parse_json(body, CallError),
-    "application/yaml": _parse_yaml,
-}
-
-
-def _read_failure(media_type: str, body: bytes) -> str:
+def _read_failure(body: bytes) -> str:
     """Returns the message if the body is a Status that reports a failure, or else ""."""
     with suppress(CallError):
-        status = _DECODERS[media_type](body) if media_type in _DECODERS else None
+        status = parse_json(body, CallError)
         if isinstance(status, dict) and (status.get("kind"), status.get("status")) == ("Status", "Failure"):
             return str(status.get("message") or "")
     return ""
@@ -201,21 +192,17 @@ def _read_failure(media_type: str, body: bytes) -> str:
 
 def _read(response: _Response) -> object:
     status, content_type, body, _ = response
-    media_type = content_type.partition(";")[0].strip().lower() or "application/json"
     if 200 <= status <= 206:
-        if media_type not in _DECODERS:
-            raise CallError(f"serializer for {content_type} doesn't exist")
         if not body:
-            raise CallError(
-                f"0-length response with status code: {status} and content type: {content_type or media_type}"
-            )
-        return _DECODERS[media_type](body)
-    if message := _read_failure(media_type, body):
+            shown = content_type or "application/json"
+            raise CallError(f"0-length response with status code: {status} and content type: {shown}")
+        return parse_json(body, CallError)
+    if message := _read_failure(body):
         raise CallError(message)
     if status in _STATUSES:
         raise CallError(_STATUSES[status])
     if status >= 500:
-        is_text = not content_type or media_type.startswith("text/")
+        is_text = not content_type or content_type.lower().startswith("text/")
         quoted_body = json.dumps(body[:2048].decode(errors="replace").strip() if is_text else "unknown")
         raise CallError(f"an error on the server ({quoted_body}) has prevented the request from succeeding")
     raise CallError(f"the server responded with the status code {status} but did not return more information")

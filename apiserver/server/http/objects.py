@@ -240,6 +240,7 @@ async def delete_collection(registry: Registry, request: Request, target: Reques
     options = await _delete_options(request)
     check_list_options(query, is_watch=False)
     selection = parse_selection(resource, target.namespace, "", query)
+    request.warnings.extend(delete_warnings(resource, options))
     page = await registry.delete_collection(
         resource,
         target.namespace,

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import AsyncIterator, Iterable, MutableMapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
@@ -173,11 +174,15 @@ MAX_WARNING_CHARS = 256
 
 Clients reject long headers. Both are upstream's: truncateAtTotalRunes and truncateItemRunes.
 """
+_CONTROLS = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
 
 def warning_values(warnings: Iterable[str]) -> list[str]:
-    """Formats Warning headers (RFC 7234 5.5, code 299), deduplicated and truncated as in Kubernetes."""
-    messages = list(dict.fromkeys(warnings))
+    """Formats Warning headers (RFC 7234 5.5, code 299), deduplicated and truncated as in Kubernetes.
+
+    It also drops warnings that are empty or have control characters.
+    """
+    messages = [warning for warning in dict.fromkeys(warnings) if warning and not _CONTROLS.search(warning)]
     if sum(map(len, messages)) > MAX_WARNINGS_CHARS:
         messages = [warning[:MAX_WARNING_CHARS] for warning in messages[: MAX_WARNINGS_CHARS // MAX_WARNING_CHARS]]
     quoted = (warning.replace("\\", "\\\\").replace('"', '\\"') for warning in messages)
@@ -290,6 +295,8 @@ class Responder:
             metadata["continue"] = page.token
             if page.remaining is not None:
                 metadata["remainingItemCount"] = page.remaining
+        elif resource.is_custom and form == OBJECT:
+            metadata["continue"] = ""  # Kubernetes writes the empty token into a list of custom resources
         shared = page.shared if form == OBJECT and media == JSON else None
         cached = None if shared is None else shared.find(resource)
         if cached is None:

@@ -26,6 +26,7 @@ KEEP = "keep"
 MARK = "mark"
 REMOVE = "remove"
 MARK_FIRST = "mark-first"
+_DELETED_BY_UID = ("namespaces", "customresourcedefinitions.apiextensions.k8s.io")
 MAX_GRACE_S = 1 << 32
 """The cap on grace periods. A longer one would result in an invalid deletionTimestamp."""
 
@@ -70,7 +71,7 @@ def check_preconditions(resource: Resource, obj: Object, options: DeleteOptions)
     ):
         if not expected or expected == current_value:
             continue
-        if resource.has_spec_finalizers:  # Kubernetes uses a different message for namespaces
+        if resource.full_name in _DELETED_BY_UID:  # their storage checks the preconditions itself
             message = (
                 f"Precondition failed: {field} in precondition: {expected}, {field} in object meta: {current_value}"
             )
@@ -137,8 +138,10 @@ def begin_deletion(resource: Resource, obj: Object, options: DeleteOptions, now_
     return MARK
 
 
-def with_grace_period(resource: Resource, old: Object, marked: Object, options: DeleteOptions) -> DeleteOptions:
-    """Returns the options as admission gets them: with the grace period that `begin_deletion` has chosen."""
+def complete_options(resource: Resource, old: Object, marked: Object, options: DeleteOptions) -> DeleteOptions:
+    """Returns the options as admission gets them, for example with the grace period that `begin_deletion` has chosen."""
+    if resource.full_name in _DELETED_BY_UID:
+        return options._replace(uid=old["metadata"]["uid"])
     if resource.grace_s is not None and not old["metadata"].get("deletionTimestamp"):
         return options._replace(grace_period_s=marked["metadata"]["deletionGracePeriodSeconds"])
     return options._replace(grace_period_s=1) if (options.grace_period_s or 0) < 0 else options

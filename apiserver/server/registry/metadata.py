@@ -115,12 +115,12 @@ def wipe_system_fields(metadata: Object) -> None:
 
 
 def fill_system_fields(resource: Resource, obj: Object, namespace: str, uid: str, now: str) -> None:
-    """Sets the server-managed metadata of a new object, except its name."""
+    """Sets the server-managed metadata of a new object, except its name. Raises BadRequest for another namespace."""
     metadata = obj["metadata"]
     metadata["uid"] = uid
     metadata["creationTimestamp"] = now
-    if namespace:
-        metadata["namespace"] = namespace
+    if metadata.get("namespace", "") != namespace:  # a webhook may have changed it
+        ensure_namespace(metadata, namespace)
     if resource.tracks_generation:
         metadata["generation"] = 1
 
@@ -151,28 +151,31 @@ def check_names(resource: Resource, metadata: Object, namespace: str, name: str)
         check_namespace(metadata, namespace)
 
 
-def clear_storage_fields(metadata: Object, options: WriteOptions) -> None:
-    """Removes resourceVersion and selfLink from a new object. Raises BadRequest if a create has a resourceVersion.
+def clear_storage_fields(metadata: Object, options: WriteOptions) -> int:
+    """Removes resourceVersion and selfLink from a new object. Returns that version, which only a dry run shows, or 0.
 
-    Kubernetes ignores one that is not a number.
+    Raises a 500 if a create has a resourceVersion. Kubernetes ignores one that is not a number.
     """
     metadata.pop("selfLink", None)
-    version = metadata.pop("resourceVersion", None)
-    if version and not options.dry_run and options.verb not in UPDATE_VERBS:
-        with contextlib.suppress(ValueError):
-            if parse_revision(version):
-                raise bad_request("resourceVersion should not be set on objects to be created")
+    if "resourceVersion" not in metadata:
+        return 0
+    revision = 0
+    with contextlib.suppress(ValueError):
+        revision = parse_revision(metadata.pop("resourceVersion"))
+    if revision and not options.dry_run and options.verb not in UPDATE_VERBS:
+        raise StatusError(500, "", "resourceVersion should not be set on objects to be created")
+    return revision
 
 
 def parse_resource_version(metadata: Object) -> int:
     """Returns the resourceVersion that a client sent with an update; 0 if there is none.
 
-    Raises BadRequest if it is not a number.
+    Raises a 500 if it is not a number, as Kubernetes does.
     """
     try:
         return parse_revision(metadata.get("resourceVersion") or "")
     except ValueError as error:
-        raise bad_request(str(error)) from None
+        raise StatusError(500, "", str(error)) from None
 
 
 def check_uid(resource: Resource, metadata: Object, old_metadata: Object) -> None:
@@ -195,7 +198,7 @@ def failed_precondition(resource: Resource, metadata: Object, field: str, expect
 def check_resource_version(resource: Resource, obj: Object, old: Object) -> None:
     """Compares the resourceVersion of an updated object with the stored one, and sets it if it is absent or 0.
 
-    Raises Conflict if they differ, Invalid if a required one is missing, and BadRequest if it is not a number.
+    Raises Conflict if they differ, Invalid if a required one is missing, and a 500 if it is not a number.
     """
     metadata, old_metadata = obj["metadata"], old["metadata"]
     if metadata.get("resourceVersion") == old_metadata["resourceVersion"]:

@@ -19,7 +19,7 @@ from apiserver.errors import conflict, too_large
 from apiserver.features import FeatureSet
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import Object, check_deadline, deep_copy
-from apiserver.server.admission import Attributes, RelatedUpdate, Step, WriteOptions
+from apiserver.server.admission import EMPTY_VALUES, Attributes, RelatedUpdate, Step, WriteOptions
 from apiserver.server.registry import deletion
 from apiserver.server.registry.leases import Leases
 from apiserver.server.registry.metadata import clear_storage_fields, is_unchanged
@@ -127,16 +127,19 @@ class Persistence(ServedResources):
         # A mutating webhook may have added fields that the schema does not have.
         if attributes.is_patched:
             resource.prune(attributes.obj)
+            metadata = attributes.obj["metadata"]
+            attributes.obj["metadata"] = {
+                field: value for field, value in metadata.items() if value not in EMPTY_VALUES
+            }
         old = None if before is None else before.origin or before
-        if old is None:
-            clear_storage_fields(attributes.obj["metadata"], options)
+        sent_revision = 0 if old is not None else clear_storage_fields(attributes.obj["metadata"], options)
         obj = attributes.obj if resource.hub is None else await self.to_stored(resource, attributes.obj)
         obj = resource.as_stored(obj, attributes.old if old is before else None)
         if old is None:
             if options.dry_run:
                 store = self.store(resource)
                 is_taken = await store.find(namespace, name) is not None
-                return None if is_taken else Stored(store.key(namespace, name), encode_value(obj), 0)
+                return None if is_taken else Stored(store.key(namespace, name), encode_value(obj), sent_revision)
         else:
             decoded = attributes.old if old is before else None  # because `old.obj` may have to decode it again
             # A write would wake every watcher, and a controller that writes on each event would never rest.

@@ -118,6 +118,10 @@ class Registry(Persistence):
         """Returns whether admission plugins, webhooks or policies are called for these requests."""
         return any(self._chain[operation, resource, ""])
 
+    def may_be_reviewed(self, operation: str, resource: Resource, subresource: str) -> bool:
+        """Returns whether webhooks or policies may be called for these requests."""
+        return self._chain.has_configured_steps((operation, resource, subresource))
+
     def serve(self, catalog: Catalog) -> list[WatchCache]:
         self.invalidate_admission_chain()
         return super().serve(catalog)
@@ -338,10 +342,9 @@ class Registry(Persistence):
 
     async def _admit(self, attributes: Attributes, complete: Complete | None = None) -> None:
         """Runs both phases of admission."""
-        if not attributes.options.is_admitted:
-            return
-        steps = self._chain[attributes.operation, attributes.resource, attributes.subresource]
-        await mutate(steps.mutate, attributes)
+        key = attributes.operation, attributes.resource, attributes.subresource
+        steps = self._chain[key] if attributes.options.is_admitted else NO_STEPS
+        await (_mutate(attributes, steps) if attributes.operation == CREATE else mutate(steps.mutate, attributes))
         if complete is not None:
             await complete(attributes.obj)
             attributes.name = attributes.name or attributes.obj["metadata"].get("name", "")
@@ -363,7 +366,7 @@ class Registry(Persistence):
         """Works like `delete`, but returns the object in the storage version.
 
         A custom resource passes through the requested version, as in an update. `is_named` is false if a collection is
-        deleted; as upstream, admission then gets no name.
+        deleted; as upstream, admission then gets no name, and the options as they were sent.
         """
         resource = served if served.is_custom else served.stored
         marked: Stored | None = None
@@ -380,7 +383,7 @@ class Registry(Persistence):
             outcome = deletion.begin_deletion(resource, obj, options, self.clock.now_s())
             if outcome == deletion.KEEP:
                 return old, False
-            effective = deletion.with_grace_period(resource, known, obj, options)
+            effective = deletion.complete_options(resource, known, obj, options) if is_named else options
             attributes = Attributes(
                 DELETE, resource, "", namespace, name if is_named else "", None, known, self, effective, served
             )
@@ -424,8 +427,6 @@ async def _mutate(attributes: Attributes, steps: Steps) -> None:
     obj, warn = attributes.obj, attributes.options.warn
     if attributes.is_patched:
         restore_invalid_managed_fields(obj["metadata"], managed_fields, warn)
-        if attributes.subresource != "scale":
-            ensure_namespace(obj["metadata"], attributes.namespace)
     if "ownerReferences" in obj["metadata"]:
         drop_duplicate_owners(obj, warn, is_mutated=True)
 

@@ -87,6 +87,8 @@ def apply_change(write: Write, old: Object, shares_fields: bool) -> Object:
 def prepare_update(write: Write, obj: Object, old: Object, now: str) -> None:
     """Restores the fields that this update may not change, and sets the generation and server-side timestamps."""
     resource, subresource = write.resource.rules, write.subresource
+    if obj["metadata"].get("namespace", "") != write.namespace:  # a webhook may have changed it
+        ensure_namespace(obj["metadata"], write.namespace)
     restore_system_fields(obj, old)
     if not write.is_internal:
         has_changed = resource.counts_dropped_fields and resource.generation_changed(obj, old)

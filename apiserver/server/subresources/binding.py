@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from apiserver.errors import bad_request, conflict, invalid
+from apiserver.errors import StatusError, bad_request, conflict, invalid
 from apiserver.features import is_enabled
 from apiserver.objects.meta import Object, check_dns1123_subdomain, format_time, missing, not_supported
 from apiserver.objects.meta import invalid as invalid_value
@@ -17,7 +17,7 @@ from apiserver.server.subresources.shared import admit_creation, created_respons
 
 
 async def post_binding(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    """Assigns a pod to a node. If `target` has no name, the body names the pod. Raises Conflict, BadRequest or Invalid."""
+    """Assigns a pod to a node. If `target` has no name, the body names the pod. Raises StatusError."""
     options = write_options(request, "CreateOptions")
     binding = await read_subresource_body(request, "core.v1.Binding", "", options.field_validation)
     await admit_creation(registry, target, binding, options.write, partial(_check, target.name))
@@ -69,8 +69,9 @@ async def _check(url_name: str, binding: Object) -> None:
         causes.append(not_supported("target.kind", node["kind"], ("Node", "<empty>")))
     if not node.get("name"):
         causes.append(missing("target.name"))
-    if causes:
-        raise invalid("", "Binding", name, causes)
+    errors = [f"{cause.field}: {cause.message}" for cause in causes]
+    if errors:  # Kubernetes does not make them a status Invalid
+        raise StatusError(500, "", errors[0] if len(errors) == 1 else f"[{', '.join(errors)}]")
 
 
 HANDLERS: Handlers = {"binding": {"create": post_binding}, "bindings": {"create": post_binding}}

@@ -39,23 +39,17 @@ _FORWARDED_HEADERS = (
 async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
     if not is_superuser(request.user) and is_enabled("AuthorizePodWebsocketUpgradeCreatePermission"):
         authorize(request, "create")  # a GET is authorized as "get", but read-only users must not exec
-    await admit_connection(registry, request, target, _parse_options(request, target))
+    options = await admit_connection(registry, request, target, _parse_options(request, target))
     pod = (await registry.get(target.resource, target.namespace, target.name)).obj
     path = f"{quote(target.namespace)}/{quote(target.name)}"
     query: list[tuple[str, str]]
     if target.subresource == "portforward":
         path = f"/portForward/{path}"
-        query = [("port", port) for port in request.query.get("ports", "").split(",") if port]
+        query = [("port", str(port)) for port in options.get("ports") or ()]
     else:
-        path = f"/{target.subresource}/{path}/{quote(choose_container(pod, request.query.get('container', '')))}"
-        query = [
-            (kubelet_name, "1") for api_name, kubelet_name in _FLAGS.items() if parse_bool(request.query, api_name)
-        ]
-        query += [
-            ("command", argument)
-            for argument in request.query.get("command", "").split("\0")
-            if target.subresource == "exec"
-        ]
+        path = f"/{target.subresource}/{path}/{quote(choose_container(pod, options.get('container') or ''))}"
+        query = [(kubelet_name, "1") for api_name, kubelet_name in _FLAGS.items() if options.get(api_name)]
+        query += [("command", argument) for argument in options.get("command") or ()]
     node = pod["spec"].get("nodeName")
     if not node:
         raise bad_request(f"pod {target.name} does not have a host assigned")
@@ -77,13 +71,15 @@ async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, 
 
 def _parse_options(request: Request, target: RequestTarget) -> Object:
     """Returns the fields of a PodExecOptions, PodAttachOptions or PodPortForwardOptions."""
-    options: Object = {name: True for name in _FLAGS if parse_bool(request.query, name)}
-    if request.query.get("container"):
-        options["container"] = request.query["container"]
-    if target.subresource == "exec":
-        options["command"] = request.query.get("command", "").split("\0")
+    query = request.query
     if target.subresource == "portforward":
-        options["ports"] = [int(port) for port in re.findall(r"\b[0-9]{1,5}\b", request.query.get("ports", ""))]
+        ports = [int(port) for port in re.findall(r"\b[0-9]{1,5}\b", query.get("ports", ""))]
+        return {"ports": ports} if ports else {}
+    options: Object = {name: True for name in _FLAGS if parse_bool(query, name)}
+    if query.get("container"):
+        options["container"] = query["container"]
+    if target.subresource == "exec":
+        options["command"] = query["command"].split("\0") if "command" in query else None
     return options
 
 

@@ -57,8 +57,7 @@ def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
         is_from_page = rest.startswith(key)
         if is_from_page:
             prefix, rest = prefix + key, rest.removeprefix(key)
-        path = unquote(rest).strip("/")
-        await admit_connection(registry, request, target, {"path": path} if path else {})
+        await admit_connection(registry, request, target, {"path": unquote(rest)} if rest else {})
         if not rest and request.method in ("GET", "HEAD"):
             return Response(301, {"Location": f"{prefix}/{query}"})
         if is_navigation(request.headers) and not is_from_page and target.resource.plural != "nodes":

@@ -16,6 +16,7 @@ Upstream: pkg/registry/authentication and pkg/registry/authorization.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from apiserver.errors import Cause, bad_request, invalid
@@ -35,16 +36,29 @@ from apiserver.server.http import (
 )
 from apiserver.server.registry import Registry
 from apiserver.server.storage import Stored, encode_value
+from apiserver.server.subresources.shared import admit_creation
 
 _ATTRIBUTES, _PATHS = "resourceAttributes", "nonResourceAttributes"
 
 
-async def _read(registry: Registry, request: Request, target: RequestTarget) -> Object:
+async def _read(
+    registry: Registry, request: Request, target: RequestTarget, check: Callable[[Object], None] = lambda review: None
+) -> Object:
+    """Returns the review in the body, after admission and `check`, which raises StatusError if it is invalid."""
     options = write_options(request, "CreateOptions")
     review = await read_object(request, target.resource, options.field_validation)
-    if not is_enabled("ExcludeAdmissionWebhookVirtualResources"):
-        await registry.admit("CREATE", target.resource, target.namespace, "", "", review, options.write)
+
+    async def validate(mutated: Object) -> None:
+        check(mutated)
+
+    is_admitted = not is_enabled("ExcludeAdmissionWebhookVirtualResources")
+    await admit_creation(registry, target, review, options.write._replace(is_admitted=is_admitted), validate)
     return review
+
+
+def _require(field: str, message: str, review: Object) -> None:
+    if not review["spec"].get(field):
+        raise bad_request(message)
 
 
 def _respond(registry: Registry, request: Request, target: RequestTarget, obj: Object) -> Response:
@@ -69,10 +83,10 @@ async def review_self(registry: Registry, request: Request, target: RequestTarge
 
 async def review_token(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """Serves a TokenReview."""
-    review = await _read(registry, request, target)
-    spec = review.get("spec") or {}
-    if not spec.get("token"):
-        raise bad_request("token is required for TokenReview in authentication")
+    review = await _read(
+        registry, request, target, partial(_require, "token", "token is required for TokenReview in authentication")
+    )
+    spec = review["spec"]
     result = await request.auth.authenticator.review(spec["token"], spec.get("audiences") or ())
     status: Object = {}
     if result.user is not None:
@@ -110,8 +124,8 @@ def _selected_node(selector: Object) -> str:
 
 
 def _check_metadata(obj: Object, *, namespaced: bool = False) -> list[Cause]:
-    allowed = {"managedFields", "creationTimestamp", *(("namespace",) if namespaced else ())}
-    metadata = obj["metadata"]
+    allowed = {"creationTimestamp", *(("namespace",) if namespaced else ())}
+    metadata = {field: value for field, value in obj["metadata"].items() if field != "managedFields"}
     if set(metadata) <= allowed:
         return []
     return [invalid_field("metadata", metadata, "must be empty")]
@@ -145,11 +159,13 @@ async def _review(
     check: Callable[[Object], list[Cause]],
     get_user: Callable[[Object], User],
 ) -> Response:
-    obj = await _read(registry, request, target)
-    spec: Object = obj.setdefault("spec", {})
-    causes = _check_metadata(obj, namespaced=target.resource.namespaced) + check(spec)
-    if causes:
-        raise invalid(target.resource.group, "", "", causes)  # without a kind, as in kube-apiserver
+    def validate(review: Object) -> None:
+        causes = _check_metadata(review, namespaced=target.resource.namespaced) + check(review["spec"])
+        if causes:
+            raise invalid(target.resource.group, "", "", causes)  # without a kind, as in kube-apiserver
+
+    obj = await _read(registry, request, target, validate)
+    spec: Object = obj["spec"]
     decision = request.auth.authorizer.decide(_authorization_request(get_user(spec), spec))
     status = {"allowed": decision.allowed, **({"reason": decision.reason} if decision.reason else {})}
     return _respond(registry, request, target, {**obj, "status": status})
@@ -187,11 +203,8 @@ async def review_local_access(registry: Registry, request: Request, target: Requ
 
 async def review_rules(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """Serves a SelfSubjectRulesReview (`kubectl auth can-i --list`)."""
-    review = await _read(registry, request, target)
-    namespace = (review.get("spec") or {}).get("namespace") or ""
-    if not namespace:
-        raise bad_request("no namespace on request")
-    resolved = request.auth.authorizer.rules(request.user, namespace)
+    review = await _read(registry, request, target, partial(_require, "namespace", "no namespace on request"))
+    resolved = request.auth.authorizer.rules(request.user, review["spec"]["namespace"])
     status: Object = {
         "resourceRules": [_pick(rule, ("verbs", "apiGroups", "resources", "resourceNames")) for rule in resolved.rules
                           if rule.get("resources")],

@@ -241,7 +241,11 @@ def _to_scale_entries(resource: Resource, parents: Managed) -> Managed:
 
 
 def _to_workload_entries(resource: Resource, parents: Managed, scales: Managed) -> Managed:
-    """Returns the workload's managedFields entries, with the ownership of the replicas taken from the Scale's entries."""
+    """Returns the workload's managedFields entries, with the ownership of the replicas taken from the Scale's entries.
+
+    As in Kubernetes, the replicas that an Update manager keeps become a second entry, and new entries have no time: both
+    follow from the apiVersion, which is part of such a manager's identity.
+    """
     remaining = {
         manager: owned for manager, owned in scales.items() if has_field(owned.fields, ("f:spec", "f:replicas"))
     }
@@ -251,18 +255,17 @@ def _to_workload_entries(resource: Resource, parents: Managed, scales: Managed) 
             continue
         path = _replicas_path(resource, owned.api_version)
         if has_field(owned.fields, path):
-            in_scale = manager._replace(api_version=SCALE_VERSION if manager.api_version else "")
-            if in_scale not in remaining:
+            if manager not in remaining:
                 rest = difference(owned.fields, set_of_path(path))
                 if rest:
                     managed[manager] = owned._replace(fields=rest)
                 continue
-            del remaining[in_scale]
+            del remaining[manager]
         managed[manager] = owned
     api_version = resource.api_version
-    for manager, owned in remaining.items():
-        key = manager._replace(api_version=api_version if manager.api_version else "")
-        managed[key] = Owned(set_of_path(_replicas_path(resource, api_version)), owned.time, api_version)
+    for manager in remaining:
+        time = parents[manager].time if manager in parents else ""
+        managed[manager] = Owned(set_of_path(_replicas_path(resource, api_version)), time, api_version)
     return managed
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from uuid import uuid4
 
 from apiserver.errors import StatusError, bad_request, conflict, invalid, no_such_resource
+from apiserver.features import is_enabled
 from apiserver.objects.meta import Object, format_time, split_api_version
 from apiserver.objects.meta import invalid as invalid_field
 from apiserver.server.auth import DEFAULT_SECONDS, MAX_SECONDS, MIN_SECONDS
@@ -44,10 +45,16 @@ async def post_token(registry: Registry, request: Request, target: RequestTarget
     async def complete(mutated: Object) -> None:
         _check_names(mutated, target)
         account.update((await registry.get(target.resource, target.namespace, target.name)).obj)
+        uid = _check_uid(mutated, account)
         spec = mutated.setdefault("spec", {})
         spec["audiences"] = spec.get("audiences") or list(accounts.audiences)
         now = format_time(registry.clock.now_s())
-        mutated["metadata"] |= {"name": target.name, "namespace": target.namespace, "creationTimestamp": now}
+        mutated["metadata"] |= {
+            "name": target.name,
+            "namespace": target.namespace,
+            "uid": uid,
+            "creationTimestamp": now,
+        }
         mutated["status"] = {}
         _check_expiration(spec.setdefault("expirationSeconds", DEFAULT_SECONDS))
 
@@ -60,11 +67,10 @@ async def post_token(registry: Registry, request: Request, target: RequestTarget
     reference = spec.get("boundObjectRef")
     bound, node = await _find_bound_object(registry, target, reference) if reference else (None, None)
     token, expires_s = accounts.issue(account, audiences, seconds, bound, node, str(uuid4()))
-    metadata = {**token_request["metadata"], "uid": str(uuid4())}
     result = {
         "kind": "TokenRequest",
         "apiVersion": f"{_GROUP}/v1",
-        "metadata": metadata,
+        "metadata": token_request["metadata"],
         "spec": {"audiences": audiences, "expirationSeconds": seconds, "boundObjectRef": reference},
         "status": {"token": token, "expirationTimestamp": format_time(expires_s)},
     }
@@ -78,6 +84,16 @@ def _check_names(token_request: Object, target: RequestTarget) -> None:
         if sent and sent != expected:
             message = f"must match the service account {field} if specified"
             raise invalid(_GROUP, "TokenRequest", target.name, [invalid_field(f"metadata.{field}", sent, message)])
+
+
+def _check_uid(token_request: Object, account: Object) -> str:
+    """Returns the UID of the request, by default that of the ServiceAccount. Raises Conflict if they differ."""
+    name, uid = account["metadata"]["name"], account["metadata"]["uid"]
+    sent: str = token_request["metadata"].get("uid") or uid
+    if sent != uid and is_enabled("TokenRequestServiceAccountUIDValidation"):
+        message = f"the UID in the token request ({sent}) does not match the UID of the service account ({uid})"
+        raise conflict(_GROUP, "TokenRequest", name, message)
+    return sent
 
 
 def _check_expiration(seconds: int) -> None:

@@ -4,7 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from apiserver.objects.meta import Object, set_condition
+from apiserver.objects.meta import (
+    Object,
+    WriteContext,
+    create_entries,
+    format_time,
+    join_api_version,
+    set_condition,
+    shape_of,
+)
+from apiserver.server.admission import body_type, request_kind
 from apiserver.server.http import Request, RequestTarget, Response, object_response
 from apiserver.server.registry import Registry, WriteOptions, ensure_namespace, wipe_system_fields
 
@@ -28,11 +37,24 @@ async def admit_creation(
     """
     resource, subresource = target.resource, target.subresource
     metadata = body.setdefault("metadata", {})
-    if subresource != "binding":  # the UID of a Binding is a precondition
+    if subresource not in ("binding", "token"):  # their UID is a precondition
         wipe_system_fields(metadata)
     ensure_namespace(metadata, target.namespace)
+    # The response does not have a Binding or an Eviction, and the scheduler sends many.
+    if subresource not in ("binding", "eviction") or registry.may_be_reviewed("CREATE", resource, subresource):
+        _track_fields(target, body, options.manager, format_time(registry.clock.now_s()))
     name = target.name or metadata.get("name", "")
     await registry.admit("CREATE", resource, target.namespace, name, subresource, body, options, check)
+
+
+def _track_fields(target: RequestTarget, body: Object, manager: str, now: str) -> None:
+    """Sets the kind and the managedFields of a body."""
+    kind = request_kind(target.resource, target.subresource)
+    body["apiVersion"], body["kind"] = join_api_version(kind["group"], kind["version"]), kind["kind"]
+    body["metadata"].pop("managedFields", None)
+    writer = WriteContext(manager, body["apiVersion"], target.subresource, now)
+    if entries := create_entries(shape_of(body_type(target.resource, target.subresource)), body, writer):
+        body["metadata"]["managedFields"] = entries
 
 
 def set_condition_true(pod: Object, condition_type: str, now: str, *, reason: str = "", message: str = "") -> None:
@@ -46,10 +68,11 @@ def set_condition_true(pod: Object, condition_type: str, now: str, *, reason: st
     set_condition(status, condition, now)
 
 
-async def admit_connection(registry: Registry, request: Request, target: RequestTarget, fields: Object) -> None:
+async def admit_connection(registry: Registry, request: Request, target: RequestTarget, fields: Object) -> Object:
     """Runs admission for exec, attach, port-forward and proxy requests (operation CONNECT).
 
-    `fields` are those of the options object, such as PodExecOptions. Raises StatusError if a plugin denies the request.
+    `fields` are those of the options object, such as PodExecOptions. Returns that object, which webhooks may
+    change. Raises StatusError if a plugin denies the request.
     """
     resource, subresource = target.resource, target.subresource
     declared = resource.find_subresource(subresource)
@@ -57,3 +80,4 @@ async def admit_connection(registry: Registry, request: Request, target: Request
     options = WriteOptions(user=request.user, warn=request.warnings.append, annotations=request.annotations)
     connect_options = {"kind": declared.kind, "apiVersion": "v1", **fields}
     await registry.admit("CONNECT", resource, target.namespace, target.name, subresource, connect_options, options)
+    return connect_options

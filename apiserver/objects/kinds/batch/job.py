@@ -211,6 +211,6 @@ RESOURCE = declare(
     validate=_validate,
     validate_update=_validate_update,
     validate_status=validate_job_status,
-    canonicalize=_copy_labels,
+    default_stored=_copy_labels,
     warn=warnings_for_job_spec("spec"),
 )

@@ -50,7 +50,7 @@ RESOURCE = declare(
     "v1 replicationcontrollers",
     table=table_of(*replica_set.COLUMNS, *container_columns(), wide("Selector", "spec.selector", show=format_labels)),
     tracks_generation=True,
-    scale=ScalePaths(selector="spec.selector"),
+    scale=ScalePaths(selector_is_map=True),
     orphans_dependents=True,
     check_name=check_long_name,
     field_labels={"status.replicas": field_reader("status", "replicas", default="0")},

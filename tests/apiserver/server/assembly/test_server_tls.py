@@ -188,7 +188,7 @@ async def test_a_service_account_token_is_valid_until_the_account_is_deleted(sec
     assert obj["spec"] == {
         "audiences": ["https://kubernetes.default.svc"], "expirationSeconds": 600, "boundObjectRef": None,
     }  # fmt: skip
-    assert obj["metadata"].keys() == {"name", "namespace", "uid", "creationTimestamp"}
+    assert obj["metadata"].keys() == {"name", "namespace", "uid", "creationTimestamp", "managedFields"}
     token = obj["status"]["token"]
     context = trusting(secure.credentials.ca)
     status, user = await whoami(secure, context=context, token=token)

@@ -254,7 +254,7 @@ async def test_a_webhook_cannot_rename_an_object(world: World):
 @pytest.mark.parametrize(
     ("respond", "message"),
     [
-        (lambda request: web.Response(text="<html>", content_type="application/json"),
+        (lambda request: web.Response(text="<html>"),
          "failed to call webhook: couldn't get version/kind; json parse error: "),
         (lambda request: web.Response(status=500, text="oh"),
          'failed to call webhook: an error on the server ("oh") has prevented the request from succeeding'),
@@ -404,7 +404,7 @@ async def test_webhooks_can_reject_evictions_and_commands_in_pods(world: World):
     expected = {"kind": "PodExecOptions", "apiVersion": "v1", "stdout": True, "container": "c", "command": ["ls"]}
     assert (command["object"], command["options"]) == (expected, None)
     assert (await world.call("POST", f"{pods}/p/proxy/a/b?dryRun=x"))[0] == 400
-    assert world.received["no"][-1]["object"] == {"kind": "PodProxyOptions", "apiVersion": "v1", "path": "a/b"}
+    assert world.received["no"][-1]["object"] == {"kind": "PodProxyOptions", "apiVersion": "v1", "path": "/a/b"}
 
 
 async def test_an_eviction_is_one_review_and_a_failed_one_leaves_the_pod_unchanged(world: World):

@@ -19,7 +19,6 @@ RECORDED = json.loads((Path(__file__).parent / "testdata/golden_responses.json")
 
 CONTROLLERS = {".metadata.annotations", ".status"}  # written by the controllers of the recorded server
 EXPECTED_DIFFERENCES: dict[str, set[str]] = {
-    "resourceVersion on create": {".metadata.resourceVersion"},  # a dry run returns the version of the request
     "future resourceVersion": {".message"},  # contains the current revision
     "strategic merge containers": CONTROLLERS,
     "strategic delete directive": CONTROLLERS,

@@ -63,7 +63,8 @@ async def test_json_and_protobuf_requests_get_the_same_responses(http):
             message = encode_message(resource.schema_name, obj)
             envelope = wrap(resource.api_version, resource.kind, message)
             status, response = await post(http, resource, envelope, MEDIA_TYPE)
-            assert status < 500, (resource.plural, response)
+            # Kubernetes responds to an invalid Binding with 500.
+            assert status < 500 or resource.plural == "bindings", (resource.plural, response)
             json_status, json_response = await post(http, resource, json.dumps(obj).encode(), "application/json")
             assert (status, comparable(response)) == (json_status, comparable(json_response)), resource.plural
             created += status == 201

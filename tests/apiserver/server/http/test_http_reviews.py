@@ -23,7 +23,7 @@ async def test_all_clients_are_the_same_user_with_all_permissions(http):
     assert obj["status"] == {"userInfo": {"username": "system:unsecured", "groups": groups}}
 
     status, obj, _ = await http.call("POST", f"{AUTHORIZATION}/selfsubjectaccessreviews", review())
-    assert (status, obj["status"], obj["metadata"]) == (201, {"allowed": True}, {})
+    assert (status, obj["status"], list(obj["metadata"])) == (201, {"allowed": True}, ["managedFields"])
 
     status, obj, _ = await http.call(
         "POST", f"{AUTHORIZATION}/selfsubjectrulesreviews", {"spec": {"namespace": "default"}}
@@ -39,6 +39,7 @@ async def test_a_review_of_an_unknown_token_reports_an_error(http):
     body = {"metadata": {"name": "x"}, "spec": {"token": "nope"}}
     status, obj, _ = await http.call("POST", f"{AUTHENTICATION}/tokenreviews?dryRun=All", body)
     assert status == 201
+    assert obj["metadata"].pop("managedFields")[0]["fieldsV1"] == {"f:spec": {"f:token": {}}}
     assert obj == {
         "kind": "TokenReview",
         "apiVersion": "authentication.k8s.io/v1",

@@ -217,7 +217,7 @@ async def test_json_patches_treat_missing_keys_as_null_and_count_from_the_end(ap
         (STRATEGIC, {"data": {"a": 1, "b": None}}, 422, 'patch: Invalid value: "map[data:map[a:1 b:<nil>]]": cannot'),
         (MERGE, {"metadata": {"uid": "x"}}, 422, 'metadata.uid: Invalid value: "x": field is immutable'),
         (MERGE, {"metadata": {"deletionTimestamp": "2020-01-01T00:00:00Z"}}, 422, "metadata.deletionTimestamp: Invalid"),
-        (MERGE, {"metadata": {"resourceVersion": "new"}}, 400, 'parsing "new": invalid syntax'),
+        (MERGE, {"metadata": {"resourceVersion": "new"}}, 500, 'parsing "new": invalid syntax'),
     ],
 )  # fmt: skip
 async def test_invalid_patches_are_rejected(api, type, body, status, message):

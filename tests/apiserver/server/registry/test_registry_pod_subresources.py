@@ -45,8 +45,8 @@ async def test_bindings_can_name_the_pod_in_the_body_only(api, pod):
         (binding(name="q"), 400),
         (binding(node="No_name"), 422),
         (binding(labels={"a": "no value"}), 422),
-        ({"metadata": {"name": "p"}, "target": {"kind": "Node"}}, 422),
-        ({"metadata": {"name": "p"}, "target": {"kind": "Pod", "name": "n"}}, 422),
+        ({"metadata": {"name": "p"}, "target": {"kind": "Node"}}, 500),
+        ({"metadata": {"name": "p"}, "target": {"kind": "Pod", "name": "n"}}, 500),
     ],
 )
 async def test_invalid_bindings_are_rejected(api, pod, body, status):

@@ -202,7 +202,7 @@ def _job(**spec: Any) -> dict[str, Any]:
     jobs = find("batch/v1 jobs")
     jobs.defaults(job)
     jobs.prepare_create(job)
-    jobs.canonicalize(job)
+    job = jobs.as_stored(job)
     return job
 
 

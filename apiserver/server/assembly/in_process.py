@@ -26,6 +26,7 @@ from apiserver.server.http import (
     RequestTimeout,
     Response,
     StreamSink,
+    collect_query,
     error_response,
     read_stream,
     request_timeout_s,
@@ -156,9 +157,7 @@ class InProcessTransport:
             raise WrongLoopError
         if self.running is not None and not self.running.is_set():
             await self.running.wait()
-        values: dict[str, str] = {}
-        for name, value in query:
-            values.setdefault(name, value)
+        values = collect_query(query)
         named = {name.lower(): value for name, value in headers}
         request = Request(method, unquote(path), values, named, body, self.user)
         request.shares_objects = shares_objects

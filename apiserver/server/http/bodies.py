@@ -56,6 +56,7 @@ from apiserver.objects.protobuf import ProtobufError, decode_message, open_envel
 from apiserver.server.auth import ALWAYS_ALLOW
 from apiserver.server.http.access import authorize
 from apiserver.server.http.media import JSON, MEDIA_TYPES, PROTOBUF, YAML
+from apiserver.server.http.query import parse_dry_run
 from apiserver.server.http.requests import Request
 from apiserver.server.registry import WriteOptions, drop_duplicate_owners
 
@@ -89,9 +90,9 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
             if not char.isprintable():
                 detail = f"invalid character U+{ord(char):04X} (at position {index})"
                 all_causes.append(invalid_value("fieldManager", manager, detail))
-    dry_run = query.get("dryRun", "")
-    if dry_run not in ("", "All"):
-        all_causes.append(not_supported("dryRun", [dry_run], ("All",)))
+    dry_run = parse_dry_run(query) if "dryRun" in query else []
+    if dry_run and {*dry_run} != {"All"}:
+        all_causes.append(not_supported("dryRun", dry_run, ("All",)))
     field_validation = query.get("fieldValidation", "")
     if field_validation not in FIELD_VALIDATIONS:
         all_causes.append(not_supported("fieldValidation", field_validation, FIELD_VALIDATIONS))
@@ -101,7 +102,7 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
     # A PUT or an apply of a missing object creates it, which requires the `create` permission.
     may_create = partial(authorize, request, "create") if needs_authorization and request.method != "POST" else None
     options = WriteOptions(
-        dry_run == "All", manager or _default_manager(request), request.user, may_create,
+        bool(dry_run), manager or _default_manager(request), request.user, may_create,
         warn=request.warnings.append, annotations=request.annotations, verb=request.info.verb, query=query,
     )  # fmt: skip
     return WriteParameters(options, field_validation or WARN)
@@ -121,7 +122,7 @@ def patch_options(request: Request, patch: str) -> WriteParameters:
     if patch == "apply":
         if not request.query.get("fieldManager"):
             causes.append(missing("fieldManager", "is required for apply patch"))
-    elif request.query.get("force"):
+    elif "force" in request.query:
         causes.append(forbidden("force", "may not be specified for non-apply patch"))
     return write_options(request, "PatchOptions", causes)
 

@@ -49,7 +49,7 @@ async def open_converted_watch(
         )
         known = page.items
     response = await open_watch(registry, resource.stored, selection, query, ResponseFormat(OBJECT, JSON))
-    translate = _Translator(registry, resource, query.get("includeObject", ""), format, accepts, known)
+    translate = _Translator(registry, resource, query, format, accepts, known)
     headers = {"Content-Type": watch_content_type(format)}
     if response.stream is None:
         return response._replace(headers=headers, body=await translate(response.body))
@@ -66,7 +66,7 @@ class _Translator:
         self,
         registry: Registry,
         resource: Resource,
-        include: str,
+        query: Mapping[str, str],
         format: ResponseFormat,
         accepts: Callable[[Stored], bool] | None,
         known: Sequence[Stored],
@@ -74,7 +74,7 @@ class _Translator:
         self.format = format
         self._registry = registry
         self._resource = resource
-        self._render = build_renderer(resource, format, include, registry.clock)
+        self._render = build_renderer(resource, format, query, registry.clock)
         self._is_first = True
         self._accepts = accepts
         self._known = {_object_key(stored.obj): stored for stored in known}

@@ -25,6 +25,10 @@ TABLE = "Table"
 PARTIAL = "PartialObjectMetadata"
 PARTIAL_LIST = "PartialObjectMetadataList"
 AGGREGATED = "APIGroupDiscoveryList"
+RESOURCE_FORMS = (OBJECT, TABLE, PARTIAL, PARTIAL_LIST)
+"""The forms that an endpoint of a resource negotiates. One that does not fit the result fails after the request has run."""
+UNSTORED_FORMS = (OBJECT, PARTIAL, PARTIAL_LIST)
+"""The forms of what can only be created, such as a review or a token."""
 MAX_ACCEPT_CHARS = 4096
 """The rest of a longer Accept header is ignored. The headers of kubectl and client-go have a few hundred characters."""
 
@@ -35,10 +39,12 @@ class ResponseFormat(NamedTuple):
     Attributes:
         form: OBJECT, TABLE, PARTIAL, PARTIAL_LIST or AGGREGATED.
         media: JSON, YAML or PROTOBUF.
+        version: The version of the form's type; "" for OBJECT.
     """
 
     form: str = OBJECT
     media: str = JSON
+    version: str = ""
 
 
 class _Clause(NamedTuple):
@@ -49,13 +55,13 @@ class _Clause(NamedTuple):
 
 def _parse(item: str) -> _Clause:
     media_type, *parameters = [parameter.strip() for parameter in item.split(";")]
-    pairs = dict(parameter.split("=", 1) for parameter in parameters if "=" in parameter)
-    named = {name.strip().lower(): value.strip().strip('"') for name, value in pairs.items()}
+    pairs = (parameter.split("=", 1) for parameter in parameters if "=" in parameter)
+    named = {name.strip(): value.strip() for name, value in pairs}
     try:
         quality = float(named.pop("q", "1"))
     except ValueError:
-        quality = 1.0
-    return _Clause(media_type.lower(), named, quality)
+        quality = 0.0
+    return _Clause("*/*" if media_type == "*" else media_type, named, quality)
 
 
 def _clauses(accept: str) -> list[_Clause]:
@@ -65,27 +71,37 @@ def _clauses(accept: str) -> list[_Clause]:
 
 
 @lru_cache(maxsize=1024)
+def check_route(accept: str, has_streams: bool) -> None:
+    """Raises NotAcceptable unless a header names one of MEDIA_TYPES or `*/*`, as the router of built-in resources does.
+
+    `has_streams` says whether the endpoint can watch, which only the message shows.
+    """
+    named = (item.partition(";")[0].strip() for item in accept[:MAX_ACCEPT_CHARS].split(","))
+    if accept and not any(media_type == "*/*" or media_type in MEDIA_TYPES for media_type in named):
+        listed = ", ".join((*MEDIA_TYPES, *STREAM_TYPES) if has_streams else MEDIA_TYPES)
+        raise StatusError(406, "NotAcceptable", f"406: Not Acceptable\n\nAvailable representations: {listed}", {})
+
+
+@lru_cache(maxsize=1024)
 def negotiate(
     accept: str, forms: tuple[str, ...] = (OBJECT,), *, is_custom: bool = False, is_watch: bool = False
 ) -> ResponseFormat:
     """Returns the best format of an Accept header among the `forms` that the endpoint supports. Raises NotAcceptable."""
-    if not accept.strip():
-        return ResponseFormat()
-    clauses = _clauses(accept)
-    for clause in clauses:
-        for media in _matching(clause.media_type):
-            if _supports(media, clause.parameters, forms, is_custom=is_custom, is_watch=is_watch):
-                return ResponseFormat(clause.parameters.get("as", OBJECT), media)
-    is_known = any(clause.media_type == "*/*" or clause.media_type in MEDIA_TYPES for clause in clauses)
-    has_streams = TABLE in forms and PARTIAL_LIST in forms  # only list endpoints have stream types
-    if not is_known and not is_custom:
-        listed = ", ".join((*MEDIA_TYPES, *STREAM_TYPES) if has_streams else MEDIA_TYPES)
-        message = f"406: Not Acceptable\n\nAvailable representations: {listed}"
-        raise StatusError(406, "NotAcceptable", message, {})
-    accepted: tuple[str, ...] = STREAM_TYPES if is_watch else MEDIA_TYPES
+    chosen = _choose(accept, forms, is_custom=is_custom) if accept.strip() else ResponseFormat()
+    if chosen is not None and not (is_watch and chosen.media == YAML):  # YAML does not delimit events
+        return chosen
+    accepted: tuple[str, ...] = MEDIA_TYPES if chosen is None else STREAM_TYPES
     if is_custom:
         accepted = tuple(media for media in accepted if not media.startswith(PROTOBUF))
     raise not_acceptable(f"only the following media types are accepted: {', '.join(accepted)}")
+
+
+def _choose(accept: str, forms: tuple[str, ...], *, is_custom: bool) -> ResponseFormat | None:
+    for media_type, parameters, _ in _clauses(accept):
+        for media in _matching(media_type):
+            if _supports(media, parameters, forms, is_custom=is_custom):
+                return ResponseFormat(parameters.get("as", OBJECT), media, parameters.get("v", ""))
+    return None
 
 
 def _matching(media_type: str) -> tuple[str, ...]:
@@ -94,16 +110,16 @@ def _matching(media_type: str) -> tuple[str, ...]:
     return MEDIA_TYPES if media_type in ("*/*", "application/*") else ()
 
 
-def _supports(
-    media: str, parameters: dict[str, str], forms: tuple[str, ...], *, is_custom: bool, is_watch: bool
-) -> bool:
-    form, version = parameters.get("as", OBJECT), parameters.get("v", "")
-    if form not in forms or (form and version not in (("v2",) if form == AGGREGATED else ("v1", "v1beta1"))):
+def _supports(media: str, parameters: dict[str, str], forms: tuple[str, ...], *, is_custom: bool) -> bool:
+    form = parameters.get("as", OBJECT)
+    if not parameters.keys().isdisjoint(("as", "g", "v")):
+        group, versions = ("apidiscovery.k8s.io", ("v2",)) if form == AGGREGATED else ("meta.k8s.io", ("v1", "v1beta1"))
+        if not form or form not in forms or parameters.get("g") != group or parameters.get("v") not in versions:
+            return False
+    if parameters.get("stream", "") not in (("",) if media == YAML else ("", "watch")):
         return False
-    if parameters.get("stream", "watch" if is_watch else "") not in ("", "watch"):
+    if parameters.get("sv", "") not in (("", "v1") if PARTIAL in forms else ("",)):
         return False
-    if is_watch and media == YAML:
-        return False  # YAML does not delimit events
     if media == PROTOBUF:
         return form != TABLE and not (is_custom and form == OBJECT)
     return True

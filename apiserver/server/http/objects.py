@@ -29,13 +29,14 @@ from apiserver.server.http.media import YAML
 from apiserver.server.http.query import (
     check_list_options,
     parse_bool,
+    parse_dry_run,
     parse_number,
     parse_page_request,
     parse_selection,
     requested_revision,
 )
 from apiserver.server.http.requests import Request, RequestTarget
-from apiserver.server.http.responses import LIST_FORMS, READ_FORMS, Responder, Response
+from apiserver.server.http.responses import Responder, Response
 from apiserver.server.http.watching import open_watch
 from apiserver.server.registry import (
     DeleteOptions,
@@ -57,7 +58,7 @@ Handlers = Mapping[str, Mapping[str, Handler]]
 
 def find_object(registry: Registry, request: Request, target: RequestTarget) -> Response | None:
     """Serves a GET without parameters from the watch cache. Returns None if the asynchronous `get` is needed."""
-    responder = Responder(registry, request, target.resource, READ_FORMS)
+    responder = Responder(registry, request, target.resource)
     if responder.format.media == YAML or target.resource.conversion is not None:
         return None
     stored = registry.find_newest(target.resource.stored, target.namespace, target.name)
@@ -78,7 +79,7 @@ def _type_change_error(resource: Resource, name: str, obj: Object) -> StatusErro
 
 
 async def get(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    responder = Responder(registry, request, target.resource, READ_FORMS)
+    responder = Responder(registry, request, target.resource)
     revision = requested_revision(request.query) if request.query.get("resourceVersion") else None
     stored = await registry.get(target.resource, target.namespace, target.name, revision)
     if responder.format.media == YAML:
@@ -88,8 +89,8 @@ async def get(registry: Registry, request: Request, target: RequestTarget) -> Re
 
 async def list_objects(registry: Registry, request: Request, target: RequestTarget) -> Response:
     query = request.query
-    responder = Responder(registry, request, target.resource, LIST_FORMS)
-    check_list_options(query, is_watch=False)
+    check_list_options(query)
+    responder = Responder(registry, request, target.resource)
     selection = parse_selection(target.resource, target.namespace, "", query)
     page = await registry.list(
         target.resource, target.namespace, parse_page_request(query),
@@ -100,8 +101,8 @@ async def list_objects(registry: Registry, request: Request, target: RequestTarg
 
 async def watch(registry: Registry, request: Request, target: RequestTarget) -> Response:
     query, resource = request.query, target.resource
-    responder = Responder(registry, request, resource, LIST_FORMS, is_watch=True)
-    check_list_options(query, is_watch=True)
+    check_list_options(query)
+    responder = Responder(registry, request, resource, is_watch=True)
     selection = parse_selection(resource, target.namespace, target.name, query)
     if resource.conversion is not None:
         return await open_converted_watch(registry, resource, selection, query, responder.format)
@@ -115,7 +116,7 @@ async def watch(registry: Registry, request: Request, target: RequestTarget) -> 
 
 async def create(registry: Registry, request: Request, target: RequestTarget) -> Response:
     resource = target.resource
-    responder = Responder(registry, request, resource, READ_FORMS)
+    responder = Responder(registry, request, resource)
     options = write_options(request, "CreateOptions")
     obj = await read_object(request, resource, options.field_validation)
     stored = await registry.create(resource, target.namespace, obj, options.write)
@@ -124,7 +125,7 @@ async def create(registry: Registry, request: Request, target: RequestTarget) ->
 
 async def update(registry: Registry, request: Request, target: RequestTarget) -> Response:
     resource = target.resource
-    responder = Responder(registry, request, resource, READ_FORMS)
+    responder = Responder(registry, request, resource)
     options = write_options(request, "UpdateOptions")
     known = None if resource.is_custom else registry.peek(resource, target.namespace, target.name)
     obj = await read_object(request, resource, options.field_validation, known)
@@ -146,7 +147,7 @@ async def update(registry: Registry, request: Request, target: RequestTarget) ->
 async def patch(registry: Registry, request: Request, target: RequestTarget) -> Response:
     resource = target.resource
     kind = patch_type(request.headers.get("content-type", ""), is_custom=resource.is_custom)
-    responder = Responder(registry, request, resource, READ_FORMS)
+    responder = Responder(registry, request, resource)
     options = patch_options(request, kind)
     if kind == "apply":
         return await _apply(registry, request, target, options, responder)
@@ -195,25 +196,26 @@ async def _apply(
 
 
 async def _delete_options(request: Request) -> DeleteOptions:
-    options = parse_delete_options(await read_delete_options(request) or _delete_options_from_query(request.query))
+    sent = await read_delete_options(request) if request.body else _delete_options_from_query(request.query)
+    options = parse_delete_options(sent)
     return options._replace(user=request.user, warn=request.warnings.append, annotations=request.annotations)
 
 
 def _delete_options_from_query(query: Mapping[str, str]) -> Object:
     """Returns the DeleteOptions in the parameters of a request without a body. Raises BadRequest."""
-    options: Object = {"propagationPolicy": query.get("propagationPolicy")}
-    if query.get("dryRun"):
-        options["dryRun"] = [query["dryRun"]]
-    if query.get("gracePeriodSeconds"):
+    options: Object = {"propagationPolicy": query.get("propagationPolicy"), "dryRun": parse_dry_run(query)}
+    if preconditions := {name: query[name] for name in ("uid", "resourceVersion") if query.get(name)}:
+        options["preconditions"] = preconditions
+    if "gracePeriodSeconds" in query:
         options["gracePeriodSeconds"] = parse_number(query, "gracePeriodSeconds")
-    if query.get("orphanDependents"):
+    if "orphanDependents" in query:
         options["orphanDependents"] = parse_bool(query, "orphanDependents")
     return options
 
 
 async def delete(registry: Registry, request: Request, target: RequestTarget) -> Response:
     resource = target.resource
-    responder = Responder(registry, request, resource, READ_FORMS)
+    responder = Responder(registry, request, resource)
     options = await _delete_options(request)
     request.warnings.extend(delete_warnings(resource, options))
     stored, is_removed = await registry.delete(resource, target.namespace, target.name, options)
@@ -236,10 +238,10 @@ def _deleted_status(resource: Resource, obj: Object) -> Object:
 
 async def delete_collection(registry: Registry, request: Request, target: RequestTarget) -> Response:
     resource, query = target.resource, request.query
-    responder = Responder(registry, request, resource, LIST_FORMS)
-    options = await _delete_options(request)
-    check_list_options(query, is_watch=False)
+    responder = Responder(registry, request, resource)
+    check_list_options(query)
     selection = parse_selection(resource, target.namespace, "", query)
+    options = await _delete_options(request)
     request.warnings.extend(delete_warnings(resource, options))
     page = await registry.delete_collection(
         resource,

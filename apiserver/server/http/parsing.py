@@ -20,6 +20,7 @@ from aiohttp import StreamReader, web
 from apiserver.errors import StatusError, bad_request, too_large
 from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.http.media import MAX_ACCEPT_CHARS, accepts_gzip
+from apiserver.server.http.query import collect_query
 
 MAX_CACHED = 1024
 """The number of parsed header blocks, of URLs, and of query strings that are cached.
@@ -30,8 +31,6 @@ MAX_CACHED_BYTES = 4096
 """Larger headers and URLs are not cached, so the keys of a cache take at most 4 MiB. A usual token fits."""
 MAX_PARAMETERS = 1000
 """A query with more is rejected. No API needs as many, except for the arguments of an exec command."""
-_ALL_VALUES = {"command": "\0", "exclude": "\0", "ports": ","}
-"""The repeatable query parameters, each with the separator that joins its values. Command arguments contain no NUL."""
 _JOINED = ("accept", "accept-encoding", "sec-websocket-protocol", "x-stream-protocol-version")
 _LISTS = ("impersonate-", "x-remote-")
 """The prefixes of headers that keep all their repeated values."""
@@ -105,12 +104,7 @@ def _read_url(raw: str) -> ParsedUrl:
 
 
 def _read_query(query_string: str) -> Mapping[str, str]:
-    query: dict[str, str] = {}
-    for name, value in parse_qsl(query_string, keep_blank_values=True, max_num_fields=MAX_PARAMETERS):
-        if name in _ALL_VALUES and name in query:
-            value = f"{query.pop(name)}{_ALL_VALUES[name]}{value}"
-        query.setdefault(name, value)
-    return query
+    return collect_query(parse_qsl(query_string, keep_blank_values=True, max_num_fields=MAX_PARAMETERS))
 
 
 _read_cached_url = lru_cache(maxsize=MAX_CACHED)(_read_url)

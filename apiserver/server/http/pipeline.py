@@ -32,6 +32,7 @@ from apiserver.server.http.discovery import (
 )
 from apiserver.server.http.health import HealthChecks, StoreHealth
 from apiserver.server.http.in_flight import READ_ONLY, READ_ONLY_METHODS, InFlightLimiter, Seat, too_many_requests
+from apiserver.server.http.media import JSON
 from apiserver.server.http.objects import OBJECT_HANDLERS, Handler, Handlers, find_object
 from apiserver.server.http.request_counts import (
     PLAIN,
@@ -44,7 +45,7 @@ from apiserver.server.http.request_counts import (
 )
 from apiserver.server.http.requests import Request, RequestTarget, write_timeout_s
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_pretty
-from apiserver.server.http.routes import find_handler, find_target
+from apiserver.server.http.routes import check_accept, find_handler, find_target
 from apiserver.server.registry import Registry, set_write_author
 from kvcluster.process.tasks import cancel_tasks
 
@@ -138,6 +139,8 @@ class Pipeline:
             if route is None or route[0] is not OBJECT_HANDLERS["get"]:
                 return None
             _, target, counts = route
+            if request.headers.get("accept", JSON) != JSON:
+                check_accept(target.resource, request)
             # A deprecated resource needs a warning, which only `_dispatch` adds.
             response = None if target.resource.deprecation else find_object(self.registry, request, target)
         except Exception:  # `handle` will produce the error response
@@ -230,6 +233,8 @@ class Pipeline:
                 response = await self._extension(request, serve) or await serve(request)
             else:
                 handler, target, counts = route
+                if request.headers.get("accept", JSON) != JSON:
+                    check_accept(target.resource, request)
                 if target.resource.deprecation:
                     request.warnings.append(target.resource.deprecation)
                 response = await handler(self.registry, request, target)

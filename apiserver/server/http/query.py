@@ -6,7 +6,7 @@ Upstream: apimachinery/pkg/apis/meta/internalversion/validation, and "API Concep
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
 
@@ -24,6 +24,8 @@ from apiserver.server.registry import as_served
 from apiserver.server.storage import MAX_REVISION, NEWEST, PageRequest, Stored, Trigger, decode_continue, parse_revision
 
 EXACT, NOT_OLDER_THAN = "Exact", "NotOlderThan"
+_ALL_VALUES = {"command": "\0", "dryRun": "\0", "exclude": "\0", "ports": ","}
+"""The repeatable query parameters, each with the separator that joins its values. Command arguments contain no NUL."""
 _NUMBER = re.compile(r"[+-]?[0-9]+")
 
 
@@ -141,10 +143,25 @@ def _find_trigger(resource: Resource, namespace: str, fields: FieldSelector) -> 
     return _namespace_trigger(namespace) if namespace else None
 
 
+def collect_query(pairs: Iterable[tuple[str, str]]) -> Mapping[str, str]:
+    """Returns the first value of each parameter, or all values of one that is repeatable."""
+    query: dict[str, str] = {}
+    for name, value in pairs:
+        if name in _ALL_VALUES and name in query:
+            value = f"{query.pop(name)}{_ALL_VALUES[name]}{value}"
+        query.setdefault(name, value)
+    return query
+
+
 def parse_bool(query: Mapping[str, str], name: str) -> bool:
     """Parses a flag like apimachinery's Convert_Slice_string_To_bool: false only if absent, "false" or "0"."""
     value = query.get(name)
     return value is not None and value.lower() not in ("false", "0")
+
+
+def parse_dry_run(query: Mapping[str, str]) -> list[str]:
+    """Returns all values of dryRun."""
+    return query["dryRun"].split("\0") if "dryRun" in query else []
 
 
 def parse_page_request(query: Mapping[str, str]) -> PageRequest:
@@ -153,30 +170,36 @@ def parse_page_request(query: Mapping[str, str]) -> PageRequest:
     if query.get("continue"):
         position = decode_continue(query["continue"])
         if value not in ("", "0"):
-            requested_revision(query)
+            _list_revision(query)
             raise bad_request("specifying resource version is not allowed when using continue")
         return PageRequest(None, False, limit, position)
     if not value:
         return PageRequest(None, False, limit) if limit else NEWEST
-    revision = requested_revision(query)
+    revision = _list_revision(query)
     match = query.get("resourceVersionMatch")
     return PageRequest(revision, match == EXACT or (not match and limit > 0 and revision > 0), limit)
 
 
+def _list_revision(query: Mapping[str, str]) -> int:
+    try:
+        return requested_revision(query)
+    except StatusError as error:
+        raise bad_request(f"invalid resource version: {error.message}") from None
+
+
 def requested_revision(query: Mapping[str, str]) -> int:
-    """Parses resourceVersion. Returns 0 if it is absent. Raises BadRequest for an invalid value."""
+    """Parses resourceVersion. Returns 0 if it is absent. As upstream, an invalid value raises an error with status 500."""
     value = query.get("resourceVersion", "")
     try:
         return parse_revision(value)
     except ValueError as error:
-        detail = f'Invalid value: "{value}": {error}'
-        raise bad_request(f"invalid resource version: resourceVersion: {detail}") from None
+        raise StatusError(500, "", f'resourceVersion: Invalid value: "{value}": {error}') from None
 
 
 def parse_number(query: Mapping[str, str], name: str) -> int:
     """Parses a 64-bit integer parameter; 0 if it is absent. Raises BadRequest with Go's error message."""
-    value = query.get(name, "")
-    if not value:
+    value = query.get(name)
+    if value is None:
         return 0
     if not _NUMBER.fullmatch(value):
         raise bad_request(f'strconv.ParseInt: parsing "{value}": invalid syntax')
@@ -185,32 +208,39 @@ def parse_number(query: Mapping[str, str], name: str) -> int:
     return int(value)
 
 
-def check_list_options(query: Mapping[str, str], *, is_watch: bool) -> None:
-    """Raises Invalid for combinations of parameters that Kubernetes rejects, with all errors."""
-    match = query.get("resourceVersionMatch", "")
-    initial = query.get("sendInitialEvents", "")
-    if not match and not initial and not (is_watch and query.get("continue")):
+def check_list_options(query: Mapping[str, str]) -> None:
+    """Raises BadRequest for a parameter that cannot be parsed, and then Invalid for all combinations that are not allowed.
+
+    As upstream, the rules for watches apply only with `watch` in the query, and not for the path /watch/.
+    """
+    if not query:
         return
-    causes = [*(_watch_causes if is_watch else _list_causes)(query, match, initial)]
+    parse_number(query, "timeoutSeconds")
+    parse_number(query, "limit")
+    parse_field_selector(query.get("fieldSelector", ""))
+    parse_label_selector(query.get("labelSelector", ""))
+    match, has_initial = query.get("resourceVersionMatch", ""), "sendInitialEvents" in query
+    causes = [*(_watch_causes if parse_bool(query, "watch") else _list_causes)(query, match, has_initial)]
     if causes:
         raise invalid("meta.k8s.io", "ListOptions", "", causes)
 
 
-def _watch_causes(query: Mapping[str, str], match: str, initial: str) -> Causes:
-    if initial and match != NOT_OLDER_THAN:
+def _watch_causes(query: Mapping[str, str], match: str, has_initial: bool) -> Causes:
+    if has_initial and match != NOT_OLDER_THAN:
         message = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"
         yield forbidden("resourceVersionMatch", message)
     if match:
-        if not initial:
+        if not has_initial:
             message = "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided"
             yield forbidden("resourceVersionMatch", message)
         if match != NOT_OLDER_THAN:
             yield not_supported("resourceVersionMatch", match, (NOT_OLDER_THAN,))
-    if query.get("continue"):
+    is_watch_list = match or (not has_initial and query.get("resourceVersion", "") in ("", "0"))  # upstream's default
+    if is_watch_list and query.get("continue"):
         yield forbidden("resourceVersionMatch", "resourceVersionMatch is forbidden when continue is provided")
 
 
-def _list_causes(query: Mapping[str, str], match: str, initial: str) -> Causes:
+def _list_causes(query: Mapping[str, str], match: str, has_initial: bool) -> Causes:
     version = query.get("resourceVersion", "")
     if match:
         if not version:
@@ -222,5 +252,5 @@ def _list_causes(query: Mapping[str, str], match: str, initial: str) -> Causes:
             yield not_supported("resourceVersionMatch", match, (EXACT, NOT_OLDER_THAN, ""))
         if match == EXACT and version == "0":
             yield forbidden("resourceVersionMatch", 'resourceVersionMatch "exact" is forbidden for resourceVersion "0"')
-    if initial:
+    if has_initial:
         yield forbidden("sendInitialEvents", "sendInitialEvents is forbidden for list")

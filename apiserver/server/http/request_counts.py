@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from apiserver.objects.kinds import Resource
 from apiserver.server.http.access import selected_field_value
+from apiserver.server.http.query import parse_dry_run
 from apiserver.server.http.requests import LONG_RUNNING_SUBRESOURCES, Request, RequestInfo
 
 BUCKETS_S = (
@@ -53,7 +54,7 @@ PLAIN: Variant = ("", False, False)
 def request_variant(request: Request, resource: Resource) -> Variant:
     verb, dry_run = request.info.verb, request.query.get("dryRun")
     return (
-        "" if dry_run is None else "All" if dry_run == "All" else "invalid",
+        "" if dry_run is None else "All" if {*parse_dry_run(request.query)} == {"All"} else "invalid",
         verb == "patch" and request.headers.get("content-type") == _APPLY_PATCH,
         resource.is_custom and verb in ("list", "watch") and bool(selected_field_value(request.query, "metadata.name")),
     )

@@ -102,7 +102,7 @@ class Request:
         method: The HTTP method, in upper case.
         path: The decoded path.
         url: The path and query as they were sent, percent-encoded.
-        query: The first value of each parameter. `command` and `exclude` have all values, separated by NUL.
+        query: The first value of each parameter. `command`, `dryRun` and `exclude` have all values, separated by NUL.
         headers: The headers by lower-case name. A repeated header has its last value, but Impersonate-* and X-Remote-*
             have all values, separated by newlines.
         unread: A callback that reads a body that has not arrived yet. The pipeline calls it after authorization.

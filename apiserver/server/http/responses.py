@@ -10,12 +10,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from collections.abc import AsyncIterator, Iterable, MutableMapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, MutableMapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 import orjson
 
-from apiserver.errors import StatusError, bad_request, internal_error, invalid, service_unavailable, timeout
+from apiserver.errors import StatusError, bad_request, internal_error, not_acceptable, service_unavailable, timeout
 from apiserver.objects.kinds import Resource
 from apiserver.objects.kinds.tables import Table
 from apiserver.objects.meta import (
@@ -32,7 +32,6 @@ from apiserver.objects.meta import (
     partial_object_list,
     split_api_version,
 )
-from apiserver.objects.meta import invalid as invalid_value
 from apiserver.objects.protobuf import (
     MAGIC,
     decode_message,
@@ -52,8 +51,11 @@ from apiserver.server.http.media import (
     PARTIAL,
     PARTIAL_LIST,
     PROTOBUF,
+    RESOURCE_FORMS,
     TABLE,
+    UNSTORED_FORMS,
     YAML,
+    ResponseFormat,
     accepts_gzip,
     negotiate,
 )
@@ -90,9 +92,6 @@ A larger batch delays them longer; a smaller one needs more turns of the event l
 SHARED_CHUNK_BYTES, CHUNK_BYTES, SLOW_CHUNK_BYTES = 4 * CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES // 8
 """The chunk sizes of a long list: for stored JSON with shared chunks, for stored JSON, and for slower encodings."""
 META_VERSION, PARTIAL_MESSAGE = "meta.k8s.io/v1", "meta.v1.PartialObjectMetadata"
-
-READ_FORMS = (OBJECT, TABLE, PARTIAL)
-LIST_FORMS = (OBJECT, TABLE, PARTIAL_LIST, PARTIAL)
 
 
 class StreamSink(Protocol):
@@ -208,37 +207,35 @@ def text_response(content: str, status: int = 200) -> Response:
 class Responder:
     """Builds the response to a request for stored objects, in the negotiated format.
 
-    `forms` are the supported forms, such as TABLE. Raises NotAcceptable if the client accepts none of them, and
-    Invalid for an unknown includeObject.
+    Raises NotAcceptable if the client accepts no format. Its methods raise it if the form does not fit the result, and
+    BadRequest for an unknown includeObject.
     """
 
-    __slots__ = ("format", "_request", "_resource", "_include", "_clock", "_headers")
+    __slots__ = ("format", "_request", "_resource", "_clock", "_headers")
 
     def __init__(
         self,
         registry: Registry,
         request: Request,
         resource: Resource,
-        forms: tuple[str, ...] = (OBJECT,),
         *,
         is_watch: bool = False,
     ) -> None:
         self.format = negotiate(
-            request.headers.get("accept", ""), forms, is_custom=resource.is_custom, is_watch=is_watch
+            request.headers.get("accept", ""), RESOURCE_FORMS, is_custom=resource.is_custom, is_watch=is_watch
         )
         self._request = request
         self._resource = resource
-        self._include = _include_object(request) if self.format.form == TABLE else INCLUDE_METADATA
         self._clock = registry.clock
         self._headers = {"Content-Type": self.format.media}
 
     def object(self, stored: Stored, status: int = 200) -> Response:
-        resource, (form, media) = self._resource, self.format
+        resource, (form, media, _) = self._resource, self.format
         if form == TABLE:
             metadata = {"resourceVersion": stored.obj["metadata"].get("resourceVersion", "")}
-            body = encode_as(media, self._table([stored], metadata))
+            body = encode_form(self.format, self._table([stored], metadata))
         elif form != OBJECT:
-            body = encode_as(media, partial_object(stored.obj))
+            body = encode_form(self.format, as_partial_object(form, stored.obj))
         elif media == JSON:
             body = stored.encoded
         elif media == PROTOBUF:
@@ -259,16 +256,17 @@ class Responder:
             resource.row,
             self._clock.now_s(),
             metadata=metadata,
-            include_object=self._include,
+            include_object=parse_include_object(self._request.query),
         )
 
     def list(self, items: Sequence[Stored], metadata: Object) -> Response:
         """Responds with a list of objects. `metadata` is the ListMeta."""
-        resource, (form, media) = self._resource, self.format
+        self._check_list_form()
+        resource, (form, media, _) = self._resource, self.format
         if form == TABLE:
-            body = encode_as(media, self._table(items, metadata))
+            body = encode_form(self.format, self._table(items, metadata))
         elif form != OBJECT:
-            body = encode_as(media, partial_object_list([stored.obj for stored in items], metadata))
+            body = encode_form(self.format, partial_object_list([stored.obj for stored in items], metadata))
         elif media == PROTOBUF:
             messages = [protobuf_message(resource, stored) for stored in items]
             body = encode_list(resource.api_version, resource.list_kind, metadata, messages)
@@ -280,16 +278,22 @@ class Responder:
             body = encode(_list_head(resource, metadata))[:-1] + _list_tail(resource, items)
         return Response(200, self._headers, body)
 
+    def _check_list_form(self) -> None:
+        if self.format.form == PARTIAL:
+            kind = self._resource.list_kind
+            raise not_acceptable(f"you requested {PARTIAL}, but the requested object is a list ({kind})")
+
     def encoding_cost(self, items: Sequence[Stored]) -> int:
         """Returns the cost of encoding these objects, for `offload`. Whole objects in JSON and protobuf cost nothing."""
-        form, media = self.format
+        form, media, _ = self.format
         if form == OBJECT and media != YAML:
             return 0
         return size_of(items) * (YAML_FACTOR if media == YAML else 1)
 
     async def page(self, page: Page) -> Response:
         """Responds with a list, or one page of it. The joined JSON items are cached until the list changes."""
-        resource, (form, media) = self._resource, self.format
+        self._check_list_form()
+        resource, (form, media, _) = self._resource, self.format
         metadata: Object = {"resourceVersion": str(page.revision)}
         if page.token:
             metadata["continue"] = page.token
@@ -312,7 +316,7 @@ class Responder:
         return Response(200, self._headers, head, rest=cached[0])
 
     async def _chunked_list(self, page: Page, metadata: Object) -> Response:
-        request, (form, media) = self._request, self.format
+        request, (form, media, _) = self._request, self.format
         is_indented = media == JSON and wants_pretty(request)
         if media == PROTOBUF:
             encoding = await self._protobuf_encoding(page.items, metadata)
@@ -333,7 +337,7 @@ class Responder:
 
     def _text_encoding(self, metadata: Object, *, is_indented: bool) -> Encoding:
         """Returns the JSON or YAML encoding of a list. Its head and tail are taken from an empty list."""
-        form, media = self.format
+        form, media, _ = self.format
 
         def write(items: Sequence[Stored]) -> bytes:
             body = self.list(items, metadata).body
@@ -440,27 +444,59 @@ async def encode_messages(resource: Resource, items: Sequence[Stored]) -> None:
 
 def object_response(request: Request, obj: Object, status: int = 200) -> Response:
     """Responds with an unstored object that has its own apiVersion and kind, such as a Scale. Raises NotAcceptable."""
-    media = negotiate(request.headers.get("accept", "")).media
-    return Response(status, {"Content-Type": media}, encode_as(media, obj))
+    format = negotiate(request.headers.get("accept", ""), UNSTORED_FORMS if request.info.resource else (OBJECT,))
+    if format.form != OBJECT and obj["kind"] != "Status":
+        obj = as_partial_object(format.form, obj)
+    return Response(status, {"Content-Type": format.media}, encode_form(format, obj))
 
 
 def object_or_table_response(request: Request, obj: Object, table: Table, now_s: float) -> Response:
     """Responds with an unstored object, or with its Table or its metadata if the client asks for that."""
-    form, media = negotiate(request.headers.get("accept", ""), (OBJECT, TABLE, PARTIAL))
-    if form == TABLE:
-        metadata, include = {"resourceVersion": obj["metadata"].get("resourceVersion", "")}, _include_object(request)
+    format = negotiate(request.headers.get("accept", ""), RESOURCE_FORMS)
+    if format.form == TABLE:
+        metadata, include = (
+            {"resourceVersion": obj["metadata"].get("resourceVersion", "")},
+            parse_include_object(request.query),
+        )
         obj = build_table([obj], table.columns, table.row, now_s, metadata=metadata, include_object=include)
-    elif form == PARTIAL:
-        obj = partial_object(obj)
-    return Response(200, {"Content-Type": media}, encode_as(media, obj))
+    elif format.form != OBJECT:
+        obj = as_partial_object(format.form, obj)
+    return Response(200, {"Content-Type": format.media}, encode_form(format, obj))
 
 
-def _include_object(request: Request) -> str:
-    """Parses includeObject, which selects how much of its object each Table row contains. Raises Invalid."""
-    include = request.query.get("includeObject") or INCLUDE_METADATA
+def as_partial_object(form: str, obj: Object) -> Object:
+    """Returns the metadata of one object. Raises NotAcceptable if the client has asked for that of a list."""
+    if form == PARTIAL_LIST:
+        raise not_acceptable(f"you requested {PARTIAL_LIST}, but the requested object is not a list ({obj['kind']})")
+    return partial_object(obj)
+
+
+def encode_form(format: ResponseFormat, obj: Object) -> bytes:
+    """Encodes an object, a Table or metadata. The last two are built in v1, which differs from v1beta1 only in its name."""
+    return encode_as(format.media, in_requested_version(format, obj))
+
+
+def in_requested_version(format: ResponseFormat, obj: Object) -> Object:
+    if format.version != "v1beta1" or format.media == PROTOBUF or obj.get("apiVersion") != META_VERSION:
+        return obj  # protobuf numbers the fields of a list in v1beta1 differently
+    obj = {**obj, "apiVersion": "meta.k8s.io/v1beta1"}
+    if "items" in obj:
+        obj["items"] = [in_requested_version(format, item) for item in obj["items"]]
+    if "rows" in obj:
+        obj["rows"] = [
+            row | {"object": row["object"] and in_requested_version(format, row["object"])} for row in obj["rows"]
+        ]
+    return obj
+
+
+def parse_include_object(query: Mapping[str, str]) -> str:
+    """Parses includeObject, which selects how much of its object each Table row contains. Raises BadRequest."""
+    include = query.get("includeObject") or INCLUDE_METADATA
     if include not in (INCLUDE_METADATA, INCLUDE_NONE, INCLUDE_OBJECT):
         detail = "must be 'Metadata', 'Object', 'None', or empty"
-        raise invalid("meta.k8s.io", "TableOptions", "", [invalid_value("includeObject", include, detail)])
+        raise bad_request(
+            f'Unable to convert to Table as requested: includeObject: Invalid value: "{include}": {detail}'
+        )
     return include
 
 

@@ -12,8 +12,16 @@ from collections.abc import Callable
 
 from apiserver.errors import bad_request, method_not_allowed, no_such_resource, not_found
 from apiserver.objects.kinds import Resource
+from apiserver.server.http.media import RESOURCE_FORMS, UNSTORED_FORMS, check_route, negotiate
 from apiserver.server.http.objects import COLLECTION_HANDLERS, OBJECT_HANDLERS, SUBRESOURCE_HANDLERS, Handler, Handlers
-from apiserver.server.http.requests import NAMESPACES, OTHER_VERB, Request, RequestInfo, RequestTarget
+from apiserver.server.http.requests import (
+    LONG_RUNNING_SUBRESOURCES,
+    NAMESPACES,
+    OTHER_VERB,
+    Request,
+    RequestInfo,
+    RequestTarget,
+)
 
 PROXY = "proxy"
 """The only subresource of built-in resources that accepts every HTTP method and additional path segments."""
@@ -88,6 +96,22 @@ def _check_custom_path(resource: Resource, info: RequestInfo) -> None:
         raise not_found(resource.group, resource.plural, info.name)
     if not info.name and info.verb in ("update", "patch"):
         raise bad_request("name must be provided")
+
+
+def check_accept(resource: Resource, request: Request) -> None:
+    """Raises NotAcceptable before a request has any effect, unless it is for a stream of a pod or a proxy."""
+    accept, info = request.headers["accept"], request.info
+    if info.subresource in LONG_RUNNING_SUBRESOURCES:
+        return
+    if not resource.is_custom:
+        check_route(accept, info.verb in _ACROSS_NAMESPACES)
+    if info.verb not in _ACROSS_NAMESPACES:  # a list or a watch first checks its options
+        forms = (
+            RESOURCE_FORMS
+            if "get" in (resource.find_subresource(info.subresource) or resource).verbs
+            else UNSTORED_FORMS
+        )
+        negotiate(accept, forms, is_custom=resource.is_custom and info.subresource != "scale")
 
 
 def find_target(resource: Resource, request: Request) -> RequestTarget:

@@ -7,14 +7,14 @@ Upstream: the watch encoder in apiserver/pkg/endpoints/handlers/response.go.
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
 
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource
-from apiserver.objects.meta import INCLUDE_METADATA, Object, build_table, encode, partial_object
+from apiserver.objects.meta import Object, build_table, encode, partial_object, with_zero_values
 from apiserver.objects.protobuf import encode_message, watch_frame, wrap
 from apiserver.server.http.media import OBJECT, PROTOBUF, TABLE, ResponseFormat
-from apiserver.server.http.responses import encode_as, protobuf_message
+from apiserver.server.http.responses import encode_as, in_requested_version, parse_include_object, protobuf_message
 from apiserver.server.registry import as_served
 from apiserver.server.storage import BOOKMARK, JsonRender, Render, Stored
 from kvcluster.timing.clock import Clock
@@ -23,11 +23,11 @@ INITIAL_EVENTS_END = "k8s.io/initial-events-end"
 """Annotation of the bookmark that ends the initial events of a watch."""
 
 
-def build_renderer(resource: Resource, format: ResponseFormat, include: str, clock: Clock) -> Render:
-    """Returns the function that encodes events in this format. `include` is the includeObject of a Table."""
+def build_renderer(resource: Resource, format: ResponseFormat, query: Mapping[str, str], clock: Clock) -> Render:
+    """Returns the function that encodes events in this format. Raises BadRequest for a Table's unknown includeObject."""
     render: Render
     if format.form == TABLE:
-        render = _TableRenderer(resource, format, include, clock)
+        render = _TableRenderer(resource, format, parse_include_object(query), clock)
     elif format.form != OBJECT:
         render = _MetadataRenderer(format)
     else:
@@ -52,10 +52,10 @@ class _TableRenderer:
     """Renders Tables of one row. Only the first event of a watch has `columnDefinitions`."""
 
     def __init__(self, resource: Resource, format: ResponseFormat, include: str, clock: Clock) -> None:
-        self.key: Hashable = (format.form, format.media, include)
+        self.key: Hashable = (format, include)
         self._resource = resource
-        self._media = format.media
-        self._include = include or INCLUDE_METADATA
+        self._format = format
+        self._include = include
         self._clock = clock
 
     def __call__(self, type: str, stored: Stored, first: bool) -> bytes:
@@ -65,18 +65,18 @@ class _TableRenderer:
             metadata={"resourceVersion": obj["metadata"].get("resourceVersion", "")},
             include_object=self._include, with_columns=first,
         )  # fmt: skip
-        return _encode_event(type, table, self._media)
+        return _encode_event(type, in_requested_version(self._format, table), self._format.media)
 
 
 class _MetadataRenderer:
     """Renders the metadata of objects (PartialObjectMetadata)."""
 
     def __init__(self, format: ResponseFormat) -> None:
-        self.key: Hashable = (format.form, format.media)
-        self._media = format.media
+        self.key: Hashable = format
+        self._format = format
 
     def __call__(self, type: str, stored: Stored, first: bool) -> bytes:
-        return _encode_event(type, partial_object(stored.obj), self._media)
+        return _encode_event(type, in_requested_version(self._format, partial_object(stored.obj)), self._format.media)
 
 
 class _VersionRenderer:
@@ -104,7 +104,7 @@ def encode_error(error: StatusError, format: ResponseFormat) -> bytes:
 
 def encode_bookmark(resource: Resource, revision: int, format: ResponseFormat, *, ends_initial_events: bool) -> bytes:
     """Encodes a BOOKMARK event with the kind and resourceVersion. `ends_initial_events` sets INITIAL_EVENTS_END."""
-    metadata: Object = {"resourceVersion": str(revision), "creationTimestamp": None}
+    metadata: Object = {"resourceVersion": str(revision)}
     if ends_initial_events:
         metadata["annotations"] = {INITIAL_EVENTS_END: "true"}
     obj: Object = {"kind": resource.kind, "apiVersion": resource.api_version, "metadata": metadata}
@@ -119,7 +119,9 @@ def encode_bookmark(resource: Resource, revision: int, format: ResponseFormat, *
         }
     elif format.form != OBJECT:
         obj = partial_object(obj)
+    else:
+        obj = with_zero_values(obj, resource.schema)
     if format.form == OBJECT and format.media == PROTOBUF:
         message = encode_message(resource.schema_name, obj)
         return watch_frame(BOOKMARK, wrap(resource.api_version, resource.kind, message))
-    return _encode_event(BOOKMARK, obj, format.media)
+    return _encode_event(BOOKMARK, in_requested_version(format, obj), format.media)

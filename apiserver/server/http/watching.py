@@ -24,9 +24,9 @@ from dataclasses import KW_ONLY, dataclass, field
 from random import Random
 
 from apiserver.errors import ServerUnreachableError, StatusError
-from apiserver.features import current_features, using_features
+from apiserver.features import current_features, is_enabled, using_features
 from apiserver.objects.kinds import Resource
-from apiserver.server.http.media import OBJECT, PARTIAL, ResponseFormat, watch_content_type
+from apiserver.server.http.media import OBJECT, PARTIAL, PARTIAL_LIST, ResponseFormat, watch_content_type
 from apiserver.server.http.query import SelectionPredicate, parse_bool, parse_number, requested_revision
 from apiserver.server.http.responses import BodyStream, Response, StreamSink
 from apiserver.server.http.watch_events import build_renderer, encode_bookmark, encode_error
@@ -336,10 +336,14 @@ async def open_watch(
     timeout_s = _timeout_s(query)
     wants_bookmarks = parse_bool(query, "allowWatchBookmarks")
     wants_initial = parse_bool(query, "sendInitialEvents")
+    # With WatchList, upstream takes a watch without a revision for one with sendInitialEvents.
+    marks_end = wants_initial or (
+        revision == 0 and "sendInitialEvents" not in query and parse_bool(query, "watch") and is_enabled("WatchList")
+    )
     min_revision, page = 0, None
     if wants_initial and revision > cache.revision:
         min_revision = revision
-    elif wants_initial or (revision == 0 and not query.get("sendInitialEvents")):
+    elif wants_initial or (revision == 0 and "sendInitialEvents" not in query):
         request = PageRequest(revision if query.get("resourceVersion") else None)
         page = await cache.read_page(selection.key[0], selection.accepts, request)
     elif revision == 0:
@@ -349,12 +353,14 @@ async def open_watch(
     elif shares_objects and format.form == PARTIAL:
         render = SharedMetadataRender()
     else:
-        render = build_renderer(resource, format, query.get("includeObject", ""), registry.clock)
+        render = build_renderer(resource, format, query, registry.clock)
     headers = {"Content-Type": watch_content_type(format)}
+    if format.form == PARTIAL_LIST:  # upstream cannot encode an event in this form, and closes the watch
+        return Response(200, headers, is_upgradable=True)
     try:
         watch = WatchBodyStream(
             cache, resource, selection, format, render, revision=revision, page=page, min_revision=min_revision,
-            sends_initial_events_end=wants_initial and wants_bookmarks, wants_bookmarks=wants_bookmarks, timeout_s=timeout_s,
+            sends_initial_events_end=marks_end and wants_bookmarks, wants_bookmarks=wants_bookmarks, timeout_s=timeout_s,
         )  # fmt: skip
     except StatusError as error:
         return Response(200, headers, encode_error(error, format), is_upgradable=True)

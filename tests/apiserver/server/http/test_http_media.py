@@ -12,7 +12,7 @@ from apiserver.errors import StatusError
 from apiserver.objects.kinds import catalog
 from apiserver.objects.protobuf import decode_message, decode_object, encode_message, encode_object, open_envelope, wrap
 from apiserver.objects.protobuf.wire import delimited
-from apiserver.server.http.media import JSON, PROTOBUF, YAML, negotiate
+from apiserver.server.http.media import JSON, PROTOBUF, YAML, check_route, negotiate
 from apiserver.server.http.responses import MAX_WARNINGS_CHARS, encode_messages, warning_values
 from apiserver.server.storage import Stored, encode_value
 from tests import builders
@@ -63,7 +63,7 @@ def test_custom_resources_support_protobuf_only_for_metadata():
 
 def test_errors_for_unsupported_formats_equal_those_of_kube_apiserver():
     with pytest.raises(StatusError) as caught:
-        negotiate("application/msgpack", FORMS)
+        check_route("application/msgpack", has_streams=True)
     assert caught.value.message == (
         "406: Not Acceptable\n\nAvailable representations: application/json, application/yaml, "
         "application/vnd.kubernetes.protobuf, application/json;stream=watch, "

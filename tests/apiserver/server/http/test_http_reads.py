@@ -49,7 +49,7 @@ async def test_get_accepts_a_minimum_version(http, revisions):
     for query in ("resourceVersion=0", f"resourceVersion={revisions[2]}", ""):
         status, obj, _ = await http.call("GET", f"{CONFIGMAPS}/a?{query}")
         assert (status, obj["metadata"]["resourceVersion"]) == (200, str(revisions[0]))
-    assert (await http.call("GET", f"{CONFIGMAPS}/a?resourceVersion=x"))[0] == 400
+    assert (await http.call("GET", f"{CONFIGMAPS}/a?resourceVersion=x"))[0] == 500  # as in kube-apiserver
 
 
 async def test_a_future_version_gets_504_after_a_delay(http, revisions, monkeypatch):

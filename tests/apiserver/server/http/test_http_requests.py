@@ -253,7 +253,7 @@ async def test_an_unknown_value_of_include_object_is_rejected(http):
     """Each value would have its own copy of the events in the watch cache."""
     for query in ("includeObject=All", "watch=1&includeObject=All"):
         status, error, _ = await http.call("GET", f"{CONFIGMAPS}?{query}", Accept=TABLE)
-        assert (status, error["details"]["causes"][0]["field"]) == (422, "includeObject")
+        assert (status, error["message"].split(": ")[1]) == (400, "includeObject")
 
 
 def test_only_a_prefix_of_long_headers_is_cached():

@@ -5,7 +5,56 @@ Upstream: pkg/registry/authorization.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from apiserver.errors import Causes, StatusError
 from apiserver.objects.kinds.declare import declare
+from apiserver.objects.kinds.selectors import validate_expression, validate_operator
+from apiserver.objects.meta import Object, invalid, missing, parse_field_selector, parse_label_selector
+
+_PARSERS = {"fieldSelector": parse_field_selector, "labelSelector": parse_label_selector}
+_OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist")
+
+
+def _selectors(spec: Object) -> list[tuple[str, Object]]:
+    attributes = spec.get("resourceAttributes") or {}
+    return [(name, attributes[name]) for name in _PARSERS if attributes.get(name) is not None]
+
+
+def validate_selectors(spec: Object) -> Causes:
+    """Validates the selectors in the spec of an access review. An unknown operator is allowed, for newer clients."""
+    for name, selector in _selectors(spec):
+        path, raw, requirements = (
+            f"spec.resourceAttributes.{name}",
+            selector.get("rawSelector"),
+            selector.get("requirements"),
+        )
+        if raw and requirements:
+            yield invalid(f"{path}.rawSelector", raw, "may not specified at the same time as requirements")
+        if not raw and not requirements:
+            yield missing(f"{path}.requirements", f"when {path} is specified, requirements or rawSelector is required")
+        for index, requirement in enumerate(requirements or ()):
+            where = f"{path}.requirements[{index}]"
+            if name == "fieldSelector" and not requirement.get("key"):
+                yield missing(f"{where}.key", "must be specified")
+            validate = validate_operator if name == "fieldSelector" else validate_expression
+            yield from (cause for cause in validate(requirement, where, ()) if cause.field != f"{where}.operator")
+
+
+def unusable_selectors(spec: Object) -> Iterator[str]:
+    """Yields the names of the valid selectors that an authorizer cannot use in full."""
+    for name, selector in _selectors(spec):
+        requirements = selector.get("requirements") or ()
+        if any(term.get("operator") not in _OPERATORS for term in requirements) or (
+            name == "fieldSelector" and any(len(term.get("values") or ()) != 1 for term in requirements)
+        ):
+            yield name
+            continue
+        try:
+            _PARSERS[name](selector.get("rawSelector", ""))
+        except StatusError:
+            yield name
+
 
 RESOURCES = (
     declare("authorization.k8s.io/v1 localsubjectaccessreviews"),

@@ -12,7 +12,7 @@ The following hooks mutate `obj`, which is a private copy. No hook mutates `old`
     prepare_create(obj)               sets server-controlled fields: removes the status, sets the phase …
     prepare_update(obj, old)          restores what an update may not change, such as the status
     prepare_status_update(obj, old)   restores what a write to /status may not change, such as the spec
-    prepare_delete(obj, now)          on the first delete, sets fields besides metadata.deletionTimestamp
+    prepare_delete(obj, now)          the first delete only calls this and sets metadata.deletionTimestamp
     set_timestamps(obj, old, now)     sets server-side timestamps, after prepare_…; `old` is None on create
     warn_before_create(obj)           (optional) returns warnings about what prepare_create is about to change
     default_stored(obj)               (optional) sets the defaults that kube-apiserver adds when it reads the stored object
@@ -202,7 +202,7 @@ class Resource:
     warn: Callable[[Object, Object | None], list[str]] | None = None
     warn_before_create: Callable[[Object], list[str]] | None = None
     warn_status: Callable[[Object], list[str]] | None = None
-    prepare_delete: Callable[[Object, str], None] = strategy.no_prepare_delete
+    prepare_delete: Callable[[Object, str], None] | None = None
     grace_s: Callable[[Object, int | None], int] | None = None
     subresource_strategies: Mapping[str, SubresourceStrategy] = field(
         default_factory=dict

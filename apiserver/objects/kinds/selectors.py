@@ -30,7 +30,7 @@ def label_selector(selector: Object | None, path: str) -> list[Cause]:
         return []
     causes = validate_labels(selector.get("matchLabels") or {}, f"{path}.matchLabels")
     for index, expression in enumerate(selector.get("matchExpressions") or ()):
-        causes += _validate_expression(expression, f"{path}.matchExpressions[{index}]", ())
+        causes += validate_expression(expression, f"{path}.matchExpressions[{index}]", ())
     return causes
 
 
@@ -55,16 +55,24 @@ def node_selector(selector: Object, path: str) -> list[Cause]:
 def node_term(term: Object, path: str, *, any_value: bool = False) -> Causes:
     """Validates a NodeSelectorTerm. With `any_value`, values need not be valid label values."""
     for index, expression in enumerate(term.get("matchExpressions") or ()):
-        yield from _validate_expression(
+        yield from validate_expression(
             expression, f"{path}.matchExpressions[{index}]", ("Gt", "Lt"), any_value=any_value
         )
     yield from check_each(term.get("matchFields"), f"{path}.matchFields", _validate_node_field)
 
 
-def _validate_expression(
+def validate_expression(
     expression: Object, path: str, comparisons: tuple[str, ...], *, any_value: bool = False
 ) -> Causes:
     """Validates a selector requirement. `comparisons` are the allowed operators that compare with one number."""
+    yield from validate_operator(expression, path, comparisons)
+    yield from label_name(expression.get("key", ""), f"{path}.key")
+    for position, value in enumerate(() if any_value else expression.get("values") or ()):
+        yield from label_value(value, f"{path}.values[{position}]")
+
+
+def validate_operator(expression: Object, path: str, comparisons: tuple[str, ...]) -> Causes:
+    """Validates the operator of a requirement, and the number of its values."""
     operator, values = expression.get("operator", ""), expression.get("values") or ()
     if operator in ("In", "NotIn"):
         if not values:
@@ -77,9 +85,6 @@ def _validate_expression(
             yield missing(f"{path}.values", "must be specified single value when `operator` is 'Lt' or 'Gt'")
     else:
         yield invalid(f"{path}.operator", operator, _NOT_AN_OPERATOR)
-    yield from label_name(expression.get("key", ""), f"{path}.key")
-    for position, value in enumerate(() if any_value else values):
-        yield from label_value(value, f"{path}.values[{position}]")
 
 
 def _validate_node_field(field: Object, path: str) -> Causes:

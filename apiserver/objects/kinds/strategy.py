@@ -18,10 +18,6 @@ _NOT_SPEC = ("apiVersion", "kind", "metadata", "status")
 USER_METADATA = ("labels", "annotations", "finalizers", "ownerReferences")
 
 
-def no_prepare_delete(obj: Object, now: str) -> None:
-    """Changes nothing. This is the default `prepare_delete` hook."""
-
-
 def set_missing(obj: Object, field: str, value: Any) -> None:
     """Sets a field that is missing or empty. Go does not distinguish the two."""
     if not obj.get(field):

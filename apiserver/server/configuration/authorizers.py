@@ -90,7 +90,11 @@ def _build_node_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]
         return authorizer.decide(access)
 
     unknown = ResolvedRules([], "node authorizer does not support user rule resolution", is_incomplete=True)
-    return Authorizer(lambda access: decide(access).allowed, decide, lambda user, namespace: unknown), stored
+
+    def rules(user: User, namespace: str) -> ResolvedRules:
+        return ResolvedRules([]) if kubelet_node_name(user) is None else unknown
+
+    return Authorizer(lambda access: decide(access).allowed, decide, rules), stored
 
 
 def _union(authorizers: Sequence[Authorizer]) -> Authorizer:

@@ -34,12 +34,12 @@ MAX_GRACE_S = 1 << 32
 def parse_delete_options(body: Object) -> DeleteOptions:
     """Reads a DeleteOptions object. Raises Invalid."""
     orphan, dry_run = body.get("orphanDependents"), body.get("dryRun") or []
-    propagation = body.get("propagationPolicy") or ""
+    propagation = body.get("propagationPolicy")
     causes = []
-    if orphan is not None and propagation:
+    if orphan is not None and propagation is not None:
         message = "orphanDependents and deletionPropagation cannot be both set"
         causes.append(invalid_value("propagationPolicy", propagation, message))
-    if propagation and propagation not in PROPAGATIONS:
+    if propagation is not None and propagation not in PROPAGATIONS:
         causes.append(not_supported("propagationPolicy", propagation, (*PROPAGATIONS, "nil")))
     if dry_run and any(directive != "All" for directive in dry_run):
         causes.append(not_supported("dryRun", dry_run, ("All",)))
@@ -50,7 +50,7 @@ def parse_delete_options(body: Object) -> DeleteOptions:
     preconditions = body.get("preconditions") or {}
     return DeleteOptions(
         body.get("gracePeriodSeconds"),
-        propagation,
+        propagation or "",
         preconditions.get("uid") or "",
         preconditions.get("resourceVersion") or "",
         bool(dry_run),
@@ -113,10 +113,11 @@ def copy_for_deletion(obj: Object) -> Object:
 def begin_deletion(resource: Resource, obj: Object, options: DeleteOptions, now_s: float) -> str:
     """Marks the object as being deleted, in place. Returns KEEP, MARK, REMOVE or MARK_FIRST."""
     metadata = obj["metadata"]
-    if resource.has_spec_finalizers and not metadata.get("deletionTimestamp"):
+    if resource.prepare_delete is not None and not metadata.get("deletionTimestamp"):
         metadata["deletionTimestamp"] = format_time(now_s)
         resource.prepare_delete(obj, metadata["deletionTimestamp"])
-        _set_finalizers(resource, metadata, options)
+        if resource.has_spec_finalizers:  # the first delete of a CRD ignores propagationPolicy
+            _set_finalizers(resource, metadata, options)
         return MARK
     if _has_spec_finalizers(resource, obj):
         return KEEP
@@ -128,8 +129,6 @@ def begin_deletion(resource: Resource, obj: Object, options: DeleteOptions, now_
         if action == MARK:
             grace_s = metadata["deletionGracePeriodSeconds"]
     _set_finalizers(resource, metadata, options)
-    if not metadata.get("deletionTimestamp"):
-        resource.prepare_delete(obj, format_time(now_s))  # may add a finalizer
     if grace_s is not None:
         return MARK if grace_s > 0 or metadata.get("finalizers") else MARK_FIRST
     if not metadata.get("finalizers"):
@@ -188,11 +187,11 @@ def _mark_finalizing(obj: Object, now_s: float) -> None:
 
 def _set_finalizers(resource: Resource, metadata: Object, options: DeleteOptions) -> None:
     """Sets the finalizer that makes the garbage collector delete the dependents first, or orphan them, or neither."""
-    if not resource.is_garbage_collected:
-        return
     existing = metadata.get("finalizers") or []
     policy = options.propagation
-    if policy:
+    if not resource.is_garbage_collected:
+        orphans = foreground = False
+    elif policy:
         orphans, foreground = policy == "Orphan", policy == "Foreground"
     else:
         gc_finalizers = [name for name in existing if name in (ORPHAN, FOREGROUND)]

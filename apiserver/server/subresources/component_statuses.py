@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from apiserver.errors import not_found
 from apiserver.objects.meta import Object
-from apiserver.server.http import LIST_FORMS, READ_FORMS, Handlers, Request, RequestTarget, Responder, Response
+from apiserver.server.http import Handlers, Request, RequestTarget, Responder, Response
 from apiserver.server.registry import Registry
 from apiserver.server.storage import Stored, encode_value
 
@@ -29,11 +29,11 @@ def _status(name: str) -> Stored:
 async def get_status(registry: Registry, request: Request, target: RequestTarget) -> Response:
     if target.name not in _COMPONENTS:
         raise not_found("", target.resource.plural, target.name)
-    return Responder(registry, request, target.resource, READ_FORMS).object(_status(target.name))
+    return Responder(registry, request, target.resource).object(_status(target.name))
 
 
 async def list_statuses(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    responder = Responder(registry, request, target.resource, LIST_FORMS)
+    responder = Responder(registry, request, target.resource)
     return responder.list([_status(name) for name in _COMPONENTS], {})
 
 

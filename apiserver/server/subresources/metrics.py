@@ -15,8 +15,6 @@ from apiserver.errors import StatusError, not_found
 from apiserver.objects.meta import Object, format_time
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage, decode_summary
 from apiserver.server.http import (
-    LIST_FORMS,
-    READ_FORMS,
     Handlers,
     Request,
     RequestTarget,
@@ -38,7 +36,7 @@ async def get_metrics(kubelets: Kubelets, registry: Registry, request: Request, 
     for stored in await _collect_metrics(kubelets, registry, target):
         metadata = stored.obj["metadata"]
         if metadata["name"] == target.name and metadata.get("namespace", "") == target.namespace:
-            return Responder(registry, request, target.resource, READ_FORMS).object(stored)
+            return Responder(registry, request, target.resource).object(stored)
     raise not_found(target.resource.group, target.resource.plural, target.name)
 
 
@@ -47,7 +45,7 @@ async def list_metrics(kubelets: Kubelets, registry: Registry, request: Request,
     metrics = [
         stored for stored in await _collect_metrics(kubelets, registry, target) if accepts is None or accepts(stored)
     ]
-    return Responder(registry, request, target.resource, LIST_FORMS).list(metrics, {})
+    return Responder(registry, request, target.resource).list(metrics, {})
 
 
 async def _collect_metrics(kubelets: Kubelets, registry: Registry, target: RequestTarget) -> list[Stored]:

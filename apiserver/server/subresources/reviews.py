@@ -21,6 +21,7 @@ from typing import Any
 
 from apiserver.errors import Cause, bad_request, invalid
 from apiserver.features import is_enabled
+from apiserver.objects.kinds.authorization import unusable_selectors, validate_selectors
 from apiserver.objects.meta import Object, child, format_time
 from apiserver.objects.meta import invalid as invalid_field
 from apiserver.server.auth import AuthorizationRequest, User
@@ -28,14 +29,13 @@ from apiserver.server.http import (
     Handlers,
     Request,
     RequestTarget,
-    Responder,
     Response,
+    object_response,
     read_object,
     selected_field_value,
     write_options,
 )
 from apiserver.server.registry import Registry
-from apiserver.server.storage import Stored, encode_value
 from apiserver.server.subresources.shared import admit_creation
 
 _ATTRIBUTES, _PATHS = "resourceAttributes", "nonResourceAttributes"
@@ -61,9 +61,9 @@ def _require(field: str, message: str, review: Object) -> None:
         raise bad_request(message)
 
 
-def _respond(registry: Registry, request: Request, target: RequestTarget, obj: Object) -> Response:
-    stored = Stored(b"", encode_value(obj), 0)
-    return Responder(registry, request, target.resource).object(stored, 201)
+def _respond(request: Request, target: RequestTarget, obj: Object) -> Response:
+    type_meta = {"kind": target.resource.kind, "apiVersion": target.resource.api_version}
+    return object_response(request, type_meta | obj, 201)
 
 
 # Users ----------------------------------------------------------------------------------------------------------------
@@ -78,7 +78,7 @@ async def review_self(registry: Registry, request: Request, target: RequestTarge
         "metadata": {"creationTimestamp": format_time(registry.clock.now_s())},
         "status": {"userInfo": request.user.to_info()},
     }
-    return _respond(registry, request, target, obj)
+    return _respond(request, target, obj)
 
 
 async def review_token(registry: Registry, request: Request, target: RequestTarget) -> Response:
@@ -88,16 +88,16 @@ async def review_token(registry: Registry, request: Request, target: RequestTarg
     )
     spec = review["spec"]
     result = await request.auth.authenticator.review(spec["token"], spec.get("audiences") or ())
-    status: Object = {}
+    status: Object = {"user": {}, **(review.get("status") or {})}  # upstream keeps what it does not overwrite
+    status.pop("authenticated", None)
     if result.user is not None:
-        status = {"authenticated": True, "user": result.user.to_info()}
+        status.pop("audiences", None)
+        status = {"authenticated": True, **status, "user": result.user.to_info()}
         if result.audiences:
             status["audiences"] = list(result.audiences)
-    else:
-        status["user"] = {}
-        if result.error:
-            status["error"] = result.error
-    return _respond(registry, request, target, {**review, "status": status})
+    elif result.error:
+        status["error"] = result.error
+    return _respond(request, target, {**review, "status": status})
 
 
 # Access ---------------------------------------------------------------------------------------------------------------
@@ -160,7 +160,8 @@ async def _review(
     get_user: Callable[[Object], User],
 ) -> Response:
     def validate(review: Object) -> None:
-        causes = _check_metadata(review, namespaced=target.resource.namespaced) + check(review["spec"])
+        causes = [*check(review["spec"]), *validate_selectors(review["spec"])]
+        causes += _check_metadata(review, namespaced=target.resource.namespaced)
         if causes:
             raise invalid(target.resource.group, "", "", causes)  # without a kind, as in kube-apiserver
 
@@ -168,7 +169,9 @@ async def _review(
     spec: Object = obj["spec"]
     decision = request.auth.authorizer.decide(_authorization_request(get_user(spec), spec))
     status = {"allowed": decision.allowed, **({"reason": decision.reason} if decision.reason else {})}
-    return _respond(registry, request, target, {**obj, "status": status})
+    if ignored := [f"spec.{_ATTRIBUTES}.{name} ignored due to parse error" for name in unusable_selectors(spec)]:
+        status["evaluationError"] = "; ".join(ignored)
+    return _respond(request, target, {**obj, "status": status})
 
 
 async def review_self_access(registry: Registry, request: Request, target: RequestTarget) -> Response:
@@ -215,7 +218,7 @@ async def review_rules(registry: Registry, request: Request, target: RequestTarg
     if resolved.error:
         status["evaluationError"] = resolved.error
     obj = {"kind": target.resource.kind, "apiVersion": target.resource.api_version, "metadata": {}, "spec": {}}
-    return _respond(registry, request, target, {**obj, "status": status})
+    return _respond(request, target, {**obj, "status": status})
 
 
 def _pick(rule: dict[str, list[str]], fields: tuple[str, ...]) -> dict[str, Any]:

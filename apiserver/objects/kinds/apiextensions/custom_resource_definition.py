@@ -29,7 +29,6 @@ from apiserver.objects.kinds.apiextensions.crd_status import (
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.metadata import check_path_segment, validate_metadata, validate_metadata_update
 from apiserver.objects.kinds.schemas import find_type, types_of
-from apiserver.objects.kinds.strategy import replace_status
 from apiserver.objects.kinds.tables import CREATED_AT, NAME, column, table_of
 from apiserver.objects.meta import (
     DecodeError,
@@ -127,6 +126,9 @@ def _default(crd: Object) -> None:
         service.setdefault("port", 443)
     if spec.get("preserveUnknownFields") is False:
         del spec["preserveUnknownFields"]
+    status = crd.get("status") or {}
+    if not status.get("storedVersions") and (stored := _storage_versions(crd)):
+        crd["status"] = {**status, "storedVersions": stored}
 
 
 def _prepare_create(crd: Object) -> None:
@@ -138,12 +140,6 @@ def _prepare_update(crd: Object, old: Object) -> None:
     stored = list(status.get("storedVersions") or [])
     status["storedVersions"] = stored + [name for name in _storage_versions(crd) if name not in stored]
     crd["status"] = status
-
-
-def _prepare_status_update(crd: Object, old: Object) -> None:
-    replace_status(crd, old)
-    status = crd.get("status") or {}
-    crd["status"] = {**status, "storedVersions": status.get("storedVersions") or _storage_versions(crd)}
 
 
 def _prepare_delete(crd: Object, now: str) -> None:
@@ -219,9 +215,12 @@ def _validate_stored_versions(spec: Object, status: Object) -> Causes:
                 "status.storedVersions"
             )
             yield invalid(at(where, index), name, why)
+    unmatched = set(stored)
     for version in spec.get("versions") or ():
-        if version.get("storage") and version.get("name", "") not in stored:
-            yield invalid(where, stored, f"must have the storage version {version['name']}")
+        name = version.get("name", "")
+        if version.get("storage") and name not in unmatched:
+            yield invalid(where, stored, f"must have the storage version {name}")
+        unmatched.discard(name)
 
 
 def _validate_approval(crd: Object) -> list[Cause]:
@@ -289,7 +288,6 @@ _declared = declare(
     defaults=_default,
     prepare_create=_prepare_create,
     prepare_update=_prepare_update,
-    prepare_status_update=_prepare_status_update,
     prepare_delete=_prepare_delete,
     validate_change=_validate_change,
     canonicalize=_canonicalize,

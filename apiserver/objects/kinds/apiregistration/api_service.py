@@ -35,14 +35,10 @@ def _prepare_status_update(service: Object, old: Object) -> None:
 
 
 def _set_timestamps(service: Object, old: Object | None, now: str) -> None:
-    """Sets missing condition timestamps. Works on a copy, because the status may be shared with the old object."""
-    status = service.get("status") or {}
-    conditions = status.get("conditions") or ()
-    if not all(condition.get("lastTransitionTime") for condition in conditions):
-        stamped = [
-            {**condition, "lastTransitionTime": condition.get("lastTransitionTime") or now} for condition in conditions
-        ]
-        service["status"] = {**status, "conditions": stamped}
+    """Sets the time of the condition that a new local APIService gets."""
+    if old is None:
+        for condition in service["status"].get("conditions") or ():
+            condition["lastTransitionTime"] = now
 
 
 def _validate_names(api_service: Object) -> Causes:
@@ -129,5 +125,6 @@ RESOURCE = declare(
     set_timestamps=_set_timestamps,
     validate=_validate,
     validate_update=_validate_update,
+    status_reset_fields={"f:spec": {}, "f:metadata": {}},
     validate_status=_validate_status,
 )

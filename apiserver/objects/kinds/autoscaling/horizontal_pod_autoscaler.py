@@ -10,9 +10,9 @@ from typing import Any
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import POSITIVE, check_each, required_string
+from apiserver.objects.kinds.fields import POSITIVE, check_each, dns_label, required_string
 from apiserver.objects.kinds.metadata import check_path_segment
-from apiserver.objects.kinds.selectors import label_selector
+from apiserver.objects.kinds.resource_lists import container_resource_name
 from apiserver.objects.kinds.strategy import spec_changed
 from apiserver.objects.kinds.tables import (
     AGE,
@@ -30,13 +30,13 @@ from apiserver.objects.kinds.workloads import status_counts_validator
 from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported, parse_quantity
 
 _METRICS = {
-    "ContainerResource": "containerResource",
-    "External": "external",
     "Object": "object",
+    "External": "external",
     "Pods": "pods",
     "Resource": "resource",
+    "ContainerResource": "containerResource",
 }
-"""Maps each metric source type to its field."""
+"""Maps each metric source type to its field. Of several sources, upstream validates only the first in this order."""
 _RESOURCE_SOURCES = ("containerResource", "resource")
 _MAX_PERIOD_S = 1800
 _MAX_WINDOW_S = 3600
@@ -91,7 +91,10 @@ def _validate(hpa: Object) -> Causes:
         yield invalid("spec.maxReplicas", max_replicas, "must be greater than or equal to 1")
     if min_replicas is not None and max_replicas < min_replicas:
         yield invalid("spec.maxReplicas", max_replicas, "must be greater than or equal to `minReplicas`")
-    yield from _validate_reference(spec.get("scaleTargetRef") or {}, "spec.scaleTargetRef", needs_group=True)
+    target = spec.get("scaleTargetRef") or {}
+    yield from _validate_reference(
+        target, "spec.scaleTargetRef", needs_group=target.get("kind") != "ReplicationController"
+    )
     yield from check_each(spec.get("metrics"), "spec.metrics", _validate_metric)
     if min_replicas == 0 and not any(
         metric.get("type") in ("Object", "External") for metric in spec.get("metrics") or ()
@@ -121,15 +124,14 @@ def _validate_metric(metric: Object, path: str) -> list[Cause]:
     if type_ not in _METRICS:  # reported twice, as in Kubernetes
         causes += [not_supported(f"{path}.type", type_, sorted(_METRICS))] * 2
     expected = _METRICS.get(type_)
-    for field in _METRICS.values():
-        source, where = metric.get(field), f"{path}.{field}"
-        if source is None:
-            if field == expected:
-                causes.append(missing(where, "must populate information for the given metric source"))
-            continue
-        if expected and field != expected:
-            causes.append(forbidden(where, "must populate the given metric source only"))
-        causes += _validate_source(source, where, field)
+    present = [field for field in _METRICS.values() if metric.get(field) is not None]
+    if present:
+        causes += _validate_source(metric[present[0]], f"{path}.{present[0]}", present[0])
+    if expected and expected not in present:
+        causes.append(missing(f"{path}.{expected}", "must populate information for the given metric source"))
+    if len(present) > 1:
+        why = "must populate the given metric source only"
+        causes += [forbidden(f"{path}.{field}", why) for field in present if field != expected]
     return causes
 
 
@@ -137,14 +139,17 @@ def _validate_source(source: Object, path: str, field: str) -> Causes:
     if field in _RESOURCE_SOURCES:
         if not source.get("name"):
             yield missing(f"{path}.name", "must specify a resource name")
+        elif field == "containerResource":
+            yield from container_resource_name(source["name"], f"{path}.name")
         if field == "containerResource" and not source.get("container"):
             yield missing(f"{path}.container", "must specify a container")
+        elif field == "containerResource":
+            yield from dns_label(source["container"], f"{path}.container")
     else:
         metric = source.get("metric") or {}
         if field == "object":
             yield from _validate_reference(source.get("describedObject") or {}, f"{path}.describedObject")
         yield from required_string(metric.get("name", ""), f"{path}.metric.name", check_path_segment)
-        yield from label_selector(metric.get("selector"), f"{path}.metric.selector")
     yield from _validate_target(source.get("target") or {}, f"{path}.target", field)
 
 
@@ -153,7 +158,7 @@ def _validate_target(target: Object, path: str, field: str) -> Causes:
     value, average, utilization = (target.get(name) for name in ("value", "averageValue", "averageUtilization"))
     if not type_:
         yield missing(f"{path}.type", "must specify a metric target type")
-    elif type_ not in ("AverageValue", "Utilization", "Value"):
+    if type_ not in ("AverageValue", "Utilization", "Value"):
         yield invalid(f"{path}.type", type_, "must be either Utilization, Value, or AverageValue")
     for name, quantity in (("value", value), ("averageValue", average)):
         if quantity is not None and parse_quantity(quantity) <= 0:

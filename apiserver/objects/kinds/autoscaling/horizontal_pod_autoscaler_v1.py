@@ -131,12 +131,20 @@ _RESOURCE = (
     ("averageValue", "{}AverageValue"),
 )
 _VALUE_FIELDS: dict[str, tuple[tuple[str, str], ...]] = {
+    "object": (("value", "{}Value"), ("averageValue", "averageValue")),
+    "pods": (("averageValue", "{}AverageValue"),),
     "resource": _RESOURCE,
     "containerResource": _RESOURCE,
-    "pods": (("averageValue", "{}AverageValue"),),
-    "object": (("value", "{}Value"), ("averageValue", "averageValue")),
     "external": (("value", "{}Value"), ("averageValue", "{}AverageValue")),
 }
+
+
+_ALWAYS_SET = {
+    "target": {"object": "targetValue", "pods": "targetAverageValue"},
+    "current": {"object": "currentValue", "external": "currentValue"}
+    | dict.fromkeys(("pods", "resource", "containerResource"), "currentAverageValue"),
+}
+"""The quantity of each source that is not a pointer in v1, and so is "0" if v2 has none."""
 
 
 def _selector_name(source_field: str) -> str:
@@ -158,8 +166,18 @@ def _metric_to_v1(metric: Object, side: str) -> Object:
             if "selector" in new["metric"]:
                 converted[_selector_name(source_field)] = new["metric"]["selector"]
         _copy(new.get(side) or {}, converted, [(here, there.format(side)) for here, there in value_fields])
-        old[source_field] = converted
+        if source_field in _ALWAYS_SET[side]:
+            converted.setdefault(_ALWAYS_SET[side][source_field], "0")
+        old[source_field] = {
+            field: converted[field] for field in _field_order(source_field, side) if field in converted
+        }
     return old
+
+
+def _field_order(source_field: str, side: str) -> tuple[str, ...]:
+    """Returns the fields of a source in the order of its Go type, which is that of the annotation."""
+    values = (f"{side}AverageUtilization", f"{side}Value", f"{side}AverageValue")
+    return ("target", "name", "metricName", "metricSelector", *values, "selector", "averageValue", "container")
 
 
 def _metric_to_v2(metric: Object, side: str) -> Object:

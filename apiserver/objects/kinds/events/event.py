@@ -11,8 +11,9 @@ from apiserver.errors import Causes
 from apiserver.objects.kinds.core.event import RESOURCE as CORE_EVENTS
 from apiserver.objects.kinds.core.event import validate_common_event_fields
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.metadata import check_path_segment, validate_metadata, validate_metadata_update
+from apiserver.objects.kinds.metadata import Validator, check_path_segment, validate_metadata_update
 from apiserver.objects.kinds.resource import HubConversion
+from apiserver.objects.kinds.strategy import no_causes
 from apiserver.objects.meta import Object, immutable, invalid, missing
 
 # The field names that differ: (in this group, in the core group).
@@ -68,13 +69,16 @@ def _validate_series(series: Object | None) -> Causes:
             yield missing("series.lastObservedTime")
 
 
+_METADATA = Validator(no_causes, check_path_segment, namespaced=True)
+
+
 def _validate_change(event: Object, old: Object) -> Causes:
     """Validates an update, which may change only metadata and series (upstream: ValidateEventUpdate).
 
     The event need not have eventTime, because it may have been created in the core group.
     """
     event, old = _to_core(dict(event)), _to_core(dict(old))
-    yield from validate_metadata(event["metadata"], check_path_segment, namespaced=True)
+    yield from _METADATA.metadata(event)
     yield from validate_common_event_fields(event, "reportingController")
     yield from validate_metadata_update(event["metadata"], old["metadata"])
     if event.get("series") != old.get("series"):

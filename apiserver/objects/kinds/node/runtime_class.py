@@ -14,7 +14,7 @@ from apiserver.objects.kinds.pod_template.placement import validate_tolerations
 from apiserver.objects.kinds.pod_template.resources import validate_resources
 from apiserver.objects.kinds.selectors import deprecated_label_warning
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.meta import Object, check_dns1123_label
+from apiserver.objects.meta import Object, check_dns1123_label, duplicate
 
 
 def _validate(runtime_class: Object) -> Causes:
@@ -23,7 +23,14 @@ def _validate(runtime_class: Object) -> Causes:
     yield from check(runtime_class.get("handler", ""), "handler", check_dns1123_label)
     yield from validate_resources({"limits": (runtime_class.get("overhead") or {}).get("podFixed")}, "overhead")
     yield from validate_labels(scheduling.get("nodeSelector") or {}, "scheduling.nodeSelector")
-    yield from validate_tolerations(scheduling.get("tolerations") or [], "scheduling.tolerations")
+    tolerations = scheduling.get("tolerations") or []
+    yield from validate_tolerations(tolerations, "scheduling.tolerations.tolerations")  # upstream's path
+    seen = set()
+    for index, toleration in enumerate(tolerations):
+        identity = tuple(toleration.get(field, "") for field in ("key", "operator", "value", "effect"))
+        if identity in seen:
+            yield duplicate(f"scheduling.tolerations[{index}]", toleration)
+        seen.add(identity)
 
 
 def _warn(runtime_class: Object, old: Object | None) -> list[str]:

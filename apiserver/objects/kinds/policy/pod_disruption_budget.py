@@ -9,6 +9,7 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import as_go_struct, at_most_100_percent, choice, conditions, int_or_percent
+from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import empty_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
@@ -71,6 +72,7 @@ RESOURCE = declare(
         ),
         AGE,
     ),
+    check_name=check_path_segment,
     tracks_generation=True,
     unconditional_update=False,
     defaults=_default,

@@ -7,11 +7,10 @@ from __future__ import annotations
 
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import check_each
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.rbac.role import validate_rules
 from apiserver.objects.kinds.selectors import label_selector
-from apiserver.objects.meta import Object, missing
+from apiserver.objects.meta import Object, invalid, missing
 
 
 def _validate(role: Object) -> Causes:
@@ -22,7 +21,9 @@ def _validate(role: Object) -> Causes:
     selectors = aggregation.get("clusterRoleSelectors") or ()
     if not selectors:
         yield missing(path, "at least one clusterRoleSelector required if aggregationRule is non-nil")
-    yield from check_each(selectors, path, label_selector)
+    for index, selector in enumerate(selectors):
+        if causes := label_selector(selector, f"{path}[{index}]"):
+            yield from (*causes, invalid(f"{path}[{index}]", None, "invalid label selector."))
 
 
 RESOURCE = declare(

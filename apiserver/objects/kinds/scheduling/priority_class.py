@@ -46,6 +46,7 @@ RESOURCE = declare(
         column("PreemptionPolicy", "preemptionPolicy"),
     ),
     tracks_generation=True,
+    generation_changed=lambda priority_class, old: False,
     defaults=default_fields({"preemptionPolicy": "PreemptLowerPriority"}),
     validate=_validate,
     validate_update=_validate_update,

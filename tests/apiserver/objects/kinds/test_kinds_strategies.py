@@ -118,7 +118,8 @@ def test_generation_increases_with_the_spec_but_not_the_status(resource: Resourc
     old: dict[str, Any] = {"metadata": {"name": "x"}, "spec": {"a": 1}, "status": {"b": 1}}
     assert not resource.generation_changed(deep_copy(old), old)
     assert not resource.generation_changed({**deep_copy(old), "status": {"b": 2}}, old)
-    assert resource.generation_changed({**deep_copy(old), "spec": {"a": 2}}, old)
+    is_constant = resource.kind == "PriorityClass"  # Kubernetes sets it only on create
+    assert resource.generation_changed({**deep_copy(old), "spec": {"a": 2}}, old) != is_constant
 
 
 def test_replace_only_status_keeps_the_metadata():

@@ -72,7 +72,7 @@ class Comparison:
         differences = compare(request, real, ours)
         reasons = [explain(scenario, request, difference) for difference in differences]
         self.equal += not differences
-        self.explained.update({reason for reason in reasons if reason})
+        self.explained.update({known.reason for known in reasons if known})
         unexplained = {
             difference[:2]: difference for difference, reason in zip(differences, reasons, strict=True) if not reason
         }
@@ -82,7 +82,10 @@ class Comparison:
         if effects:
             self.unexplained[min(effects, key=[ACCEPTED, STORED, REPORTED].index)] += 1
         is_read_back = request.method == "GET" and "?" not in request.url and request.accept == Request("", "").accept
-        return (request.may_write or is_read_back) and (real.is_accepted != ours.is_accepted or STORED in effects)
+        has_diverged = real.is_accepted != ours.is_accepted or STORED in effects
+        return (request.may_write or is_read_back) and (
+            has_diverged or any(known and known.diverges for known in reasons)
+        )
 
     def report(self, width: int) -> Iterator[str]:
         """Yields the groups of differences, each with its smallest example, and then the counts. Lines are cut at `width`."""
@@ -111,7 +114,13 @@ def verb_of(request: Request) -> str:
     if request.method == "PATCH":
         return _PATCHES[request.content_type.removeprefix("application/").partition("-")[0]]
     if request.method == "GET":
-        return "watch" if request.is_watch else "list" if "labelSelector=" in request.url else "get"
+        return (
+            "watch"
+            if request.is_watch and "watch=false" not in request.url
+            else "list"
+            if "labelSelector=" in request.url
+            else "get"
+        )
     return {"POST": "create", "PUT": "update", "DELETE": "delete"}[request.method]
 
 

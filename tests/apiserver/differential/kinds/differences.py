@@ -14,6 +14,8 @@ from tests.apiserver.differential.kinds.session import Request, Response
 ACCEPTED, STORED, REPORTED = "accepted", "stored", "reported"
 """What a difference changes: whether a request is accepted, the objects in the response, or only an error or a warning."""
 
+REPEATED_CAUSE = "only real repeats a cause"
+
 _VARIABLE_PARTS = re.compile(r'"(?:[^"\\]|\\.)*"|\[[^\]]*\]|\{.*\}|\bx?-?\d+\b')
 
 
@@ -76,6 +78,10 @@ def _comparable(value: Any) -> Any:
         key: _comparable(inner) if key in ("items", "events", "rows", "object", "metadata") else inner
         for key, inner in value.items()
     }
+    if value.get("kind") == "SelfSubjectRulesReview":  # kube-apiserver lists the rules in the order of a Go map
+        result["status"] = {
+            key: sorted(inner, key=str) if key.endswith("Rules") else inner for key, inner in value["status"].items()
+        }
     if entries := result.get("managedFields"):
         names = [
             " ".join(entry.get(key, "") for key in ("manager", "operation", "subresource")).strip() for entry in entries
@@ -95,6 +101,10 @@ def _compare_errors(real: Response, ours: Response) -> Iterator[Difference]:
         return
     for side, one, other in (("real", real, ours), ("ours", ours, real)):
         surplus = Counter(cause[:2] for cause in _causes(one)) - Counter(cause[:2] for cause in _causes(other))
+        if one is real and surplus:
+            surplus = Counter(cause[:2] for cause in set(_causes(real))) - Counter(cause[:2] for cause in _causes(ours))
+            if not surplus:
+                yield Difference(REPORTED, REPEATED_CAUSE, messages)
         unmatched = [cause for cause in _causes(one) if cause not in _causes(other)] + _causes(one)
         for key in surplus:
             field, reason, message = next(cause for cause in unmatched if cause[:2] == key)

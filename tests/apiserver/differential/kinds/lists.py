@@ -14,15 +14,25 @@ OBJECTS = 4
 _LABELS = [{}, {"a": "a"}, {"a": "b"}, {"a": "a", "b": "1"}, {"b": "5"}, {"a": ""}]
 _LABEL_SELECTORS = [
     "a", "!a", "a=a", "a==b", "a!=a", "a=", "a in (a,b)", "a notin (a)", "a in ()", "a in (a,)", "b>1", "b<5", "a=a,b", " a = a ",
-    "b>x", "a in a", "a=a,", "=a", "a=b=c", "-a", "a=-", "!a=b", "a b", "in in (in)",
 ]  # fmt: skip
-_FIELDS = [
-    "metadata.name", "metadata.namespace", "metadata.uid", "name", "type", "reason", "source", "reportingComponent",
-    "reportingController", "involvedObject.kind", "regarding.kind", "spec.nodeName", "spec.host", "spec.restartPolicy",
-    "spec.hostNetwork", "spec.unschedulable", "spec.type", "spec.clusterIP",
-    "spec.signerName", "spec.driver", "status.phase", "status.podIP", "status.podIPs", "status.nominatedNodeName",
-    "status.replicas", "status.successful", "spec.schedulerName", "spec.serviceAccountName",
-]  # fmt: skip
+_ODD_LABEL_SELECTORS = ["b>x", "a in a", "a=a,", "=a", "a=b=c", "-a", "a=-", "!a=b", "a b", "in in (in)"]
+_FIELDS = {
+    "Pod": (
+        "spec.nodeName spec.host spec.restartPolicy spec.schedulerName spec.serviceAccountName spec.hostNetwork status.phase "
+        "status.podIP status.podIPs status.nominatedNodeName"
+    ),
+    "Event": "type reason source reportingComponent reportingController involvedObject.kind regarding.kind",
+    "Service": "spec.type spec.clusterIP",
+    "Secret": "type",
+    "Node": "spec.unschedulable",
+    "Namespace": "status.phase name",
+    "Job": "status.successful",
+    "ReplicaSet": "status.replicas",
+    "ReplicationController": "status.replicas",
+    "CertificateSigningRequest": "spec.signerName",
+    "ResourceSlice": "spec.driver spec.nodeName spec.pool.name",
+}
+"""The fields by which a kind may be selectable, besides its name and namespace."""
 _FIELD_VALUES = ["", "", "a", "0", "false", "Pod", "Pending", "Always", "None", "Opaque", "Active", "NodePort"]
 _ODD_OPTIONS = {
     "limit": ["0", "-1", "x", "", "1.5", "99999999999999999999"],
@@ -121,10 +131,11 @@ class CollectionScenario:
 
     def _selectors(self) -> options.Query:
         choices = self._choices
-        labels = [self._label, *choices.some(_LABEL_SELECTORS, 0, 1)]
+        labels = [self._label, *choices.some(_ODD_LABEL_SELECTORS if choices.chance(0.1) else _LABEL_SELECTORS, 0, 1)]
         query = [("labelSelector", ",".join(labels))]
         if choices.chance(0.35):
-            field = choices.choice(_FIELDS[:2] if choices.chance(0.5) else _FIELDS)
+            kind = choices.choice(list(_FIELDS)) if choices.chance(0.15) else self._resource.kind
+            field = choices.choice(["metadata.name", "metadata.namespace", *_FIELDS.get(kind, "").split()])
             values = {"metadata.name": self._names, "metadata.namespace": [namespace_of(self._resource), "", "a"]}
             query.append(
                 (

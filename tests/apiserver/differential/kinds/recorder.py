@@ -71,6 +71,11 @@ async def record(transport: Transport, api: Api, seed: int, only: str = "") -> A
                 raise
 
 
+def _has_panicked(response: Response) -> bool:
+    is_text = response.content_type.startswith("text/")
+    return response.code >= 500 and (is_text or bool(re.search("panic|runtime error", str(response.body))))
+
+
 def _schedule(api: Api) -> Iterable[tuple[int, Resource]]:
     resources = [resource for resource in api.resources if "create" in resource.verbs]
     one_round = [resource for resource in resources for _ in range(_WEIGHTS.get(resource.name, 1))]
@@ -86,7 +91,7 @@ async def _play(transport: Transport, api: Api, resource: Resource, choices: Cho
             responses = await session.send(requests)
         except ServerUnreachableError as error:
             raise AbortedError(requests) from error
-        if any(response.code >= 500 and not response.body for response in responses):
+        if any(_has_panicked(response) for response in responses):
             raise AbortedError(requests)
         steps.extend(map(Step, requests, responses))
         return responses

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable
-from copy import deepcopy
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -15,6 +14,7 @@ from typing import Any
 import yaml
 
 from apiserver.client import Object
+from apiserver.objects.meta import deep_copy
 from tests.apiserver.differential.choices import Choices
 from tests.apiserver.differential.fields import differing_fields, merge_patch
 from tests.apiserver.differential.kinds import options
@@ -85,6 +85,9 @@ class Scenario:
         self._name = self._manifest["metadata"].get("name", "")
         self._collection = resource.collection(namespace_of(resource))
         self._path = f"{self._collection}/{self._name}"
+        self._other_versions = [
+            other for other in api.resources if other.kind == resource.kind and other is not resource
+        ]
         self._stored: Object | None = None
         self._versions: list[str] = []
         self._applied: dict[tuple[str, str], Object] = {}
@@ -128,7 +131,7 @@ class Scenario:
     async def _create(self) -> None:
         verb = self._choices.weighted({"POST": 6, "apply": 4, "PUT": 0.5})
         if verb == "apply":
-            self._applied["one", self._resource.name] = self._manifest
+            self._applied["one", self._resource.id] = self._manifest
             await self._write(self._request("PATCH", self._path, self._manifest, APPLY, manager="one"))
         else:
             await self._write(
@@ -151,11 +154,14 @@ class Scenario:
             weights = [4 if sub.name == "status" else 2 if "get" in sub.verbs else 1 for sub in target.subresources]
             target = choices.choices(target.subresources, weights)[0]
             path = f"{path}/{target.name}"
-        if "create" in target.verbs and target is not self._resource:
+        elif self._other_versions and choices.chance(0.3):
+            target = choices.choice(self._other_versions)
+            path = f"{target.collection(NAMESPACE)}/{self._name}"
+        if "get" not in target.verbs:
             body = manifest(choices, target, 0) | {"metadata": {"name": self._name}}
             await self._write(self._request("POST", path, self._changed(body, target), JSON))
             return
-        if target.kind != self._resource.kind:
+        if target.schema != self._resource.schema:
             response = await self._send(Request("GET", path))
             if not response.is_accepted:
                 return
@@ -177,13 +183,13 @@ class Scenario:
     async def _put(self, target: Resource, path: str, old: Object) -> None:
         """Replaces the object by a changed copy, by its manifest, or by a part of it, as a client with older types would."""
         choices = self._choices
-        source = choices.weighted({"stored": 6, "manifest": 2 * (target.kind == self._resource.kind), "part": 1})
+        source = choices.weighted({"stored": 6, "manifest": 2 * (target.schema == self._resource.schema), "part": 1})
         if source == "stored":
-            base = deepcopy(old)
+            base = deep_copy(old)
             if choices.chance(0.7):
                 base["metadata"].pop("managedFields", None)
         else:
-            base = deepcopy(self._manifest) if source == "manifest" else self._part_of(target, old, 0.93)
+            base = deep_copy(self._manifest) if source == "manifest" else self._part_of(target, old, 0.93)
         base["metadata"].pop("resourceVersion", None)
         if self._versions and choices.chance(0.85):
             base["metadata"]["resourceVersion"] = (
@@ -194,7 +200,7 @@ class Scenario:
 
     async def _apply(self, target: Resource, path: str, old: Object) -> None:
         choices, manager = self._choices, self._choices.choice(options.MANAGERS)
-        base = self._applied.get((manager, target.name))
+        base = self._applied.get((manager, target.id))
         if base is None or choices.chance(0.15):
             is_whole = target is self._resource and choices.chance(0.4)
             base = self._manifest if is_whole else self._part_of(target, old, choices.choice([0, 0.5, 0.9]))
@@ -205,7 +211,7 @@ class Scenario:
         if (await self._write(request._replace(note=_note(base, new)))).is_accepted and isinstance(
             new.get("metadata"), dict
         ):
-            self._applied[manager, target.name] = new
+            self._applied[manager, target.id] = new
 
     async def _delete(self) -> None:
         choices, body = self._choices, None
@@ -258,7 +264,8 @@ class Scenario:
             request = request._replace(url=f"{request.url}{'&' if '?' in request.url else '?'}dryRun=All", body=body)
         response = await self._send(request)
         is_shown = (
-            response.body.get("kind") == self._resource.kind
+            (response.body.get("apiVersion"), response.body.get("kind"))
+            == (self._resource.api_version, self._resource.kind)
             and request.method != "DELETE"
             and "dryRun" not in request.url
             and not has_controller(self._path)
@@ -295,7 +302,7 @@ def manifest(choices: Choices, resource: Resource, number: int) -> Object:
         for obj in _manifests().get(resource.kind, ())
         if obj.get("apiVersion", resource.api_version) == resource.api_version
     ]
-    obj = {"apiVersion": resource.api_version, "kind": resource.kind, "metadata": {}} | deepcopy(
+    obj = {"apiVersion": resource.api_version, "kind": resource.kind, "metadata": {}} | deep_copy(
         choices.choice(candidates or [{}])
     )
     name = f"x{number}"

@@ -39,10 +39,11 @@ def service_networks(seed: int) -> tuple[str, ...]:
 @asynccontextmanager
 async def real_server(seed: int) -> AsyncIterator[Transport]:
     os.environ.setdefault("GOGC", "400")  # kube-apiserver collects its garbage less often
+    os.environ.setdefault("GOMAXPROCS", "1")  # it gets one request at a time
     flags = [
         "--allow-privileged",
         "--advertise-address=192.0.2.1",
-        "--feature-gates=WatchList=true",
+        "--feature-gates=WatchList=true,APIServerIdentity=false",  # we have no identity Leases
         "--enable-priority-and-fairness=false",  # its controller would write the status of FlowSchemas at any time
         f"--disable-admission-plugins={','.join(_DISABLED_ADMISSION)}",
         f"--service-cluster-ip-range={','.join(service_networks(seed))}",
@@ -85,6 +86,7 @@ async def _prepare(transport: Transport) -> None:
         Request("POST", f"/api/v1/namespaces/{NAMESPACE}/serviceaccounts", {"metadata": {"name": name}})
         for name in ("default", "a")
     ]
+    requests.append(Request("POST", f"/api/v1/namespaces/{NAMESPACE}/secrets", {"metadata": {"name": "a"}}))
     for request in requests:
         [response] = await Session(transport).send([request])
         assert response.is_accepted, response

@@ -25,6 +25,7 @@ MERGE_PATCH = "application/merge-patch+json"
 GENERATED_PREFIX = "generated-"
 
 _POLL_S = 0.02
+_LONG_AGO = "2020-01-01T00:00:00Z"
 _CHOSEN = re.compile(
     r"""(?P<uid>(?!123e4567)[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12})
     | (?P<name>(?:generated-|kube-api-access-)[a-z0-9]{5})
@@ -99,7 +100,15 @@ class Session:
         responses = [self._read(request, reply) for request, reply in zip(requests, replies, strict=True)]
         if responses[0].code == HTTPStatus.CREATED and requests[0].may_write:
             await self._wait_for_controller()
+        if "/services" in requests[0].url and requests[0].may_write:
+            await self._wait_for_cache(responses[0].body)
         return responses
+
+    async def _wait_for_cache(self, service: Object) -> None:
+        """Waits until the watch cache has a Service. An update of a stale one makes kube-apiserver leak node ports."""
+        if service.get("kind") == "Service" and (version := service["metadata"].get("resourceVersion")):
+            path = "/api/v1/namespaces/{namespace}/services/{name}".format_map(service["metadata"])
+            await self._call(Request("GET", f"{path}?resourceVersion={version}"))
 
     async def _wait_for_controller(self) -> None:
         """Waits until the server's own controller has written the status of a new CRD or APIService."""
@@ -122,7 +131,10 @@ class Session:
         return await self._transport.request(request.method, path, query=pairs, headers=headers, body=body)
 
     def _resolve(self, text: str) -> str:
-        return _SYMBOL.sub(lambda match: self._values.get(match[0], match[0]), text)
+        """Replaces the symbols. A server lacks a time if it is in managedFields that are known to differ."""
+        return _SYMBOL.sub(
+            lambda match: self._values.get(match[0], _LONG_AGO if "time" in match[0] else match[0]), text
+        )
 
     def _read(self, request: Request, reply: Any) -> Response:
         self._sent += 1
@@ -155,7 +167,7 @@ class Session:
 
     def _remember(self, request: Request, created: Object) -> None:
         path, metadata = request.url.partition("?")[0], created.get("metadata", {})
-        if "resourceVersion" in metadata:
+        if "resourceVersion" in metadata and "name" in metadata:
             self._created.append(f"{path}/{metadata['name']}" if request.method == "POST" else path)
 
     def _with_symbols(self, text: str, request: Request) -> str:
@@ -194,7 +206,10 @@ class Session:
             if key == "managedFields" and inner and len({entry.get("time") for entry in inner} - {None}) > 1:
                 inner.sort(key=_order_within_a_second)
             if key == "cells":
-                value[key] = [_AGE.sub("<age>", cell) if isinstance(cell, str) else cell for cell in inner]
+                value[key] = [
+                    _AGE.sub("<age>", _SERVER_TIME.sub("<now>", cell)) if isinstance(cell, str) else cell
+                    for cell in inner
+                ]
             elif isinstance(inner, str) and _SERVER_TIME.fullmatch(inner):
                 value[key] = f"<time {path}.{key}>"
                 self._values[value[key]] = inner

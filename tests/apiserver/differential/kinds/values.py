@@ -7,7 +7,6 @@ makes one or two changes at a time, and keeps those that the reference server ac
 from __future__ import annotations
 
 import re
-from copy import deepcopy
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -15,6 +14,7 @@ from typing import Any
 import yaml
 
 from apiserver.client import Object
+from apiserver.objects.meta import deep_copy
 from tests.apiserver.differential.choices import Choices
 from tests.apiserver.differential.kinds.api import Api
 
@@ -62,6 +62,8 @@ _BY_TYPE: dict[str, tuple[list[Any], list[Any]]] = {
 }  # fmt: skip
 """The likely and the odd values of each scalar type."""
 _WRONG_TYPES = ["a", "1", 1, 1.5, True, [], ["a"], {}, {"a": "a"}]
+_SMALLER_SIZES = {"ObjectMeta": 4, "JSONSchemaProps": 4, "PodTemplateSpec": 15}
+"""Types that have scenarios of their own. With their real sizes, the fields beside them would hardly ever change."""
 _METADATA_WEIGHTS = {"labels": 12, "annotations": 16, "finalizers": 6, "ownerReferences": 5, "managedFields": 1.5}
 """The other fields of ObjectMeta have the weight 0.5: a change of them is mostly rejected or ignored."""
 
@@ -76,7 +78,7 @@ class Values:
 
     def edit(self, obj: Object, schema: Object, part: str = "") -> Object:
         """Returns a copy with one change. `part` is the path below which it is made, such as "spec.containers"."""
-        return self._edit_struct(deepcopy(obj), schema, part.split(".") if part else [])
+        return self._edit_struct(deep_copy(obj), schema, part.split(".") if part else [])
 
     def subset(self, value: Any, share: float = 0.8) -> Any:
         """Returns the value without some of its fields and items. It mostly keeps what may be the key of an item."""
@@ -95,7 +97,7 @@ class Values:
                 return REMOVED
             if choices.chance(self._noise * (0.1 if is_scalar else 0.06)):
                 empty = {"array": [], "object": {}}.get(resolved.get("type", ""))
-                return choices.choice([None, None, empty, empty, deepcopy(choices.choice(_WRONG_TYPES))])
+                return choices.choice([None, None, empty, empty, deep_copy(choices.choice(_WRONG_TYPES))])
         if is_scalar:
             return self._scalar(schema, field, is_odd=choices.chance(self._noise))
         if resolved["type"] == "array":
@@ -146,7 +148,7 @@ class Values:
             return [*items[:at], item, *items[at:]]
         at = choices.randrange(len(items))
         if not part and choices.chance(self._noise * 0.15):
-            return [*items, deepcopy(items[at])]
+            return [*items, deep_copy(items[at])]
         if not part and len(items) > 1 and choices.chance(0.1):
             return items[::-1]
         items[at] = self._edit(items[at], schema, field, part)
@@ -175,7 +177,7 @@ class Values:
         if "properties" not in resolved:
             return example or {self._key(field): self._new(resolved.get("additionalProperties") or {}, f"{field}[]")}
         examples = [value for value in _find("values", field) or () if isinstance(value, dict)]
-        example = deepcopy(example or choices.choice(examples or _find("examples", name) or [{}]))
+        example = deep_copy(example or choices.choice(examples or _find("examples", name) or [{}]))
         fields = resolved["properties"]
         keys = [key for key in fields if key in example or key in resolved.get("required", ())]
         return {key: self._new(fields[key], f"{name}.{key}", example.get(key)) for key in keys}
@@ -187,22 +189,22 @@ class Values:
         hinted = [value for value in _find("values", field) or () if type(value) in map(type, likely)]
         if kind == "IntOrString" and field.lower().endswith("port"):
             hinted.append("a")
-        value = deepcopy(choices.choice(resolved.get("enum") or hinted or likely))
+        value = deep_copy(choices.choice(resolved.get("enum") or hinted or likely))
         if not is_odd:
             return value
-        return choices.typo(value) if isinstance(value, str) and choices.chance(0.3) else deepcopy(choices.choice(odd))
+        return choices.typo(value) if isinstance(value, str) and choices.chance(0.3) else deep_copy(choices.choice(odd))
 
 
 @cache
-def _type_size(api: Api, reference: str, depth: int = 0) -> int:
-    """Returns the number of scalar fields in a type. The depth is limited, because the schemas in CRDs are recursive."""
-    if not reference or depth > 12:
+def _type_size(api: Api, reference: str) -> int:
+    """Returns the number of scalar fields in a type."""
+    if not reference:
         return 1
     name, schema = api.resolve({"$ref": reference})
-    if name in ("ObjectMeta", "JSONSchemaProps"):
-        return 4
+    if name in _SMALLER_SIZES:
+        return _SMALLER_SIZES[name]
     fields = schema.get("properties", {}).values()
-    return max(1, sum(_type_size(api, field.get("items", field).get("$ref", ""), depth + 1) for field in fields))
+    return max(1, sum(_type_size(api, field.get("items", field).get("$ref", "")) for field in fields))
 
 
 @cache

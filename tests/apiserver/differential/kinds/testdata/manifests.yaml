@@ -25,6 +25,9 @@ Pod:
       containers: [{name: a, image: nginx, resources: {claims: [{name: a}], limits: {cpu: "1", memory: 1Gi}}}]
     status: {phase: Failed, containerStatuses: [{name: a, state: {terminated: {exitCode: 1}}}]}
   - spec: {<<: *pod, os: {name: windows}}
+  - spec:
+      containers: [{name: a, image: nginx, securityContext: {capabilities: {drop: [ALL]}}, env: [{name: a, value: a}]}]
+      volumes: [{name: a, projected: {sources: [{configMap: {name: a}}, {downwardAPI: {}}]}}]
   - spec: {<<: *pod, hostNetwork: true, resources: {limits: {cpu: "4"}}}
 PodTemplate:
   - template: &template {metadata: {labels: {a: a}}, spec: *pod}
@@ -131,6 +134,18 @@ ResourceSlice:
   - spec: {driver: a.example.com, allNodes: true, pool: {name: a, resourceSliceCount: 1}, devices: [{name: a, attributes: {a: {int: 1}}}]}
 TokenRequest:
   - spec: {audiences: [a]}
+  - spec: {boundObjectRef: {apiVersion: v1, kind: Secret, name: a}}
+CustomResourceDefinition:
+  - spec:
+      scope: Cluster
+      names: {plural: things, kind: Thing}
+      versions:
+        - name: v1
+          served: true
+          storage: true
+          schema: {openAPIV3Schema: {type: object, properties: {spec: {type: object, properties: {a: {type: string}}}}}}
+          subresources: {status: {}, scale: {specReplicasPath: .spec.a, statusReplicasPath: .status.a}}
+          additionalPrinterColumns: [{name: a, type: string, jsonPath: .spec.a}]
 Eviction:
   - {}
   - deleteOptions: {gracePeriodSeconds: 5}

@@ -139,6 +139,13 @@ values:
   DeleteOptions\.propagationPolicy: [Orphan, Background, Foreground]
   DeleteOptions\.dryRun: [All]
 
+  .*\.(jsonPath|specReplicasPath|labelSelectorPath): [.spec.a]
+  .*\.statusReplicasPath: [.status.a]
+  (CustomResourceColumnDefinition|JSONSchemaProps)\.type: [string, integer, object]
+  CustomResourceColumnDefinition\.format: [int32, date]
+  CustomResourceConversion\.strategy: [None, Webhook]
+  .*\.(conversionReviewVersions|storedVersions)|CustomResourceDefinitionVersion\.name: [v1, v2]
+
   # Devices
   .*\.allocationMode: [ExactCount, All]
   .*\.(matchAttribute|distinctAttribute): [a.example.com/a, a.example.com/b]

@@ -13,6 +13,8 @@ import copy
 from collections.abc import Iterable
 from typing import NamedTuple
 
+import orjson
+
 from apiserver.client import Client, Informer, Object, Objects
 from apiserver.controllers.controller import delete_object
 from apiserver.controllers.ownership import claim, controller_reference, selector_matches
@@ -93,7 +95,8 @@ def _build(owner: Object, data: Object, number: int, collision: int, label: str)
             "labels": labels,
             "ownerReferences": [controller_reference(owner)],
         },
-        "data": data,
+        # With sorted keys, as Go writes them. Otherwise the API server rejects strategic merge patches of the revision.
+        "data": orjson.loads(orjson.dumps(data, option=orjson.OPT_SORT_KEYS)),
         "revision": number,
     }
     if metadata.get("annotations"):

@@ -172,6 +172,7 @@ class Resource:
     create_on_update: bool = False  # a PUT of a missing object creates it
     shares_fields: bool = False  # an update shares unchanged fields with the stored object, which saves copying them
     validates_annotations: bool = False  # `validate` reads annotations, so it also runs if only metadata changes
+    has_raw_data: bool = False  # `data` is immutable, and is stored and compared as text (ControllerRevisions)
     has_spec_finalizers: bool = False  # spec.finalizers also delay the deletion (namespaces)
     lifetime_s: int = 0  # the TTL in seconds since the last write (events); 0 for no TTL
     returns_deleted: bool = False  # a delete responds with the object, not with a Status

@@ -8,9 +8,10 @@ Upstream: pkg/apis/apps/validation, pkg/registry/apps.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 
-from apiserver.errors import Cause, Causes
+from apiserver.errors import Cause, Causes, bad_request
 from apiserver.objects.kinds.fields import fields_not_negative
 from apiserver.objects.kinds.pod_template.template import (
     is_spec_new_or_changed,
@@ -23,7 +24,22 @@ from apiserver.objects.meta import NOTHING, LabelSelector, Object, find_field, i
 
 RECREATE, ROLLING_UPDATE, ON_DELETE = "Recreate", "RollingUpdate", "OnDelete"
 
+_INTEGER = re.compile("[-+]?[0-9]{1,19}")
 _NO_MATCH = "`selector` does not match template `labels`"
+
+
+def read_number_annotation(obj: Object, key: str) -> int | None:
+    """Returns the number in an annotation that replaces a field of old API versions, or None if it is absent.
+
+    Raises BadRequest if it is no int64, because Kubernetes then cannot decode the object.
+    """
+    text = (obj["metadata"].get("annotations") or {}).get(key)
+    if text is None:
+        return None
+    if _INTEGER.fullmatch(text) and -(2**63) <= int(text) < 2**63:
+        return int(text)
+    kind, why = obj.get("kind"), f'strconv.ParseInt: parsing "{text}": invalid syntax'
+    raise bad_request(f'{kind} in version "v1" cannot be handled as a {kind}: {why}')
 
 
 def template_labels(template: Object) -> Object:

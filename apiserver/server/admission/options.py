@@ -34,6 +34,8 @@ class WriteOptions(NamedTuple):
         verb: The verb of the request: create, update or patch; "" for the server's own writes.
         query: The parameters of the request.
         is_admitted: Whether the write passes admission. One that carries out an admitted request does not.
+        content_type: The Content-Type of the request; "" for the server's own writes.
+        body: The body of the request.
     """
 
     dry_run: bool = False
@@ -46,6 +48,8 @@ class WriteOptions(NamedTuple):
     verb: str = ""
     query: Mapping[str, str] = {}
     is_admitted: bool = True
+    content_type: str = ""
+    body: bytes = b""
 
     def describe(self) -> Object:
         """Returns the fields of a CreateOptions or UpdateOptions, as the client has sent them."""

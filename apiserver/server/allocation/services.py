@@ -19,12 +19,13 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from apiserver.errors import StatusError, internal_error, invalid
+from apiserver.errors import StatusError, ignoring, internal_error, invalid
 from apiserver.objects.kinds import Resource
 from apiserver.objects.kinds.core.service_update import EXTERNAL_NAME, node_ports_of
 from apiserver.objects.meta import Object, parse_legacy_ip
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.objects.placement import HEADLESS, Network, is_headless
+from apiserver.server.admission import DeleteOptions
 from apiserver.server.allocation.cluster_ips import (
     GROUP,
     AddressTakenError,
@@ -112,7 +113,10 @@ class ServiceAllocator:
             await self._release_allocations(reservation.allocated_addresses, reservation.allocated_ports)
 
     async def release(self, service: Object, revision: int) -> None:
-        """Releases the addresses and ports of a service that was deleted at `revision`."""
+        """Releases the addresses and ports of a service that was deleted at `revision`, and deletes its Endpoints."""
+        with ignoring("NotFound"):  # the next Service of this name must not inherit them
+            options = DeleteOptions(is_admitted=False)
+            await self._registry.delete(self._resource("", "endpoints"), *service_key(service), options)
         spec = service.get("spec") or {}
         await self._release_allocations(_addresses(spec), _port_numbers(spec), revision)
 

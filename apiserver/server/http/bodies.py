@@ -104,6 +104,7 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
     options = WriteOptions(
         bool(dry_run), manager or _default_manager(request), request.user, may_create,
         warn=request.warnings.append, annotations=request.annotations, verb=request.info.verb, query=query,
+        content_type=request.headers.get("content-type", ""), body=request.body,
     )  # fmt: skip
     return WriteParameters(options, field_validation or WARN)
 

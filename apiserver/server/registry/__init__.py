@@ -2,6 +2,7 @@
 
 registry         the steps of create, update and delete
 validation       the validation step
+raw_data         the text of the data of a ControllerRevision
 persistence      the storing step, with reservations and quotas
 resources        the served resources, their stores and watch caches
 stored_protobuf  reads objects that kube-apiserver has stored

@@ -15,6 +15,8 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Protocol
 from weakref import WeakValueDictionary
 
+import orjson
+
 from apiserver.errors import conflict, too_large
 from apiserver.features import FeatureSet
 from apiserver.objects.kinds import Catalog, Resource
@@ -23,6 +25,7 @@ from apiserver.server.admission import EMPTY_VALUES, Attributes, RelatedUpdate, 
 from apiserver.server.registry import deletion
 from apiserver.server.registry.leases import Leases
 from apiserver.server.registry.metadata import clear_storage_fields, is_unchanged
+from apiserver.server.registry.raw_data import encode_data
 from apiserver.server.registry.resources import ServedResources
 from apiserver.server.storage import Replacement, Stored, encode_value
 from kvcluster.client import Client
@@ -135,6 +138,7 @@ class Persistence(ServedResources):
         sent_revision = 0 if old is not None else clear_storage_fields(attributes.obj["metadata"], options)
         obj = attributes.obj if resource.hub is None else await self.to_stored(resource, attributes.obj)
         obj = resource.as_stored(obj, attributes.old if old is before else None)
+        raw_data = encode_data(attributes, before) if resource.has_raw_data else ""
         if old is None:
             if options.dry_run:
                 store = self.store(resource)
@@ -151,7 +155,14 @@ class Persistence(ServedResources):
             if is_gone or options.dry_run:
                 return Stored(old.key, encode_value(obj), old.revision)
         return await self._write(
-            resource, namespace, name, old, obj, needs_owners=not options.tracks_fields, related=related
+            resource,
+            namespace,
+            name,
+            old,
+            obj,
+            needs_owners=not options.tracks_fields,
+            related=related,
+            raw_data=raw_data,
         )
 
     # ---- delete ----
@@ -194,11 +205,12 @@ class Persistence(ServedResources):
         *,
         needs_owners: bool,
         related: Sequence[Replacement] = (),
+        raw_data: str = "",
     ) -> Stored | None:
         """Stores `obj`, which is read-only afterwards. Returns None if `old` or an object in `related` has changed.
 
         If the object is too large for the store, it is written without managedFields, unless `needs_owners` is true.
-        Raises RequestEntityTooLarge, or 504 after the deadline.
+        `raw_data` is the text to store for its field `data`, if any. Raises RequestEntityTooLarge, or 504 after the deadline.
         """
         check_deadline()
         store, lifetime_s = self.store(resource), resource.lifetime_s
@@ -207,7 +219,7 @@ class Persistence(ServedResources):
         if cache is None:  # hot path: the usual case makes no call
             cache = self._find_cache(resource)
         try:
-            value = encode_value(obj)
+            value = encode_value({**obj, "data": orjson.Fragment(raw_data)} if raw_data else obj)
             if cache is not None:
                 # Before the write, because the store watch may deliver the event before the response arrives.
                 cache.expect(key, value, obj)
@@ -219,7 +231,9 @@ class Persistence(ServedResources):
             # As upstream, an object is worth more than its managedFields, unless the write depends on them.
             if needs_owners or not obj["metadata"].pop("managedFields", None):
                 raise too_large(error.message) from None
-            return await self._write(resource, namespace, name, old, obj, needs_owners=True, related=related)
+            return await self._write(
+                resource, namespace, name, old, obj, needs_owners=True, related=related, raw_data=raw_data
+            )
         finally:
             if cache is not None:
                 cache.cancel_expected(key)

@@ -41,6 +41,7 @@ RESOURCE = declare(
         column("Revision", "revision", 0),
         AGE,
     ),
+    has_raw_data=True,
     validate=_validate,
     validate_update=immutable_fields("data"),
 )

@@ -21,6 +21,7 @@ from apiserver.objects.kinds.tables import AGE, NAME, column, format_labels, tab
 from apiserver.objects.kinds.workloads import (
     ON_DELETE,
     ROLLING_UPDATE,
+    read_number_annotation,
     status_counts_validator,
     validate_labels_match,
     warnings_for_template,
@@ -34,7 +35,7 @@ TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
 def _default(daemon_set: Object) -> None:
     spec = daemon_set.setdefault("spec", {})
     # Set here, before managedFields are computed, so that the client becomes the owner of the annotation.
-    daemon_set["metadata"].setdefault("annotations", {}).setdefault(TEMPLATE_GENERATION, "0")
+    _set_template_generation(daemon_set, _template_generation(daemon_set))
     default_pod_template(spec.setdefault("template", {}))
     update = spec.setdefault("updateStrategy", {})
     set_missing(update, "type", ROLLING_UPDATE)
@@ -63,8 +64,7 @@ def _prepare_status_update(daemon_set: Object, old: Object) -> None:
 
 
 def _template_generation(daemon_set: Object) -> int:
-    text = (daemon_set["metadata"].get("annotations") or {}).get(TEMPLATE_GENERATION, "0")
-    return int(text) if text.isdecimal() and len(text) < 19 else 0
+    return read_number_annotation(daemon_set, TEMPLATE_GENERATION) or 0
 
 
 def _set_template_generation(daemon_set: Object, generation: int) -> None:

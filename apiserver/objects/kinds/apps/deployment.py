@@ -12,6 +12,7 @@ from apiserver.objects.kinds.fields import (
     fields_not_negative,
     immutable_fields,
     int_or_percent,
+    not_negative,
     percent_value,
 )
 from apiserver.objects.kinds.pod_template.template import default_pod_template
@@ -21,11 +22,14 @@ from apiserver.objects.kinds.tables import AGE, NAME, READY, column, container_c
 from apiserver.objects.kinds.workloads import (
     RECREATE,
     ROLLING_UPDATE,
+    read_number_annotation,
     status_counts_validator,
     validate_selector_and_template,
     warnings_for_template,
 )
 from apiserver.objects.meta import Object, forbidden, invalid, label_selector_of, missing, not_supported
+
+_ROLLBACK_TO = "deprecated.deployment.rollback.to"
 
 
 def _default(deployment: Object) -> None:
@@ -65,6 +69,7 @@ def _validate(deployment: Object) -> Causes:
         spec, "ReplicaSet", "empty selector is invalid for deployment", "invalid label selector"
     )
     yield from _validate_strategy(spec.get("strategy") or {})
+    yield from not_negative(read_number_annotation(deployment, _ROLLBACK_TO), "spec.rollback.version")
     yield from fields_not_negative(spec, "spec", "minReadySeconds", "revisionHistoryLimit", "progressDeadlineSeconds")
     deadline = spec.get("progressDeadlineSeconds")
     # Otherwise every rollout would exceed its deadline before its first pod counts as available.
@@ -122,6 +127,7 @@ RESOURCE = declare(
     prepare_status_update=_prepare_status_update,
     generation_changed=_generation_changed,
     status_reset_fields={"f:spec": {}, "f:metadata": {"f:labels": {}}},
+    validates_annotations=True,
     validate=_validate,
     validate_update=immutable_fields("spec.selector"),
     validate_status=status_counts_validator(

@@ -111,7 +111,8 @@ def _validate_pod_cidrs(networks: list[str]) -> Causes:
         yield from cidr(value, f"spec.podCIDRs[{index}]")
     versions = [network and network.version for network in map(parse_network_or_none, networks)]
     if len(networks) > 1 and None in versions:
-        why = f"failed to check with dual stack with error:invalid CIDR address: {networks[versions.index(None)]}"
+        at = versions.index(None)
+        why = f"failed to check with dual stack with error:invalid CIDR[{at}]: <nil> (invalid CIDR address: {networks[at]})"
         yield Cause("InternalError", f"Internal error: invalid PodCIDRs. {why}", "spec.podCIDRs")
     if len(networks) > 1 and versions not in ([4, 6], [6, 4]):
         yield invalid("spec.podCIDRs", networks, "may specify no more than one CIDR for each IP family")

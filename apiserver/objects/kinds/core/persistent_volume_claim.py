@@ -119,12 +119,12 @@ def validate_claim_spec(spec: Object, path: str) -> list[Cause]:
         if spec.get(field) is not None:
             causes += _validate_data_source(spec[field], f"{path}.{field}")
     source, source_ref = spec.get("dataSource"), spec.get("dataSourceRef")
-    if source is not None and source_ref is not None:  # Kubernetes shows the path as the value
+    if source is not None and source_ref is not None:  # Kubernetes shows an empty value
         if source_ref.get("namespace"):
             why = "may not be specified when dataSourceRef.namespace is specified"
-            causes.append(invalid(path, f"{path}.dataSource", why))
+            causes.append(invalid(path, {}, why))
         elif any(source.get(key) != source_ref.get(key) for key in ("apiGroup", "kind", "name")):
-            causes.append(invalid(path, f"{path}.dataSource", "must match dataSourceRef"))
+            causes.append(invalid(path, {}, "must match dataSourceRef"))
     return causes
 
 

@@ -161,8 +161,8 @@ def _validate_users(statuses: list[Object], path: str, spec: Object) -> Causes:
 def _validate_ips(addresses: list[str], path: str) -> list[Cause]:
     causes = check_each(addresses, path, ip)
     if causes and len(addresses) > 1:
-        malformed = next(address for address in addresses if ip(address, path))
-        why = f"Internal error: failed to check for dual stack with error:invalid IP address: {malformed}"
+        at = next(index for index, address in enumerate(addresses) if ip(address, path))
+        why = f"Internal error: failed to check for dual stack with error:invalid IP[{at}]: {addresses[at]}"
         causes.append(Cause("InternalError", why, path))
     if len(addresses) > 1 and (causes or len({":" in address for address in addresses}) < len(addresses)):
         why = "may specify no more than one IP for each IP family"

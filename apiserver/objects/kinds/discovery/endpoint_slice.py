@@ -136,9 +136,8 @@ def _validate_endpoint(endpoint: Object, path: str, address_type: str, is_api_se
 
 
 def _warn(endpoint_slice: Object, old: Object | None) -> list[str]:
-    warnings = (
-        ["spec.addressType: FQDN endpoints are deprecated"] if endpoint_slice.get("addressType") == "FQDN" else []
-    )
+    is_deprecated = old is None and endpoint_slice.get("addressType") == "FQDN"
+    warnings = ["spec.addressType: FQDN endpoints are deprecated"] if is_deprecated else []
     manager = (endpoint_slice["metadata"].get("labels") or {}).get("endpointslice.kubernetes.io/managed-by")
     if manager in ("endpointslice-controller.k8s.io", "endpointslicemirroring-controller.k8s.io"):
         return warnings  # these controllers write only canonical addresses

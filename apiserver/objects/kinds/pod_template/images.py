@@ -27,6 +27,7 @@ def pull_policy(image: str) -> str:
     A malformed name, such as the placeholder "IMAGE", has no tag.
     """
     match = _REFERENCE.fullmatch(image)
-    if match is None or len(match["path"]) > _MAX_PATH or _IMAGE_ID.fullmatch(image):
+    implied = "" if "/" in image else "library/"
+    if match is None or len(implied + match["path"]) > _MAX_PATH or _IMAGE_ID.fullmatch(image):
         return "IfNotPresent"
     return "Always" if match["tag"] == "latest" or not (match["tag"] or match["digest"]) else "IfNotPresent"

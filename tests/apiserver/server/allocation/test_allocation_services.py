@@ -86,6 +86,23 @@ async def test_a_service_can_be_replaced_with_its_own_manifest(servers, sent: Ob
         assert (await client.update("services", service("s", **again)))["spec"] == created["spec"]
 
 
+async def test_the_endpoints_of_a_service_are_deleted_with_it(servers):
+    client, _ = servers
+    await client.create("services", service("s"))
+    await client.create("endpoints", {"metadata": {"name": "s", "namespace": "default"}})
+    await client.delete("services", "s", "default")
+    assert (await rejected(client.get("endpoints", "s", "default"))).reason == "NotFound"
+
+
+async def test_an_update_of_only_the_annotations_is_validated(servers):
+    client, _ = servers
+    created = await client.create("services", service("s"))
+    created["metadata"]["annotations"] = {"service.beta.kubernetes.io/load-balancer-source-ranges": "10.0.0.0/8"}
+    assert (
+        "may only be used when `type` is 'LoadBalancer'" in (await rejected(client.update("services", created))).message
+    )
+
+
 async def test_an_ip_address_object_refers_to_its_service(servers):
     client, _ = servers
     created = await client.create("services", service("s", clusterIP="10.96.0.9"))

@@ -343,3 +343,26 @@ async def test_a_stored_object_without_metadata_breaks_no_list_and_can_be_delete
 async def test_names_of_new_stateful_sets_have_no_dots(api):
     status, error = await api.call("POST", STATEFUL_SETS, {"metadata": {"name": "name.with.dots"}, "spec": SELECTED})
     assert (status, error["details"]["causes"][0]["field"]) == (422, "metadata.name")
+
+
+@pytest.mark.parametrize(
+    ("data", "codes"),
+    [(b'{"a":1,"b":2}', [200, 200, 200]), (b'{"b":2,"a":1}', [200, 200, 422]), (b'{"a": 1}', [200, 422, 422])],
+    ids=["as Go writes it", "unsorted", "with a space"],
+)
+async def test_the_data_of_a_controller_revision_is_compared_as_text(api, data: bytes, codes: list[int]):
+    """The codes are kube-apiserver's for a PUT of the same text, a merge patch and a strategic merge patch."""
+    path, labels = "/apis/apps/v1/namespaces/default/controllerrevisions", {"metadata": {"labels": {"a": "b"}}}
+    body = b'{"metadata":{"name":"r"},"data":%s,"revision":1}' % data
+    await api.ok("POST", path, body)
+    responses = [await api.call("PUT", f"{path}/r", body)]
+    for patch_type in ("merge-patch", "strategic-merge-patch"):
+        responses.append(await api.call("PATCH", f"{path}/r", labels, type=f"application/{patch_type}+json"))
+    assert [code for code, _ in responses] == codes
+
+
+async def test_an_update_validates_a_new_generate_name(api):
+    created = await api.ok("POST", "/api/v1/namespaces/default/configmaps", {"metadata": {"name": "c"}})
+    created["metadata"]["generateName"] = "A_b"
+    code, status = await api.call("PUT", "/api/v1/namespaces/default/configmaps/c", created)
+    assert (code, status["details"]["causes"][0]["field"]) == (422, "metadata.generateName")

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
+from apiserver.errors import StatusError
 from apiserver.objects.meta import deep_copy
-from tests.apiserver.objects.kinds.cases import accepted, defaults, find, rows, validation
+from tests.apiserver.objects.kinds.cases import accepted, defaulted, defaults, find, rows, validation
 
 test_validation = validation("""
 DaemonSet
@@ -67,10 +70,8 @@ def test_an_annotation_counts_the_changes_of_the_template():
     assert new["metadata"]["annotations"] == {annotation: "2"}
 
 
-def test_an_invalid_count_of_template_changes_starts_again():
-    """A write to /status can change annotations to anything."""
-    resource, annotation = find("apps/v1 daemonsets"), "deprecated.daemonset.template.generation"
-    old = {"metadata": {"annotations": {annotation: "1" * 5000}}, "spec": {"template": {}}}
-    new: dict[str, Any] = {"metadata": {}, "spec": {"template": {"spec": {}}}}
-    resource.prepare_update(new, old)
-    assert new["metadata"]["annotations"] == {annotation: "1"}
+@pytest.mark.parametrize("count", ["x", "1" * 5000])
+def test_an_invalid_count_of_template_changes_is_rejected(count: str):
+    annotations = {"deprecated.daemonset.template.generation": count}
+    with pytest.raises(StatusError, match="cannot be handled as a DaemonSet"):
+        defaulted("apps/v1 daemonsets", {"kind": "DaemonSet", "metadata": {"annotations": annotations}})

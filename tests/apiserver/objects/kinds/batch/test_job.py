@@ -140,6 +140,10 @@ then spec.template.spec.affinity = {"podAffinity": {}}
 Job
 then spec.template.spec.containers.0.resources = {"requests": {"cpu": "2"}}
 > spec.template: Invalid value: …
+
+Job
+spec.template.metadata.labels = {"job-name": "other"}
+> spec.template.metadata.labels[job-name]: Invalid value: {"batch.kubernetes.io/controller-uid":"…
 """)
 
 test_accepted = accepted("""

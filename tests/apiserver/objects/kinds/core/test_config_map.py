@@ -15,6 +15,10 @@ data = {"a": "b"}
 ConfigMap
 metadata.ownerReferences = [{"apiVersion": "v1", "kind": "Event", "name": "e", "uid": "1"}]
 > metadata.ownerReferences: Invalid value: {"apiVersion":"v1","kind":"Event","name":"e","uid":"1"}: /v1, Kind=Event is disallowed from being an owner
+
+ConfigMap
+metadata.generateName = "a."
+> metadata.generateName: Invalid value: "a.": a lowercase RFC 1123 subdomain must consist of lower case alphanum…
 """)
 
 

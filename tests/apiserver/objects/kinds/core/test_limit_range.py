@@ -15,6 +15,10 @@ spec.limits = [{"type": "Container", "min": {"cpu": "2"}, "max": {"cpu": "1"}}, 
 LimitRange
 spec.limits = [{"type": "Container", "min": {"cpu": "1"}, "max": {"cpu": "2"}, "maxLimitRequestRatio": {"cpu": "5"}}]
 > spec.limits[0].maxLimitRequestRatio[cpu]: Invalid value: "5": ratio 5 is greater than max/min = 2.000000
+
+LimitRange
+spec.limits = [{"type": "Container", "default": {"example.com/gpu": "2"}, "defaultRequest": {"example.com/gpu": "1"}}]
+> spec.limits[0].defaultRequest[example.com/gpu]: Invalid value: "1": default value 2 must equal to defaultRequest value 1 in example.com/gpu
 """)
 
 

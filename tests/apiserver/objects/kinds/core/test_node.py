@@ -23,6 +23,16 @@ Node
 then status = {"capacity": {"cpu": "-1", "attachable-volumes-x": "3"}}
 > status.capacity.cpu: Invalid value: "-1": must be greater than or equal to 0
 > status.allocatable.cpu: Invalid value: "-1": must be greater than or equal to 0
+
+Node
+spec.podCIDRs = ["10.0.0.0/24", "x"]
+> spec.podCIDRs[1]: Invalid value: "x": must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)
+> spec.podCIDRs: Internal error: invalid PodCIDRs. failed to check with dual stack with error:invalid CIDR[1]: <nil> (invalid CIDR address: x)
+> spec.podCIDRs: Invalid value: ["10.0.0.0/24","x"]: may specify no more than one CIDR for each IP family
+
+Node
+metadata.annotations = {"scheduler.alpha.kubernetes.io/taints": "[{\\"key\\": \\"a\\"}]"}
+> metadata.annotations.scheduler.alpha.kubernetes.io/taints[0].effect: Required value
 """)
 
 

@@ -19,6 +19,11 @@ then spec.volumeName = "v"
 PersistentVolumeClaim
 then spec.accessModes = ["ReadWriteMany"]
 > spec: Forbidden: spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims…
+
+PersistentVolumeClaim
+spec.dataSource = {"kind": "PersistentVolumeClaim", "name": "a"}
+spec.dataSourceRef = {"kind": "PersistentVolumeClaim", "name": "b"}
+> spec: Invalid value: {}: must match dataSourceRef
 """)
 
 

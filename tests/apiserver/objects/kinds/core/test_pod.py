@@ -50,6 +50,72 @@ spec.schedulingGates = [{"name": "a"}, {"name": "a"}]
 spec.nodeName = "n"
 > spec.schedulingGates[1]: Duplicate value: "a"
 > spec.nodeName: Forbidden: cannot be set until all schedulingGates have been cleared
+
+Pod minimal
+spec.schedulerName = "Not/A name"
+
+Pod minimal
+spec.runtimeClassName = ""
+> spec.runtimeClassName: Invalid value: "": a lowercase RFC 1123 subdomain must consist of lower case alphanumer…
+
+Pod minimal
+spec.containers.0.envFrom = [{"configMapRef": {"name": "a-"}}]
+spec.containers.0.env = [{"name": "a", "valueFrom": {"fieldRef": {"fieldPath": "spec.host"}}}, {"name": "b", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name['a']"}}}]
+> spec.containers[0].env[1].valueFrom.fieldRef.fieldPath: Invalid value: "metadata.name['a']": error converting fieldPath: field label does not support subscript: metadata.name['a']
+
+Pod minimal
+spec.containers.0.resources = {"limits": {"cpu": "1", "hugepages-2Mi": "3Mi"}}
+> spec.containers[0].resources.limits[hugepages-2Mi]: Invalid value: "3Mi": 3Mi is not positive integer multiple of hugepages-2Mi
+> spec.containers[0].resources.requests[hugepages-2Mi]: Invalid value: "3Mi": 3Mi is not positive integer multiple of hugepages-2Mi
+
+Pod minimal
+spec.hostPID = true
+spec.shareProcessNamespace = true
+spec.hostUsers = false
+> spec.securityContext.shareProcessNamespace: Invalid value: true: ShareProcessNamespace and HostPID cannot both be enabled
+> spec.HostPID: Forbidden: when `hostUsers` is false
+
+Pod minimal
+spec.hostNetwork = true
+spec.initContainers = [{"name": "i", "image": "i", "ports": [{"containerPort": 80, "hostPort": 81}]}]
+spec.securityContext = {"sysctls": [{"name": "net/core/somaxconn", "value": "1"}]}
+> spec.securityContext.sysctls[0].name: Invalid value: "net/core/somaxconn": may not be specified when 'hostNetwork' is true
+
+Pod minimal
+spec.volumes = [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]
+spec.containers.0.volumeMounts = [{"name": "v", "mountPath": "/a"}]
+spec.containers.0.volumeDevices = [{"name": "v", "devicePath": "/a"}]
+> spec.containers[0].volumeMounts[0].name: Invalid value: "v": must not already exist in volumeDevices
+> spec.containers[0].volumeMounts[0].mountPath: Invalid value: "/a": must not already exist as a path in volumeDevices
+> spec.containers[0].volumeDevices[0].name: Invalid value: "v": must not already exist in volumeMounts
+> spec.containers[0].volumeDevices[0].devicePath: Invalid value: "/a": must not already exist as a path in volumeMounts
+
+Pod minimal
+metadata.name = "p"
+spec.volumes = [{"name": "v", "ephemeral": {"volumeClaimTemplate": {"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1"}}}}}}, {"name": "w", "persistentVolumeClaim": {"claimName": "p-v"}}]
+> spec.volumes[1].persistentVolumeClaim.claimName: Invalid value: "p-v": must not reference a PVC that gets created for an ephemeral volume
+
+Pod minimal
+metadata.annotations = {"seccomp.security.alpha.kubernetes.io/pod": "localhost/a"}
+spec.securityContext = {"seccompProfile": {"type": "Localhost", "localhostProfile": "b"}}
+> spec.securityContext.seccompProfile.localhostProfile: Forbidden: seccomp profile in annotation and field must match
+
+Pod minimal
+spec.containers.0.name = "c"
+metadata.annotations = {"container.apparmor.security.beta.kubernetes.io/c": "unconfined"}
+spec.containers.0.securityContext = {"appArmorProfile": {"type": "RuntimeDefault"}}
+> spec.containers[0].securityContext.appArmorProfile.type: Forbidden: apparmor type in annotation and field must match
+
+Pod minimal
+spec.volumes = [{"name": "v", "gcePersistentDisk": {"pdName": "a", "partition": 256}}, {"name": "w", "configMap": {"name": "a", "items": [{"key": "a", "path": ".."}]}}]
+> spec.volumes[0].persistentDisk.partition: Invalid value: 256: must be between 1 and 255, inclusive
+> spec.volumes[1].configMap.items[0].path: Invalid value: "..": must not contain '..'
+> spec.volumes[1].configMap.items[0].path: Invalid value: "..": must not start with '..'
+
+Pod minimal
+spec.topologySpreadConstraints = [{"maxSkew": 1, "topologyKey": "a", "whenUnsatisfiable": "DoNotSchedule"}, {"maxSkew": 2, "topologyKey": "a", "whenUnsatisfiable": "DoNotSchedule"}, {"maxSkew": 3, "topologyKey": "a", "whenUnsatisfiable": "DoNotSchedule"}]
+> spec.topologySpreadConstraints[0].{topologyKey, whenUnsatisfiable}: Duplicate value: "{a, DoNotSchedule}"
+> spec.topologySpreadConstraints[1].{topologyKey, whenUnsatisfiable}: Duplicate value: "{a, DoNotSchedule}"
 """)
 
 

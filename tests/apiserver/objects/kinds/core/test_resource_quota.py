@@ -33,6 +33,11 @@ spec = {"hard": {"pods": "1", "requests.cpu": "1", "configmaps": "1", "count/job
 ResourceQuota
 spec = {"hard": {"persistentvolumeclaims": "1"}, "scopeSelector": {"matchExpressions": [{"scopeName": "PriorityClass", "operator": "Exists"}, {"scopeName": "VolumeAttributesClass", "operator": "Exists"}]}}
 > spec.scopeSelector.matchExpressions: Invalid value: {"MatchExpressions":[{"ScopeName":"PriorityClass","Operator":"Exists","Values":null},{"ScopeName":"VolumeAttributesClass","Operator":"Exists","Values":null}]}: unsupported scope applied to resource
+
+ResourceQuota
+spec.hard = {"pods": "1"}
+spec.scopeSelector = {"matchExpressions": [{"scopeName": "BestEffort", "operator": "Exists"}, {"scopeName": "NotBestEffort", "operator": "Exists"}]}
+> spec.scopeSelector.matchExpressions: Invalid value: null: conflicting scopes
 """)
 
 

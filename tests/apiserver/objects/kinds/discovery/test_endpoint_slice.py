@@ -26,6 +26,11 @@ EndpointSlice
 endpoints = []
 then addressType = "IPv6"
 > addressType: Invalid value: "IPv6": field is immutable
+
+EndpointSlice
+addressType = "FQDN"
+endpoints = [{"addresses": ["a", "a.example.com."]}]
+> endpoints[0].addresses[0]: Invalid value: "a": should be a domain with at least two segments separated by dots
 """)
 
 test_accepted = accepted("""

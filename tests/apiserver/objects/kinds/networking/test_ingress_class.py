@@ -12,6 +12,11 @@ spec.controller = "x"
 IngressClass
 then spec.controller = "example.com/other"
 > spec.controller: Invalid value: "example.com/other": field is immutable
+
+IngressClass
+spec.parameters = {"kind": "a/b", "name": "a", "scope": "Namespace", "namespace": "A"}
+> spec.parameters.kind: Invalid value: "a/b": may not contain '/'
+> spec.parameters.namespace: Invalid value: "A": a lowercase RFC 1123 label must consist of lower case alphanume…
 """)
 
 test_accepted = accepted("""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from tests.apiserver.objects.kinds.cases import defaults, validation
+import pytest
+
+from tests.apiserver.objects.kinds.cases import defaulted, defaults, find, validation
 
 CONTAINER = {"name": "c", "image": "nginx:1"}
 
@@ -82,3 +84,29 @@ test_defaults = defaults(
         ],
     ),
 )
+
+
+@pytest.mark.parametrize(
+    ("image", "policy"),
+    [
+        ("registry:5000/a", "Always"),
+        (f"a:latest@sha256:{'0' * 64}", "Always"),
+        (f"a@sha256:{'0' * 64}", "IfNotPresent"),
+        ("IMAGE", "IfNotPresent"),
+        ("${IMAGE}", "IfNotPresent"),
+    ],
+)
+def test_only_a_valid_name_with_the_tag_latest_is_always_pulled(image: str, policy: str):
+    pod = defaulted("v1 pods", {"spec": {"containers": [{"image": image}]}})
+    assert pod["spec"]["containers"][0]["imagePullPolicy"] == policy
+
+
+def test_overlapping_files_and_port_names_cause_warnings():
+    containers = [{"ports": [{"name": "p", "containerPort": number}]} for number in (80, 81)]
+    volumes = [{"name": "v", "secret": {"secretName": "s", "items": [{"path": "a"}, {"path": "a/b"}]}}]
+    pod = {"metadata": {"name": "x"}, "spec": {"containers": containers, "volumes": volumes}}
+    assert find("v1 pods").warn(pod, None) == [
+        'volume "v" (Secret "s"): overlapping paths: "a/b" with "a"',
+        'spec.containers[1].ports[0]: duplicate port name "p" with spec.containers[0].ports[0], services and probes that '
+        "select ports by name will use spec.containers[0].ports[0]",
+    ]

@@ -21,6 +21,7 @@ CHANGES: dict[str, int] = {
     # Validation of built-in kinds. The changes are dated by the declarative validation that came with them.
     "EmptyDriverOnlyRequired": 35,  # a missing driver name is reported only as Required, not also as Invalid
     "DeviceErrorsReworded": 35,  # the errors of duplicates, unions and qualified names in resource.k8s.io
+    "DriverCaseWarning": 35,  # about capital letters in the driver of a ResourceSlice; only known to be newer than 1.34
     "DeviceTaintEffectNone": 35,  # device taints accept the effect None
     "ZeroValuesOnlyRequired": 36,  # a missing maxReplicas, handler or attacher is Required, not Invalid
     # Writes.

@@ -140,6 +140,8 @@ def _entry_order(item: tuple[Manager, Owned]) -> tuple[Any, ...]:
 
 def _entry(manager: Manager, owned: Owned) -> Object:
     entry: Object = {"manager": manager.name, "operation": manager.operation, "apiVersion": owned.api_version}
+    if not manager.name:
+        del entry["manager"]
     if owned.time:
         entry["time"] = owned.time
     entry["fieldsType"] = "FieldsV1"

@@ -5,7 +5,8 @@ E), binary (Ki Mi Gi Ti Pi Ei) and exponents (e3). Quantities are stored in cano
 has the largest suffix of its family that leaves no fraction. Binary quantities below 1024 or with a fraction become
 decimal. Strings that Kubernetes does not shorten are kept, such as "012", "+5" and "1e03".
 
-Values are rounded away from zero to billionths, and are at most 2^63-1.
+Values are rounded away from zero to billionths. Binary quantities, and the numbers that `parse_quantity` returns, are at
+most 2^63-1.
 
 Upstream: apimachinery pkg/api/resource/quantity.go.
 """
@@ -62,7 +63,29 @@ def canonical_quantity(text: Quantity) -> str:
     """Returns the canonical form of a quantity. Raises ValueError with Kubernetes' message."""
     text = text if isinstance(text, str) else _format_number(text)
     value, family = _parse(text)
-    return text if _is_kept_verbatim(text, family) else format_quantity(value, family)
+    if _is_kept_verbatim(text, family):
+        return text
+    return (
+        _format_large(parse_amount(text))
+        if family != BINARY_SI and abs(value) == _MAX
+        else format_quantity(value, family)
+    )
+
+
+def _format_large(amount: Amount) -> str:
+    """Formats a decimal quantity that may exceed 2^63-1."""
+    mantissa, power = amount.value * 10 ** (amount.scale + 9), -9
+    while mantissa % 1000 == 0 and (power < 18 or amount.family == DECIMAL_EXPONENT):
+        mantissa, power = mantissa // 1000, power + 3
+    if amount.family == DECIMAL_EXPONENT and power:
+        return f"{mantissa}e{power}"
+    return f"{mantissa}{_DECIMAL_BY_POWER[power]}"
+
+
+def equal_quantities(left: str, right: str) -> bool:
+    """Returns whether two valid quantities have the same value."""
+    first, second = parse_amount(left), parse_amount(right)
+    return Decimal(f"{first.value}e{first.scale}") == Decimal(f"{second.value}e{second.scale}")
 
 
 def _is_kept_verbatim(text: str, family: str) -> bool:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import Any
 
 from apiserver.objects.meta.objects import Object
-from apiserver.objects.meta.quantity import parse_quantity
+from apiserver.objects.meta.quantity import equal_quantities
 from apiserver.objects.meta.schema import LIST, MAP, QUANTITY, STRUCT, Type
 
 
@@ -37,7 +37,7 @@ def _spell(old: Any, new: Any, type_: Type) -> Any:
     if old is None:
         return new if (kind is LIST or kind is MAP) and not new else old
     if kind is QUANTITY:
-        return new if parse_quantity(old) == parse_quantity(new) else old
+        return new if equal_quantities(old, new) else old
     if kind is not STRUCT and kind is not LIST and kind is not MAP:
         return old
     result = old

@@ -51,7 +51,7 @@ def _merge_map(original: dict[str, Any], patch: dict[str, Any], type_: Type | No
         _retain_keys(merged, patch)
     directives: list[str] = []
     for key, value in patch.items():
-        if key[:1] == "$" and key.startswith((_RETAIN_KEYS, _SET_ORDER, _DELETE_SCALARS)):
+        if key[:1] == "$" and (key == _RETAIN_KEYS or key.startswith((_SET_ORDER, _DELETE_SCALARS))):
             directives.append(key)
         elif value is None or (type(value) is dict and _PATCH in value and type(merged.get(key)) is not dict):
             merged.pop(key, None)

@@ -9,11 +9,11 @@ Upstream: apimachinery pkg/apis/meta/v1 (time.go, micro_time.go) and pkg/util/du
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_RFC3339 = re.compile(r"\d{4}-\d{2}-\d{2}T\d{2}:\d{2}:\d{2}(?:[.,](\d+))?(?:(Z)|([+-])(\d{2}):(\d{2}))", re.ASCII)
+_RFC3339 = re.compile(r"\d{4}-\d{2}-\d{2}T(\d\d?:\d{2}:\d{2})(?:[.,](\d+))?(?:(Z)|([+-])(\d{2}):(\d{2}))", re.ASCII)
 
 _MICROS = re.compile(r"[.,]\d{6}", re.ASCII)
 _CANONICAL_MICROS = re.compile(r"\.\d{6}Z", re.ASCII)
@@ -63,13 +63,12 @@ def parse_time(text: str, layout: str = "2006-01-02T15:04:05Z07:00") -> float:
         if valid is not None:
             raise ValueError(f'parsing time "{text}": extra text: "{text[valid.end() :]}"')
         raise ValueError(f'parsing time "{text}" as "{layout}": cannot parse "{text}" as "2006"')
-    fraction, _, sign, offset_hours, offset_minutes = match.groups()
-    zone: timezone = UTC
-    if sign:
-        offset = timedelta(hours=int(offset_hours), minutes=int(offset_minutes))
-        zone = timezone(-offset if sign == "-" else offset)
+    clock, fraction, _, sign, hours, minutes = match.groups()
+    offset = timedelta(hours=int(hours), minutes=int(minutes)) if sign else timedelta()
     try:
-        moment = datetime.fromisoformat(text[:19]).replace(tzinfo=zone).astimezone(UTC)
+        if sign and (int(hours) > 24 or int(minutes) > 60):
+            raise ValueError(f"time zone offset {'hour' if int(hours) > 24 else 'minute'} out of range")
+        moment = datetime.fromisoformat(f"{text[:11]}{clock:0>8}Z") + (offset if sign == "-" else -offset)
     except (ValueError, OverflowError) as error:
         raise ValueError(f'parsing time "{text}": {error}') from None
     micros = int(fraction.ljust(9, "0")[:6]) if fraction else 0

@@ -11,6 +11,7 @@ Upstream: apimachinery pkg/runtime/serializer/json, with strict decoding.
 
 from __future__ import annotations
 
+from base64 import b64decode, b64encode
 from collections.abc import Callable
 from typing import Any
 
@@ -398,6 +399,8 @@ def _decode_int_or_string(value: Any, type_: Type, path: _Path, owner: Type, unk
 
 
 def _decode_bytes(value: Any, type_: Type, path: _Path, owner: Type, unknown: list[str]) -> Any:
+    if type(value) is list and all(type(byte) is int and 0 <= byte < 256 for byte in value):
+        return b64encode(bytes(value)).decode()
     if type(value) is not str:
         raise _MismatchError(value, type_, path)
     text = value.replace("\n", "").replace("\r", "")
@@ -411,7 +414,7 @@ def _decode_bytes(value: Any, type_: Type, path: _Path, owner: Type, unknown: li
     if error_offset is not None:
         why = f"illegal base64 data at input byte {error_offset}"
         raise DecodeError(why, f"error decoding from json: {why}")
-    return text
+    return text[:-4] + b64encode(b64decode(text[-4:])).decode()  # the unused bits of the last character become zero
 
 
 def _decode_raw(value: Any, type_: Type, path: _Path, owner: Type, unknown: list[str]) -> Any:

@@ -46,7 +46,6 @@ from apiserver.objects.meta import (
     split_api_version,
     strategic_merge,
     summarize_body,
-    too_long,
     with_zero_values,
     wrap_integers,
     yaml_weight,
@@ -58,10 +57,8 @@ from apiserver.server.http.access import authorize
 from apiserver.server.http.media import JSON, MEDIA_TYPES, PROTOBUF, YAML
 from apiserver.server.http.query import parse_dry_run
 from apiserver.server.http.requests import Request
-from apiserver.server.registry import WriteOptions, drop_duplicate_owners
+from apiserver.server.registry import MAX_MANAGER_BYTES, WriteOptions, drop_duplicate_owners, validate_field_manager
 
-MAX_MANAGER_BYTES = 128
-"""Upstream's FieldManagerMaxLength. A longer fieldManager is invalid."""
 MAX_QUOTED_CHARS = 10_000
 """An error quotes this much of a patched object: all of a usual one, but not megabytes."""
 
@@ -84,12 +81,7 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
     all_causes = [*causes]
     manager = query.get("fieldManager", "")
     if manager:
-        if len(manager.encode()) > MAX_MANAGER_BYTES:
-            all_causes.append(too_long("fieldManager", MAX_MANAGER_BYTES))
-        for index, char in enumerate(manager):
-            if not char.isprintable():
-                detail = f"invalid character U+{ord(char):04X} (at position {index})"
-                all_causes.append(invalid_value("fieldManager", manager, detail))
+        all_causes += validate_field_manager(manager, "fieldManager")
     dry_run = parse_dry_run(query) if "dryRun" in query else []
     if dry_run and {*dry_run} != {"All"}:
         all_causes.append(not_supported("dryRun", dry_run, ("All",)))

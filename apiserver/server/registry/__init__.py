@@ -24,6 +24,7 @@ from apiserver.server.registry.apply import apply_object, check_configuration
 from apiserver.server.registry.deletion import check_preconditions, delete_warnings, parse_delete_options
 from apiserver.server.registry.event_limit import enforce_limit_periodically
 from apiserver.server.registry.metadata import (
+    MAX_MANAGER_BYTES,
     check_names,
     check_namespace,
     check_uid,
@@ -32,6 +33,7 @@ from apiserver.server.registry.metadata import (
     failed_precondition,
     fill_system_fields,
     track_create,
+    validate_field_manager,
     wipe_system_fields,
 )
 from apiserver.server.registry.persistence import Allocator, Reservation

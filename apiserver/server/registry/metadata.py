@@ -15,7 +15,7 @@ from functools import lru_cache
 from random import Random
 from typing import Any
 
-from apiserver.errors import StatusError, bad_request, conflict, invalid
+from apiserver.errors import Cause, Causes, StatusError, bad_request, conflict, invalid
 from apiserver.features import is_enabled
 from apiserver.objects.kinds import Resource
 from apiserver.objects.kinds import restore as restore_fields
@@ -32,6 +32,7 @@ from apiserver.objects.meta import (
     fits_shape,
     generate_name,
     sorted_json,
+    too_long,
     update_entries,
 )
 from apiserver.objects.meta import invalid as invalid_value
@@ -251,6 +252,31 @@ def drop_duplicate_owners(obj: Object, warn: Callable[[str], object], *, is_muta
 # Field managers -------------------------------------------------------------------------------------------------------
 
 
+MAX_MANAGER_BYTES, MAX_SUBRESOURCE_BYTES = 128, 256
+"""Upstream's FieldManagerMaxLength and MaxSubresourceNameLength."""
+
+
+def validate_field_manager(manager: str, path: str) -> Causes:
+    """Yields the errors of a field manager's name."""
+    if len(manager.encode()) > MAX_MANAGER_BYTES:
+        yield too_long(path, MAX_MANAGER_BYTES)
+    for index, char in enumerate(manager):
+        if not char.isprintable():
+            yield invalid_value(path, manager, f"invalid character U+{ord(char):04X} (at position {index})")
+
+
+def _check_entries(resource: Resource, obj: Object, entries: list[Object]) -> None:
+    """Raises Invalid if managedFields that a client has sent have invalid names."""
+    causes: list[Cause] = []
+    for index, entry in enumerate(entries):
+        path = f"metadata.managedFields[{index}]"
+        causes += validate_field_manager(entry.get("manager", ""), f"{path}.manager")
+        if len(entry.get("subresource", "").encode()) > MAX_SUBRESOURCE_BYTES:
+            causes.append(too_long(f"{path}.subresource", MAX_SUBRESOURCE_BYTES))
+    if causes:
+        raise invalid(resource.group, resource.kind, obj["metadata"].get("name", ""), causes)
+
+
 def build_write_context(
     resource: Resource, subresource: str, options: WriteOptions, now: str, find_version: FindVersion | None
 ) -> WriteContext:
@@ -267,7 +293,9 @@ def build_write_context(
     return WriteContext(options.manager, resource.api_version, subresource, now, reset, find_version)
 
 
-def track_create(resource: Resource, obj: Object, options: WriteOptions, now: str) -> None:
+def track_create(
+    resource: Resource, obj: Object, options: WriteOptions, now: str, find_version: FindVersion | None = None
+) -> None:
     """Sets the managedFields of a new object.
 
     `obj` is in the version of `resource.rules`, and `resource` is in the requested version.
@@ -278,10 +306,12 @@ def track_create(resource: Resource, obj: Object, options: WriteOptions, now: st
     if resource.lifetime_s or (resource.may_not_fit and not _can_track(resource, obj)):
         return
     view = resource.from_hub(deep_copy(obj)) if resource.uses_hub_hooks else obj
-    writer = build_write_context(resource, "", options, now, None)
+    writer = build_write_context(resource, "", options, now, find_version)
     if "f:status" in writer.reset:  # hot path: its fields need not be collected
         view = {key: value for key, value in view.items() if key != "status"}
     entries = create_entries(resource.shape, view, writer, sent)
+    if sent:
+        _check_entries(resource, obj, entries)
     if entries:
         obj["metadata"]["managedFields"] = entries
 
@@ -296,6 +326,8 @@ def track_update(resource: Resource, obj: Object, old: Object, writer: WriteCont
         if resource.uses_hub_hooks:
             before, after = resource.from_hub(deep_copy(old)), resource.from_hub(deep_copy(obj))
         entries = update_entries(resource.shape, before, after, writer, sent)
+        if sent and sent != old["metadata"].get("managedFields"):
+            _check_entries(resource, obj, entries)
     if entries:
         metadata["managedFields"] = entries
     else:

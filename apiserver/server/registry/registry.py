@@ -161,7 +161,7 @@ class Registry(Persistence):
         resource.defaults(obj)
         if options.tracks_fields:
             # Before admission, so that the client does not own the fields that webhooks add.
-            track_create(served, obj, options, now)
+            track_create(served, obj, options, now, None if served.conversion else VersionConverter(self, served, ""))
         return Attributes(CREATE, resource, "", namespace, name, obj, None, self, options, served, not name)
 
     async def _try_generated_names(self, attributes: Attributes, steps: Steps, now: str) -> Stored | None:

@@ -24,7 +24,7 @@ from cryptography.x509 import (
 )
 
 CERTIFICATE, _PRIVATE_KEY = "CERTIFICATE", "PRIVATE KEY"
-_BLOCK = re.compile(r"-----BEGIN ([^-\n]*)-----\n(.*?)-----END \1-----", re.DOTALL)
+_BLOCK = re.compile(r"-----BEGIN ([^-\n]*)-----[ \t]*\r?\n(.*?)-----END \1-----", re.DOTALL)
 
 
 class PemBlock(NamedTuple):

@@ -13,7 +13,14 @@ from typing import Any
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
-from apiserver.objects.kinds.devices.rules import binding_conditions, bounded, no_duplicates, qualified_name, taint
+from apiserver.objects.kinds.devices.rules import (
+    binding_conditions,
+    bounded,
+    key_path,
+    no_duplicates,
+    qualified_name,
+    taint,
+)
 from apiserver.objects.kinds.fields import NOT_NEGATIVE, POSITIVE, dns_label, too_many
 from apiserver.objects.meta import (
     SEMVER,
@@ -46,10 +53,10 @@ def validate_device(device: Object, path: str) -> Causes:
         yield invalid(path, count, f"the total number of attributes and capacities must not exceed {MAX_ATTRIBUTES}")
         return
     for name, value in attributes.items():
-        yield from qualified_name(name, f"{path}.attributes")
+        yield from qualified_name(name, key_path(f"{path}.attributes", name))
         yield from _validate_attribute(value, f"{path}.attributes[{name}]")
     for name, value in capacity.items():
-        yield from qualified_name(name, f"{path}.capacity")
+        yield from qualified_name(name, key_path(f"{path}.capacity", name))
         policy, where = value.get("requestPolicy"), f"{path}.capacity[{name}].requestPolicy"
         if policy is not None and not device.get("allowMultipleAllocations"):
             yield forbidden(where, "allowMultipleAllocations must be true")

@@ -9,6 +9,7 @@ Upstream: pkg/apis/resource/validation, pkg/registry/resource/resourceslice.
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.devices.device import counters, validate_device
 from apiserver.objects.kinds.devices.rules import bounded, pool_name
@@ -124,7 +125,7 @@ def _set_timestamps(resource_slice: Object, old: Object | None, now: str) -> Non
 
 def _warn(resource_slice: Object, old: Object | None) -> list[str]:
     driver = nested(resource_slice, "spec").get("driver", "")
-    if driver == driver.lower():
+    if driver == driver.lower() or not is_enabled("DriverCaseWarning"):
         return []
     return [f'spec.driver: driver names should be lowercase; "{driver}" contains uppercase characters']
 

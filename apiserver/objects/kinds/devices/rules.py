@@ -94,10 +94,18 @@ def qualified_name(name: str, path: str) -> list[Cause]:
     if len(segments) > 2:
         return [invalid(path, name, "must not contain more than one slash")]
     domain, identifier = segments
-    causes = csi_driver(domain, path) if domain else [invalid(path, "", "the domain must not be empty")]
-    return causes + (
-        _validate_identifier(identifier, path) if identifier else [invalid(path, "", "the name must not be empty")]
-    )
+    causes = csi_driver(domain, path) if domain else [_empty(path, "domain")]
+    return causes + (_validate_identifier(identifier, path) if identifier else [_empty(path, "name")])
+
+
+def _empty(path: str, part: str) -> Cause:
+    why = f"the {part} must not be empty"
+    return invalid(path, "", why) if is_enabled("DeviceErrorsReworded") else missing(path, why)
+
+
+def key_path(path: str, key: str) -> str:
+    """Returns the field path for the errors of a key in the map at `path`."""
+    return path if is_enabled("DeviceErrorsReworded") else f"{path}[{key}]"
 
 
 def full_name(name: str, path: str) -> Causes:

@@ -107,9 +107,7 @@ def _validate_queuing(queuing: Object, path: str) -> Causes:
         yield invalid(f"{path}.queues", queues, f"must not be greater than {MAX_QUEUES}")
     if hand > queues:
         yield invalid(f"{path}.handSize", hand, f"should not be greater than queues ({queues})")
-    elif (
-        hand > 0 and ceil(sum(log2(queues - number) for number in range(min(hand, MAX_HASH_BITS + 2)))) > MAX_HASH_BITS
-    ):
+    elif hand > 0 and ceil(log2(queues) * hand) > MAX_HASH_BITS:
         what = f"required entropy bits of deckSize {queues} and handSize {hand}"
         yield invalid(f"{path}.handSize", hand, f"{what} should not be greater than {MAX_HASH_BITS}")
 

@@ -76,6 +76,19 @@ def test_fields_that_are_always_present_get_their_zero_value():
     assert rule == {"verbs": [], "limit": None, "divisor": "0", "since": None, "spec": {}}
 
 
+@pytest.mark.parametrize(
+    ("sent", "stored"),
+    [
+        ({"data": {"a": "aGl=", "b": [1, 2]}}, {"data": {"a": "aGk=", "b": "AQI="}}),
+        ({"amounts": {"a": "1e20", "b": "100000000000000000000"}}, {"amounts": {"a": "100e18", "b": "100E"}}),
+        ({"when": "2020-01-02T1:02:03.1234567891+24:00"}, {"when": "2020-01-01T01:02:03Z"}),
+        ({"when": "0001-01-01T00:00:00Z"}, {"when": None}),
+    ],
+)
+def test_unusual_spellings_are_read_as_in_go(sent: Any, stored: Any):
+    assert decode(sent) == (stored, [])
+
+
 def test_unknown_fields_are_removed_and_reported():
     spec = {"bogus": 1, "parts": [{}, {"x": {"y": 1}}], "labels": {"any": "key"}}
     assert decode(spec) == (

@@ -25,7 +25,7 @@ from apiserver.server.admission import EMPTY_VALUES, Attributes, RelatedUpdate, 
 from apiserver.server.registry import deletion
 from apiserver.server.registry.leases import Leases
 from apiserver.server.registry.metadata import clear_storage_fields, is_unchanged
-from apiserver.server.registry.raw_data import encode_data
+from apiserver.server.registry.raw_data import encode_data, find_data
 from apiserver.server.registry.resources import ServedResources
 from apiserver.server.storage import Replacement, Stored, encode_value
 from kvcluster.client import Client
@@ -176,7 +176,10 @@ class Persistence(ServedResources):
             obj = await self.to_stored(resource, deep_copy(obj))
         if attributes.options.dry_run:
             return Stored(old.key, encode_value(obj), old.revision)
-        return await self._write(resource, attributes.namespace, attributes.name, old, obj, needs_owners=False)
+        raw_data = (find_data(old.value) or "") if resource.has_raw_data else ""
+        return await self._write(
+            resource, attributes.namespace, attributes.name, old, obj, needs_owners=False, raw_data=raw_data
+        )
 
     async def _remove(self, resource: Resource, old: Stored, obj: Object) -> Stored | None:
         """Removes an object, and releases the reservations of `obj`, its last state. Returns None if it has changed."""

@@ -31,7 +31,7 @@ _ESCAPE = re.compile(r"\\(?:u00(3c|3e|26)|.)")
 def encode_data(attributes: Attributes, before: Stored | None) -> str:
     """Returns the text in which a valid object stores `data`. Raises Invalid if it is not the stored text."""
     data = attributes.obj.get("data")
-    old_text = None if before is None else _find_data(before.value)
+    old_text = None if before is None else find_data(before.value)
     text = _sent_text(attributes, old_text)
     if text is None or not equal_json(json.loads(text), data):  # a webhook may have changed it
         text = orjson.dumps(data).decode()
@@ -45,7 +45,7 @@ def _sent_text(attributes: Attributes, old_text: str | None) -> str | None:
     assert isinstance(options, WriteOptions)
     media = options.content_type.partition(";")[0].strip()
     if media == _JSON:
-        return _find_data(options.body)
+        return find_data(options.body)
     if media in _KEEP_ORDER and old_text is not None:
         return _STRING_OR_SPACE.sub(lambda match: match[1] or "", old_text)
     if media in _SORT_KEYS and not (media == _APPLY and _has_same_fields(attributes.obj, attributes.old)):
@@ -60,7 +60,7 @@ def _has_same_fields(obj: Object, old: Object | None) -> bool:
     return old is not None and fields(obj) == fields(old)
 
 
-def _find_data(body: bytes) -> str | None:
+def find_data(body: bytes) -> str | None:
     """Returns the text of `data` in a JSON object, on one line, because the events of a watch are lines."""
     text, decoder = body.decode(errors="replace"), json.JSONDecoder()
     key, data, at = None, None, text.find("{") + 1

@@ -14,7 +14,11 @@ from apiserver.objects.kinds.fields import (
     not_negative,
     percent_value,
 )
-from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_long_running_template
+from apiserver.objects.kinds.pod_template.template import (
+    default_pod_template,
+    validate_long_running_template,
+    warnings_for_pod_template,
+)
 from apiserver.objects.kinds.selectors import parse_selector
 from apiserver.objects.kinds.strategy import empty_status, keep_status, replace_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, format_labels, table_of, workload_columns
@@ -24,9 +28,8 @@ from apiserver.objects.kinds.workloads import (
     read_number_annotation,
     status_counts_validator,
     validate_labels_match,
-    warnings_for_template,
 )
-from apiserver.objects.meta import EVERYTHING, NOTHING, Object, invalid, missing, not_supported
+from apiserver.objects.meta import EVERYTHING, NOTHING, Object, find_field, invalid, missing, not_supported
 
 TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
 """Annotation with the template generation. It replaces a field of old API versions."""
@@ -112,6 +115,12 @@ def _validate_strategy(strategy: Object) -> list[Cause]:
     return causes
 
 
+def _warn(daemon_set: Object, old: Object | None) -> list[str]:
+    if old is not None and _template_generation(daemon_set) == _template_generation(old):
+        return []
+    return warnings_for_pod_template(find_field(daemon_set, "spec.template", {}), "spec.template")
+
+
 RESOURCE = declare(
     "apps/v1 daemonsets",
     table=table_of(NAME,
@@ -134,5 +143,5 @@ RESOURCE = declare(
         "currentNumberScheduled", "numberMisscheduled", "desiredNumberScheduled", "numberReady", "observedGeneration",
         "updatedNumberScheduled", "numberAvailable", "numberUnavailable", "collisionCount",
     ),
-    warn=warnings_for_template(),
+    warn=_warn,
 )  # fmt: skip

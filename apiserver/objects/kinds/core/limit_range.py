@@ -5,6 +5,8 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation.
 
 from __future__ import annotations
 
+from uuid import NAMESPACE_OID, uuid5
+
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import label_name, unique
@@ -46,8 +48,9 @@ def _default(limit_range: Object) -> None:
 
 
 def _prepare_create(limit_range: Object) -> None:
-    """Names a LimitRange that has no name. No other kind may be created without one."""
-    set_missing(limit_range["metadata"], "name", limit_range["metadata"].get("uid", ""))
+    """Gives a LimitRange that has no name a UUID as its name. No other kind may be created without one."""
+    metadata = limit_range["metadata"]
+    set_missing(metadata, "name", str(uuid5(NAMESPACE_OID, metadata.get("uid", ""))))
 
 
 def _validate(limit_range: Object) -> Causes:

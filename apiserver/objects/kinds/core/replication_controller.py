@@ -46,6 +46,14 @@ def _validate(controller: Object) -> list[Cause]:
     return [*causes, *validate_long_running_template(template, "ReplicationController")]
 
 
+_warnings_for_template = warnings_for_template(names_pods=True)
+
+
+def _warn(controller: Object, old: Object | None) -> list[str]:
+    """As in Kubernetes, the warnings of an update are about the old template."""
+    return _warnings_for_template(controller, None) if old is None else _warnings_for_template(old, controller)
+
+
 RESOURCE = declare(
     "v1 replicationcontrollers",
     table=table_of(*replica_set.COLUMNS, *container_columns(), wide("Selector", "spec.selector", show=format_labels)),
@@ -58,5 +66,5 @@ RESOURCE = declare(
     prepare_create=empty_status,
     validate=_validate,
     validate_status=replica_set.validate_status,
-    warn=warnings_for_template(names_pods=True),
+    warn=_warn,
 )

@@ -8,11 +8,11 @@ from __future__ import annotations
 from apiserver.errors import Cause
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import unchanged
+from apiserver.objects.kinds.fields import parse_network_or_none, unchanged
 from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.strategy import empty_status, keep_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
-from apiserver.objects.meta import Object, cidr_error, invalid, missing, parse_cidr
+from apiserver.objects.meta import Object, cidr_error, invalid, missing
 
 
 def _prepare_create(service_cidr: Object) -> None:
@@ -35,14 +35,11 @@ def _validate_cidrs(cidrs: list[str]) -> list[Cause]:
     if len(cidrs) > 2:
         return [invalid("spec.cidrs", {"CIDRs": cidrs}, "may only hold up to 2 values")]
     causes: list[Cause] = []
-    versions = []
     for index, value in enumerate(cidrs):
-        problem = cidr_error(value, is_canonical=True)
-        if problem:
+        if problem := cidr_error(value, is_canonical=True):
             causes.append(invalid(f"spec.cidrs[{index}]", value, problem))
-        else:
-            versions.append(parse_cidr(value).version)
-    if versions in ([4, 4], [6, 6]):
+    versions = [network and network.version for network in map(parse_network_or_none, cidrs)]
+    if len(cidrs) == 2 and versions not in ([4, 6], [6, 4]):
         why = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/96"
         causes.append(invalid("spec.cidrs", cidrs, why))
     return causes

@@ -23,6 +23,7 @@ from apiserver.objects.kinds.pod_template.volume_sources import (
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.meta import (
     Object,
+    ResultCache,
     check_dns1123_label,
     check_dns1123_subdomain,
     duplicate,
@@ -138,6 +139,9 @@ _MAX_COMPARED = 100
 """The maximum number of earlier files of a volume to compare a file with. Without it, there could be billions of pairs."""
 
 
+_warnings_cache: ResultCache[list[str]] = ResultCache()
+
+
 def warnings_for_source(source: Object, path: str, *, ignored: tuple[str, ...] = ()) -> list[str]:
     """Returns warnings for a deprecated source of a pod's volume or of a PersistentVolume."""
     return [
@@ -156,7 +160,9 @@ def warnings_for_volumes(volumes: list[Object], path: str) -> list[str]:
             where = f"{path}[{index}].ephemeral.volumeClaimTemplate.spec"
             warnings += warnings_for_claim_spec(claim.get("spec") or {}, where)
     for volume in volumes:
-        warnings += _warnings_for_files(volume)
+        key = _warnings_cache.key_of("", volume)  # nearly every pod has the same service account volume
+        cached = _warnings_cache.find(key)
+        warnings += _warnings_cache.put(key, [*_warnings_for_files(volume)]) if cached is None else cached
     return warnings
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from uuid import UUID
+
 from tests.apiserver.objects.kinds.cases import accepted, defaults, find, validation
 
 test_validation = validation("""
@@ -49,7 +51,7 @@ test_defaults = defaults(
 )
 
 
-def test_a_limit_range_without_a_name_is_named_after_its_uid():
+def test_a_limit_range_without_a_name_gets_a_uuid():
     limit_range = {"metadata": {"uid": "u"}}
     find("v1 limitranges").prepare_create(limit_range)
-    assert limit_range["metadata"]["name"] == "u"
+    assert UUID(limit_range["metadata"]["name"])

@@ -155,7 +155,7 @@ def is_reset(entries: Any) -> bool:
     """Whether a client resets managedFields, with an empty list or one empty entry."""
     if not isinstance(entries, list):
         return False
-    return not entries or (len(entries) == 1 and isinstance(entries[0], dict) and not any(entries[0].values()))
+    return not entries or (len(entries) == 1 and entries[0] == {})
 
 
 def equal_ignoring_times(left: Any, right: Any) -> bool:
@@ -177,6 +177,7 @@ _STRIPPED_METADATA = (
     SELF, "f:name", "f:namespace", "f:creationTimestamp", "f:selfLink", "f:uid", "f:clusterName", "f:generation",
     "f:managedFields", "f:resourceVersion",
 )  # fmt: skip
+_SERVER_METADATA = frozenset(label[2:] for label in _STRIPPED_METADATA)
 _STRIPPED_ROOT = ("f:apiVersion", "f:kind")
 
 
@@ -260,16 +261,25 @@ def _fields_of_new(shape: Shape, obj: Object) -> Node:
 
 
 def _fields_of(shape: Shape, obj: Object) -> Node:
-    """Returns `_fields_of_new`, cached for each spec of a built-in kind. The shapes of custom resources can change."""
-    spec = obj.get("spec")
+    """Returns the sorted `_fields_of_new` without those of the server.
+
+    The fields are cached for each spec of a built-in kind. The shapes of custom resources can change.
+    """
+    rest = obj.copy()
+    rest.pop("apiVersion", None)
+    rest.pop("kind", None)
+    spec = rest.get("spec")
     if type(spec) is not dict or not spec or not shape.type.present:
-        return sort_field_set(_fields_of_new(shape, obj))
-    key = _specs.key_of(shape, spec)
+        return sort_field_set(_strip_server_fields(_fields_of_new(shape, rest)))
+    key = _specs.key_of(shape, rest.pop("spec"))
     known = _specs.find(key)
     if known is None:
         known = _specs.put(key, sort_field_set(_fields_of_new(shape, {"spec": spec})))
-    rest = sort_field_set(_fields_of_new(shape, {name: value for name, value in obj.items() if name != "spec"}))
-    return dict(sorted({**rest, **known}.items()))
+    metadata = {name: value for name, value in rest.pop("metadata", {}).items() if name not in _SERVER_METADATA}
+    fields = sort_field_set(_fields_of_new(shape, rest)) if rest else {}
+    if metadata:
+        fields["f:metadata"] = sort_field_set(compare(shape.fields["metadata"], {}, metadata)[0])
+    return dict(sorted({**fields, **known}.items())) if rest else fields | known
 
 
 def create_entries(shape: Shape, obj: Object, writer: WriteContext, requested: Any = None) -> list[Object]:
@@ -279,7 +289,9 @@ def create_entries(shape: Shape, obj: Object, writer: WriteContext, requested: A
         with suppress(ValueError, AttributeError, TypeError):  # invalid entries are ignored
             if decode_managed(requested):
                 return update_entries(shape, empty, obj, writer, requested)
-    fields = _strip_server_fields(writer.writable(_fields_of(shape, obj)))
+    fields = _fields_of(shape, obj)
+    if not writer.reset.keys().isdisjoint(fields):
+        fields = writer.writable(fields)
     if not fields:
         return []
     return [_entry(writer.manager(UPDATE), Owned(fields, writer.now, writer.api_version))]

@@ -210,5 +210,6 @@ def _items_added(shape: Shape, items: list[Any]) -> Node:
     item = shape.item
     node: Node = {SELF: LEAF_NODE}
     for member in items:
-        node[shape.label_of(member)] = LEAF_NODE if item is None else field_set_of(item, member)
+        label = shape.label_of(member)  # duplicate items are owned as one value
+        node[label] = LEAF_NODE if item is None or label in node else field_set_of(item, member)
     return node

@@ -167,6 +167,7 @@ RESOURCE = declare(
         AGE,
     ),
     tracks_generation=True,
+    counts_dropped_fields=True,
     defaults=_default,
     generation_changed=_generation_changed,
     validate=_validate,

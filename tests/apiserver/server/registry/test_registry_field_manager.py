@@ -24,6 +24,13 @@ async def test_an_object_with_an_item_without_its_key_has_no_owners(api):
     assert owners(await api.ok("POST", "/api/v1/namespaces/default/serviceaccounts", body)) == {}
 
 
+async def test_duplicate_items_are_owned_as_one_value(api):
+    container = {"name": "c", "image": "i", "env": [{"name": "A", "value": "1"}, {"name": "A", "value": "2"}]}
+    body = {"metadata": {"name": "a"}, "template": {"spec": {"containers": [container]}}}
+    (fields,) = owners(await api.ok("POST", "/api/v1/namespaces/default/podtemplates", body)).values()
+    assert fields["f:template"]["f:spec"]["f:containers"]['k:{"name":"c"}']["f:env"] == {".": {}, 'k:{"name":"A"}': {}}
+
+
 async def test_apply_and_strategic_patches_cut_integers_to_32_bits(api):
     path = "/apis/coordination.k8s.io/v1/namespaces/default/leases/a"
     lease = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "a"}}

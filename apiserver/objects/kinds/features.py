@@ -32,7 +32,7 @@ _TYPES = {
     "DeviceResult": "ResourceClaim.status.allocation.devices.results.*",
 }
 """Maps each root type of a gated field's path to the paths at which that type occurs."""
-_REMOVED = "EndpointSlice.endpoints.*.deprecatedTopology Node.spec.configSource Node.status.config"
+_REMOVED = "Node.spec.configSource Node.status.config"
 """The fields of removed features, which are dropped in every version."""
 
 _ROOTS = frozenset(

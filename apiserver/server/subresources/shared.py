@@ -65,7 +65,13 @@ def set_condition_true(pod: Object, condition_type: str, now: str, *, reason: st
         condition |= {"reason": reason, "message": message}
     if status.get("observedGeneration"):
         condition["observedGeneration"] = pod["metadata"].get("generation", 0)
-    set_condition(status, condition, now)
+    if not set_condition(status, condition, now) and not reason:  # an old reason and message must not stay
+        status["conditions"] = [
+            {**condition, "lastTransitionTime": old.get("lastTransitionTime")}
+            if old.get("type") == condition_type
+            else old
+            for old in status["conditions"]
+        ]
 
 
 async def admit_connection(registry: Registry, request: Request, target: RequestTarget, fields: Object) -> Object:

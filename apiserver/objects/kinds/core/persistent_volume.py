@@ -43,6 +43,7 @@ from apiserver.objects.meta import (
 from apiserver.objects.placement import storage_class_of
 
 _RECLAIM_POLICIES = enum("v1.PersistentVolumeReclaimPolicy")
+_MOUNT_OPTIONS = "volume.beta.kubernetes.io/mount-options"
 _EXPAND_SECRET = "controllerExpandSecretRef"  # noqa: S105 - a field name
 """The only field of a volume source that an update may add."""
 
@@ -167,6 +168,10 @@ def _source(spec: Object) -> Object:
 
 def _warn(volume: Object, old: Object | None) -> list[str]:
     warnings, spec = warnings_for_class_annotation(volume), volume.get("spec") or {}
+    if _MOUNT_OPTIONS in (volume["metadata"].get("annotations") or {}):
+        warnings.append(
+            f'metadata.annotations[{_MOUNT_OPTIONS}]: deprecated since v1.31; use "mountOptions" attribute instead'
+        )
     if spec.get("persistentVolumeReclaimPolicy") == "Recycle":
         message = "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning."
         warnings.append(f"spec.persistentVolumeReclaimPolicy: {message}")

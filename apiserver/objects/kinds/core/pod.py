@@ -66,7 +66,10 @@ def _prepare_create(pod: Object) -> None:
     spec, metadata = pod["spec"], pod["metadata"]
     if "resources" in spec and is_enabled("PodLevelResourcesFixDefaulting"):
         default_pod_resources(spec)
-    status = pod["status"] = {"phase": "Pending", "qosClass": recorded_qos_class(spec)}
+    qos = (pod.get("status") or {}).get("qosClass")
+    if not qos or is_enabled("SentQosClassIgnored"):
+        qos = recorded_qos_class(spec)
+    status = pod["status"] = {"phase": "Pending", "qosClass": qos}
     if "affinity" in spec or "topologySpreadConstraints" in spec:
         _expand_match_label_keys(spec, metadata.get("labels") or {})
     if metadata.get("annotations"):

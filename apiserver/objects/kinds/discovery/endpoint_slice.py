@@ -43,6 +43,12 @@ def _default(endpoint_slice: Object) -> None:
         port.setdefault("protocol", "TCP")
 
 
+def _drop_topology(endpoint_slice: Object) -> None:
+    """Removes a field that only older API versions can write. As in Kubernetes, sending it raises the generation."""
+    for endpoint in endpoint_slice.get("endpoints") or ():
+        endpoint.pop("deprecatedTopology", None)
+
+
 def _generation_changed(endpoint_slice: Object, old: Object) -> bool:
     """Returns whether the content or the labels changed. Labels count because they name the slice's Service."""
     labels, before = (version["metadata"].get("labels") for version in (endpoint_slice, old))
@@ -171,6 +177,7 @@ RESOURCE = declare(
     defaults=_default,
     generation_changed=_generation_changed,
     validate=_validate,
+    canonicalize=_drop_topology,
     warn=_warn,
     validate_update=_validate_update,
 )

@@ -53,7 +53,7 @@ def _validate_update(service_cidr: Object, old: Object) -> list[Cause]:
     causes = [
         cause for index, was in enumerate(before) for cause in unchanged(cidrs[index], f"spec.cidrs[{index}]", was)
     ]
-    return causes + _validate_cidrs(cidrs) if is_upgrade else causes
+    return causes + _validate_cidrs(cidrs)[:1] if is_upgrade else causes
 
 
 RESOURCE = declare(

@@ -206,8 +206,7 @@ def _job(**spec: Any) -> dict[str, Any]:
     jobs = find("batch/v1 jobs")
     jobs.defaults(job)
     jobs.prepare_create(job)
-    job = jobs.as_stored(job)
-    return job
+    return jobs.as_stored(job)
 
 
 def test_pods_are_selected_by_the_uid_of_the_job():

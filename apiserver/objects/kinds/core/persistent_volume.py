@@ -62,9 +62,9 @@ def _set_timestamps(volume: Object, old: Object | None, now: str) -> None:
     status, before = volume.setdefault("status", {}), (old or {}).get("status") or {}
     field = "lastPhaseTransitionTime"
     is_changed = old is None or status.get("phase") != before.get("phase")
-    if is_changed and status.get(field) in (None, before.get(field)):
+    if is_changed and (field not in status or status[field] == before.get(field, now)):
         status[field] = now
-    elif field in before and status.get(field) is None:
+    elif field in before and field not in status:
         status[field] = before[field]
 
 

@@ -282,7 +282,7 @@ async def test_the_service_of_the_api_server_is_recreated(repaired: Client, cloc
     deleted_s = clock.monotonic_s()
     await run_next_timer(clock)
     async with asyncio.timeout(WAIT_S), await repaired.watch(resource, "default") as events:
-        assert (await anext(aiter(events))).type == "ADDED"
+        assert await anext(event.type async for event in events if event.type != "BOOKMARK") == "ADDED"
     assert clock.monotonic_s() - deleted_s == 10
     assert await addresses(repaired) == {"10.96.0.1": "kubernetes"}
 

@@ -61,6 +61,11 @@ class ConnectionServer(Protocol):
     async def stop(self) -> None: ...
 
 
+class _Refusal(asyncio.Protocol):
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        transport.close()
+
+
 class KubeletSocket:
     """A listening socket that may be used by several kubelets in turn, so that the path in the Node does not change."""
 
@@ -87,13 +92,14 @@ class KubeletSocket:
 
     def _connect(self) -> asyncio.BaseProtocol:
         if self._server is None:
-            assert self._build is not None
+            if self._build is None:
+                return _Refusal()
             self._server = self._build()
         return self._server.connect()
 
     async def disconnect(self) -> None:
-        """Closes all connections."""
-        server, self._server = self._server, None
+        """Closes all connections, and new ones until the next `open`. The kubelet that has ended can then be freed."""
+        server, self._server, self._build = self._server, None, None
         if server is not None:
             await server.stop()
 

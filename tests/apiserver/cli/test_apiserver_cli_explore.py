@@ -68,6 +68,11 @@ CHECKED_STEPS = f"""
 """Steps that finish only with a ConfigMap from --setup, two nodes of 1.34, and without the controller that publishes the CA."""
 
 
+def read_servers(directory: Path) -> set[str]:
+    """Returns the servers of the kubeconfigs that the operators have copied, each into a file of its own."""
+    return {json.loads(file.read_text())["clusters"][0]["cluster"]["server"] for file in directory.glob("kubeconfig.*")}
+
+
 @pytest.mark.process
 async def test_a_replay_with_every_flag(tmp_path: Path):
     """The operator would retry within the default patience. Until then two Secrets are missing, and one is masked."""
@@ -75,7 +80,7 @@ async def test_a_replay_with_every_flag(tmp_path: Path):
     (tmp_path / "settings.json").write_text(json.dumps(config_map("settings")))
     cluster = ("--setup=settings.json", "--nodes=2", "--controllers=*,-root-ca-certificate-publisher-controller")
     replay = ("--only=500:create:secrets:blog-b:1", "--patience=0.5", "--mask=secret/blog-b", "--jobs=2")
-    operator = ("sh", "-c", 'cat "$COPY" >> kubeconfigs; echo >> kubeconfigs; exec "$@"', "sh", *MIRROR)
+    operator = ("sh", "-c", 'cp "$COPY" kubeconfig.$$; exec "$@"', "sh", *MIRROR)
     process = await start(
         tmp_path, "explore", "--steps=steps.yaml", *cluster, *replay, "--env=COPY={kubeconfig}", "--rbac=role.yaml",
         "--kubernetes-version=1.34", "--output=json", "--", *operator, "slow-retry=60", "port={port}", "suffixes=abc",
@@ -84,8 +89,8 @@ async def test_a_replay_with_every_flag(tmp_path: Path):
     assert (process.returncode, error) == (1, b"")
     [alarm] = json.loads(out)["alarms"]
     assert (alarm["runs"], alarm["differences"]) == (["500:create:secrets:blog-b:1"], ["secret/blog-c is missing"])
-    first, second, *_ = map(json.loads, (tmp_path / "kubeconfigs").read_text().splitlines())
-    assert first["clusters"] != second["clusters"], "the two jobs do not have a cluster each"
+    servers = read_servers(tmp_path)
+    assert len(servers) >= 2, "the two jobs do not have a cluster each"
     assert yaml.safe_load((tmp_path / "role.yaml").read_text())["rules"] == [
         {"apiGroups": [""], "resources": ["configmaps"], "verbs": ["watch"]},
         {"apiGroups": [""], "resources": ["secrets"], "verbs": ["create", "get"]},

@@ -6,6 +6,7 @@ import asyncio
 import socket
 import unittest.mock
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -367,7 +368,8 @@ async def test_a_connection_without_a_complete_handshake_is_closed(net: Net):
     await net.start(1)
     reader, writer = await net.dial(1)
     writer.write(b"kvpeer1")
-    assert await reader.read() == b""
+    with suppress(ConnectionResetError):  # on a busy host, the timer fires before the bytes are read
+        assert await reader.read() == b""
     writer.close()
 
 

@@ -98,6 +98,7 @@ def record_gif(screen: ScreenshotSession, file: Path) -> None:
     with screen.page(GIF_SIZE) as page:
         # The README is about `apiserver up`, whose clock has no button.
         page.get_by_role("button", name="Clock + 1 min").evaluate("button => button.hidden = true")
+        page.get_by_role("button", name="Slow").click()
         session = page.context.new_cdp_session(page)
 
         def keep(frame: dict[str, Any]) -> None:

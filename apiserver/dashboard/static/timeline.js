@@ -11,8 +11,6 @@ const SILENCE_MS = 5000 // the server sends a heartbeat every second
 const SETTLE_MS = 2500 // the list of problems opens only if they last this long, because every new pod is unready at first
 const SLOW_MS = 1100
 const HURRY = 30 // if more changes than this wait to be shown, "slow" goes faster
-const FEW_NODES = 6
-const QUIET = 100 // with fewer changes per minute, a small cluster starts in "slow"
 
 const { compare } = new Intl.Collator(undefined, { numeric: true })
 const kindOf = (key) => key.slice(0, key.indexOf('/'))
@@ -88,9 +86,7 @@ export class Timeline {
     this.go(this.changes.length, false)
     if (this.isKnown) return
     this.isKnown = true
-    const nodes = this.list('Node').length
-    const lately = this.changes.filter(({ time }) => time > Date.now() / 1000 - 60).length
-    this.setSpeed(nodes <= FEW_NODES && lately < QUIET ? 'slow' : 'live')
+    this.setSpeed('live')
   }
 
   // A change without an activity line is merged into the previous change.

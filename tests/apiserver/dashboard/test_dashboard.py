@@ -113,11 +113,10 @@ def page(tab: Any, kube: LocalCluster) -> Iterator[Any]:
 
 
 def open_live(tab: Any, url: str) -> Any:
-    """Waits until the dashboard shows the cluster, and switches to live mode. Returns the button for that."""
+    """Waits until the dashboard shows the cluster, and returns the button of the live mode, in which it starts."""
     tab.goto(url)
     tab.get_by_role("region", name="node node-1,").wait_for()
     live = tab.get_by_role("button", name="Live")
-    live.click()
     sync_api.expect(live).to_have_attribute("aria-pressed", "true")
     return live
 
@@ -277,7 +276,7 @@ def test_a_dashboard_that_is_opened_late_shows_earlier_changes(tab, kube):
     kube.wait("deployment/web", "Available")
     tab.goto(url_of(kube))
     happened(tab, "Deployment controller counts deployment/web 2 ready pods").wait_for()
-    sync_api.expect(tab.get_by_role("button", name="Slow")).to_have_attribute("aria-pressed", "true")
+    sync_api.expect(tab.get_by_role("button", name="Live")).to_have_attribute("aria-pressed", "true")
     for _ in range(3):
         tab.keyboard.press("ArrowLeft")
     tab.get_by_text("3 to come").wait_for()

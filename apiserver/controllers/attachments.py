@@ -3,7 +3,8 @@
     a pod is on a node ─► VolumeAttachment ─► attached by the driver ─► the node's status.volumesAttached ─► the kubelet mounts it
     no pod is left, and status.volumesInUse no longer lists the volume ─► the status entry and VolumeAttachment are removed
 
-Only nodes with the annotation MANAGED are handled. Simulated nodes lack that annotation.
+Only nodes with the annotation MANAGED are handled. Simulated nodes lack that annotation, and track their
+attachments themselves (nodes/simulated/attachments.py).
 The rules and messages follow kube-controller-manager 1.34.3.
 
 Upstream: pkg/controller/volume/attachdetach.
@@ -15,14 +16,14 @@ from hashlib import sha256
 
 from apiserver.client import Object, Objects, is_deleting, is_finished
 from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object, if_changed
-from apiserver.controllers.volume_protection import CLAIMS, PODS, VOLUMES, claims_of, index_by_claim, pods_with_claim
+from apiserver.controllers.volume_protection import CLAIMS, PODS, VOLUMES, index_by_claim, pods_with_claim
 from apiserver.errors import ignoring
+from apiserver.objects.placement import claims_of, describe_multi_attach, is_for_one_node
 
 ATTACHMENTS = "storage.k8s.io/v1/volumeattachments"
 DRIVERS = "storage.k8s.io/v1/csidrivers"
 NODES = "nodes"
 MANAGED = "volumes.kubernetes.io/controller-managed-attach-detach"
-SHARED_MODES = {"ReadWriteMany", "ReadOnlyMany"}
 
 
 def _unique_name(source: Object) -> str:
@@ -88,12 +89,11 @@ class AttachDetachController(ObjectController):
         }
         for node in attached.keys() - users.keys():
             await self._detach(node, source, attached[node])
-        is_exclusive = SHARED_MODES.isdisjoint(volume["spec"].get("accessModes") or ())
         for node, pods in users.items():
             if node in attached:
                 if (attached[node].get("status") or {}).get("attached") and not is_deleting(attached[node]):
                     await self._report_attached(node, source, pods, key)
-            elif is_exclusive and attached:
+            elif attached and is_for_one_node(volume):
                 self._report_multi_attach(key, pods, [pod for other in attached for pod in users.get(other, ())])
             else:
                 await self._attach(node, source, key)
@@ -150,12 +150,8 @@ class AttachDetachController(ObjectController):
         return True
 
     def _report_multi_attach(self, volume: str, pods: Objects, others: Objects) -> None:
-        detail = "Volume is already exclusively attached to one node and can't be attached to another"
-        if others:
-            detail = f"Volume is already used by pod(s) {', '.join(other['metadata']['name'] for other in others)}"
         for pod in pods:
-            message = f'Multi-Attach error for volume "{volume}" {detail}'
-            self._recorder.event(pod, "Warning", "FailedAttachVolume", message)
+            self._recorder.event(pod, "Warning", "FailedAttachVolume", describe_multi_attach(volume, others))
 
 
 def _attach_state(node: Object) -> tuple[bool, list[str]]:

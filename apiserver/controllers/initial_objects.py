@@ -11,12 +11,12 @@ from typing import Any
 from apiserver.client import Client, Object, is_deleting
 from apiserver.errors import ignoring
 from apiserver.objects.meta import label_selector_of
+from apiserver.objects.placement import LOCAL_PROVISIONER
 
 ROOT_CA = "kube-root-ca.crt"
 CLASSES = "storage.k8s.io/v1/storageclasses"
 IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"
 CLASS_NAME = "standard"
-PROVISIONER = "nodes.kvcluster/local-directory"
 CLUSTER_ROLES = "rbac.authorization.k8s.io/v1/clusterroles"
 AGGREGATION_MANAGER = "clusterrole-aggregation-controller"
 NODE_CONTROLLER = "node-controller"
@@ -42,7 +42,7 @@ def build_default_class() -> Object:
     """Builds the default StorageClass, whose volumes local_volumes.py provisions."""
     return {
         "metadata": {"name": CLASS_NAME, "annotations": {IS_DEFAULT: "true"}},
-        "provisioner": PROVISIONER,
+        "provisioner": LOCAL_PROVISIONER,
         "volumeBindingMode": "WaitForFirstConsumer",
         "allowVolumeExpansion": True,
     }

@@ -1,6 +1,6 @@
 """A dynamic provisioner of PersistentVolumes, backed by host directories. On simulated nodes, volumes have no storage.
 
-    PVC ──► the binder requests a volume from PROVISIONER ──► a directory and a PV, which the binder binds
+    PVC ──► the binder requests a volume from LOCAL_PROVISIONER ──► a directory and a PV, which the binder binds
     PVC requests more ──► the PV is expanded
     PVC deleted ──► PV Released ──► reclaim policy Delete: the directory is removed; Retain: it stays
 
@@ -19,12 +19,13 @@ from pathlib import Path
 
 from apiserver.client import Object, is_deleting, split_key
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, patch_status
-from apiserver.controllers.initial_objects import CLASSES, PROVISIONER, build_default_class
+from apiserver.controllers.initial_objects import CLASSES, build_default_class
 from apiserver.controllers.volume_binder import STORAGE_PROVISIONERS
 from apiserver.controllers.volume_expander import needs_expansion
 from apiserver.controllers.volume_protection import CLAIMS, VOLUMES
 from apiserver.errors import ignoring
 from apiserver.objects.placement import (
+    LOCAL_PROVISIONER,
     PROVISIONED_BY,
     SELECTED_NODE,
     is_external_node,
@@ -67,7 +68,7 @@ class LocalVolumeController(Controller):
     ) -> None:
         super().__init__(context)
         self._directory, self._remove_dir = directory, remove_dir
-        self._recorder = context.recorder(PROVISIONER)
+        self._recorder = context.recorder(LOCAL_PROVISIONER)
         self._classes = context.informers.informer(CLASSES)
         self._claims = context.informers.informer(CLAIMS)
         self._volumes = context.informers.informer(VOLUMES)
@@ -78,7 +79,7 @@ class LocalVolumeController(Controller):
             self.queue.add(_CLASS_KEY)
 
     def _claim_changed(self, claim: Object) -> None:
-        if (claim["metadata"].get("annotations") or {}).get(STORAGE_PROVISIONERS[0]) == PROVISIONER:
+        if (claim["metadata"].get("annotations") or {}).get(STORAGE_PROVISIONERS[0]) == LOCAL_PROVISIONER:
             self.enqueue(claim)
 
     async def reconcile(self, key: str) -> None:
@@ -137,7 +138,7 @@ class LocalVolumeController(Controller):
     async def _reclaim(self, name: str) -> None:
         """Deletes a volume that the binder has released."""
         volume = self._volumes.get(name)
-        if volume is None or (volume["metadata"].get("annotations") or {}).get(PROVISIONED_BY) != PROVISIONER:
+        if volume is None or (volume["metadata"].get("annotations") or {}).get(PROVISIONED_BY) != LOCAL_PROVISIONER:
             return
         if volume["status"].get("phase") == "Released" and volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete":
             if self._directory is not None:
@@ -154,7 +155,7 @@ def _build_volume(claim: Object, storage_class: Object, directory: Path) -> Obje
     spec, name = claim["spec"], _name_for(claim)
     reference = {field: claim["metadata"][field] for field in ("namespace", "name", "uid")}
     return {
-        "metadata": {"name": name, "annotations": {PROVISIONED_BY: PROVISIONER}},
+        "metadata": {"name": name, "annotations": {PROVISIONED_BY: LOCAL_PROVISIONER}},
         "spec": {
             "capacity": {"storage": spec["resources"]["requests"]["storage"]},
             "accessModes": spec["accessModes"],

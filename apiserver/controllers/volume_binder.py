@@ -31,7 +31,7 @@ from apiserver.controllers.volume_plugins import (
     provisioning_failure,
     without_deletion_finalizer,
 )
-from apiserver.controllers.volume_protection import CLAIMS, PODS, VOLUMES, claims_of, index_by_claim, pods_with_claim
+from apiserver.controllers.volume_protection import CLAIMS, PODS, VOLUMES, index_by_claim, pods_with_claim
 from apiserver.objects.meta import canonical_quantity
 from apiserver.objects.placement import (
     BETA_CLASS,
@@ -39,6 +39,7 @@ from apiserver.objects.placement import (
     BOUND_BY_CONTROLLER,
     PROVISIONED_BY,
     SELECTED_NODE,
+    claims_of,
     find_mismatch,
     has_access_modes,
     has_volume_mode,

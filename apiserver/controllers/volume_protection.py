@@ -24,7 +24,7 @@ from apiserver.controllers.controller import ControllerContext, ObjectController
 from apiserver.controllers.pods import node_name_of
 from apiserver.features import is_enabled
 from apiserver.objects.meta import find_field, format_time
-from apiserver.objects.placement import pvc_name_of
+from apiserver.objects.placement import claims_of
 
 CLAIMS = "persistentvolumeclaims"
 VOLUMES = "persistentvolumes"
@@ -158,13 +158,6 @@ def index_by_claim(pods: Informer) -> None:
 def pods_with_claim(claim_key: str, pods: Informer) -> Objects:
     """Returns the pods that mount a PVC."""
     return pods.store.by_index(_CLAIM_INDEX, claim_key)
-
-
-def claims_of(pod: Object, *, ephemeral: bool = True) -> list[str]:
-    """Returns the keys of a pod's PVCs. With `ephemeral`, those of its ephemeral volumes are included."""
-    metadata, volumes = pod["metadata"], (pod.get("spec") or {}).get("volumes") or ()
-    names = [pvc_name_of(volume, metadata["name"]) for volume in volumes if ephemeral or "ephemeral" not in volume]
-    return [f"{metadata.get('namespace', '')}/{name}" for name in names if name]
 
 
 def _is_used(key: str, pods: Objects) -> bool:

@@ -15,6 +15,7 @@ pod_run           a fake container runtime for one pod
 behaviors         container behavior, from images (image_names), commands (command_outcomes), annotations and rules
 pod_rules         fault injection for pods, from tests and rule files
 pod_references    checks the objects that a pod references, and prepares its devices
+attachments       attaches a ReadWriteOnce volume to one node at a time
 pod_sizes         admission of in-place pod resizes
 annotations       annotations that control the simulation of a pod
 pod_access        the kubelet API: logs (container_logs), exec and resource usage

@@ -35,6 +35,7 @@ from apiserver.nodes.pods import ActionFailure, Sources
 from apiserver.nodes.registration import NODES
 from apiserver.nodes.reports import RejectedError, find_rejection
 from apiserver.nodes.simulated.addresses import MAX_NODES
+from apiserver.nodes.simulated.attachments import Attachments
 from apiserver.nodes.simulated.container_logs import ContainerLogs
 from apiserver.nodes.simulated.devices import DeviceSource
 from apiserver.nodes.simulated.node_handle import NodeHandle
@@ -122,8 +123,10 @@ class Fleet:
         self.rules = PodRules(self._rule_changed, self._check_running)
         self._sizes = PodSizes(self._pods_on, self._nodes.allocatable_of, self._resume_resize)
         self._sources = Sources(client, self._clock)
+        self._attachments = Attachments(self._pods)
+        references = PodReferenceChecker(client, self._sources, self._attachments)
         context = RunContext(
-            client, self._clock, self._recorder, PodReferenceChecker(client, self._sources), asyncio.Semaphore(MAX_REQUESTS),
+            client, self._clock, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection,
         )  # fmt: skip
         self._runs = PodRuns(context, Random(seed).random, self.rules.find_behaviors)
@@ -328,6 +331,7 @@ class Fleet:
         if is_finished(pod):
             node.pods.mark_reusable(uid)
             self._sizes.remove(pod)
+            self._attachments.release(pod)
         elif address and not pod["spec"].get("hostNetwork"):
             node.pods.record(uid, address)
         self._runs.update(pod, node, old)
@@ -342,6 +346,7 @@ class Fleet:
         self._logs.on_pod_deleted(pod)
         self._runs.remove(pod)
         self._sizes.remove(pod)
+        self._attachments.release(pod)
         node = self._nodes.find_present(pod["spec"].get("nodeName") or "")
         if node is not None:
             node.pods.release(pod["metadata"]["uid"])

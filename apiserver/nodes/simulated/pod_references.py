@@ -25,6 +25,7 @@ from apiserver.nodes.pods import (
 )
 from apiserver.nodes.reports import ClaimRejectedError, claim_statuses, read_claims
 from apiserver.nodes.runtimes import RuntimeFailure
+from apiserver.nodes.simulated.attachments import Attachments, is_exclusive
 from apiserver.nodes.simulated.device_driver import SLICES
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.objects.placement import claim_devices
@@ -38,9 +39,10 @@ PVC_SOURCES = ("persistentVolumeClaim", "ephemeral")
 class PodReferenceChecker:
     """Checks what pods reference. It reads ResourceClaims with `client` and all other objects from `sources`."""
 
-    def __init__(self, client: Client, sources: Sources) -> None:
+    def __init__(self, client: Client, sources: Sources, attachments: Attachments) -> None:
         self._client = client
         self._sources = sources
+        self._attachments = attachments
 
     def unregister_pod(self, uid: str) -> None:
         """Stops watching the objects that the pod was missing."""
@@ -89,14 +91,20 @@ class PodReferenceChecker:
                 raise not_found("", "serviceaccounts", name)
             return ""
 
+        exclusive: dict[str, str] = {}
         for volume in filter(_is_checked, pod["spec"].get("volumes") or ()):
             try:
                 if any(kind in volume for kind in PVC_SOURCES):
-                    await find_bound_volume(pod, volume, find)
+                    bound = await find_bound_volume(pod, volume, find)
+                    if await is_exclusive(bound, self._sources.find):
+                        claim = bound["spec"]["claimRef"]
+                        exclusive[f"{claim['namespace']}/{claim['name']}"] = bound["metadata"]["name"]
                 else:
                     await build_files(_downward_source(pod), volume, find, issue)
             except (VolumeError, StatusError, ServerUnreachableError) as error:
                 raise mount_failure(volume, error) from error
+        if exclusive:
+            self._attachments.attach(pod, exclusive, on_change)
         return await self._prepare_devices(pod, node)
 
     async def _prepare_devices(self, pod: Object, node: SimulatedNode) -> Mapping[str, Objects]:

@@ -22,6 +22,8 @@ SELECTED_NODE = "volume.kubernetes.io/selected-node"
 """Annotation of a PVC: the node of its first consumer. The provisioner creates the PV for this node."""
 PROVISIONED_BY = "pv.kubernetes.io/provisioned-by"
 """Annotation of a dynamically provisioned PV: the name of its provisioner."""
+LOCAL_PROVISIONER = "nodes.kvcluster/local-directory"
+"""The provisioner of our default StorageClass."""
 NO_PROVISIONER = "kubernetes.io/no-provisioner"
 BETA_CLASS = "volume.beta.kubernetes.io/storage-class"
 """Deprecated annotation of a PVC or PV. It takes precedence over `spec.storageClassName`."""
@@ -38,6 +40,26 @@ def pvc_name_of(volume: Object, pod_name: str) -> str:
     if volume.get("ephemeral"):
         return f"{pod_name}-{volume['name']}"
     return str((volume.get("persistentVolumeClaim") or {}).get("claimName") or "")
+
+
+def claims_of(pod: Object, *, ephemeral: bool = True) -> list[str]:
+    """Returns the keys of a pod's PVCs. With `ephemeral`, those of its ephemeral volumes are included."""
+    metadata, volumes = pod["metadata"], (pod.get("spec") or {}).get("volumes") or ()
+    names = [pvc_name_of(volume, metadata["name"]) for volume in volumes if ephemeral or "ephemeral" not in volume]
+    return [f"{metadata.get('namespace', '')}/{name}" for name in names if name]
+
+
+def is_for_one_node(volume: Object) -> bool:
+    """Whether the access modes of a PV allow only one node at a time to attach it."""
+    return {"ReadWriteMany", "ReadOnlyMany"}.isdisjoint(volume["spec"].get("accessModes") or ())
+
+
+def describe_multi_attach(volume_name: str, users: Iterable[Object]) -> str:
+    """Returns the message of the Event for a pod whose PV is attached to another node, where `users` mount it."""
+    detail = "Volume is already exclusively attached to one node and can't be attached to another"
+    if names := ", ".join(pod["metadata"]["name"] for pod in users):
+        detail = f"Volume is already used by pod(s) {names}"
+    return f'Multi-Attach error for volume "{volume_name}" {detail}'
 
 
 def is_bound_claim(claim: Object) -> bool:

@@ -10,9 +10,9 @@ import pytest
 
 from apiserver.client import Object
 from apiserver.controllers import LocalVolumeController
-from apiserver.controllers.local_volumes import CLASSES, PROVISIONER
+from apiserver.controllers.local_volumes import CLASSES
 from apiserver.controllers.volume_binder import STORAGE_PROVISIONERS
-from apiserver.objects.placement import SELECTED_NODE
+from apiserver.objects.placement import LOCAL_PROVISIONER, SELECTED_NODE
 from tests import builders
 from tests.waiting import WAIT_S
 
@@ -114,7 +114,7 @@ async def test_a_claim_does_not_expand_the_volume_of_another_claim(volumes):
     (volume,) = await volumes.all("persistentvolumes", None)
     more = {"requests": {"storage": "9Gi"}}
     greedy = pvc_for_node("greedy", resources=more, volumeName=volume["metadata"]["name"])
-    greedy["metadata"]["annotations"] = {STORAGE_PROVISIONERS[0]: PROVISIONER}
+    greedy["metadata"]["annotations"] = {STORAGE_PROVISIONERS[0]: LOCAL_PROVISIONER}
     await volumes.client.create("persistentvolumeclaims", greedy)
     await volumes.settle()
     (volume,) = await volumes.all("persistentvolumes", None)
@@ -122,7 +122,7 @@ async def test_a_claim_does_not_expand_the_volume_of_another_claim(volumes):
 
 
 async def test_storage_classes_can_bind_immediately_and_retain_data(volumes, tmp_path):
-    kept = {"metadata": {"name": "kept"}, "provisioner": PROVISIONER, "reclaimPolicy": "Retain"}
+    kept = {"metadata": {"name": "kept"}, "provisioner": LOCAL_PROVISIONER, "reclaimPolicy": "Retain"}
     await volumes.client.create("persistentvolumeclaims", pvc_for_node("data", storageClassName="kept"))
     await volumes.client.create(CLASSES, kept)
     await volumes.settle()
@@ -139,7 +139,7 @@ async def test_directories_of_others_are_never_removed(volumes, tmp_path):
     """A user can create a volume that names any path and claims to come from this provisioner."""
     other = tmp_path / "home"
     other.mkdir()
-    made_by = {"pv.kubernetes.io/provisioned-by": PROVISIONER}
+    made_by = {"pv.kubernetes.io/provisioned-by": LOCAL_PROVISIONER}
     spec = {
         "capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": str(other)},
         "persistentVolumeReclaimPolicy": "Delete", "claimRef": {"namespace": "default", "name": "gone", "uid": "1"},

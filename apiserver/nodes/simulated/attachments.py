@@ -1,0 +1,81 @@
+"""Attaches a ReadWriteOnce volume to one simulated node at a time.
+
+A pod on another node stays in ContainerCreating, with a Multi-Attach error, until the pods that have the volume are
+finished or deleted. No VolumeAttachment is created: the pods themselves show which node has a volume.
+
+Upstream: pkg/controller/volume/attachdetach/reconciler.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from apiserver.client import Informer, Object, Objects, is_finished
+from apiserver.nodes.pods import Find
+from apiserver.nodes.runtimes import RuntimeFailure
+from apiserver.objects.meta import is_condition_true
+from apiserver.objects.placement import (
+    LOCAL_PROVISIONER,
+    PROVISIONED_BY,
+    claims_of,
+    describe_multi_attach,
+    is_for_one_node,
+)
+
+UNATTACHED_SOURCES = frozenset(("hostPath", "local", "nfs", "azureFile", "cephfs", "glusterfs"))
+"""The sources that are mounted without an attachment. Kubernetes does not enforce their access modes."""
+DRIVERS = "storage.k8s.io/v1/csidrivers"
+_CLAIM_INDEX = "claim"
+
+
+async def is_exclusive(volume: Object, find: Find) -> bool:
+    """Returns whether a PV can be attached to only one node.
+
+    A volume of the default StorageClass stands for a cloud's disk, although its source is a hostPath.
+    """
+    spec, annotations = volume["spec"], volume["metadata"].get("annotations") or {}
+    if not is_for_one_node(volume):
+        return False
+    if "csi" in spec:
+        driver = await find(DRIVERS, "", spec["csi"]["driver"])
+        return driver is None or driver["spec"].get("attachRequired") is not False
+    return annotations.get(PROVISIONED_BY) == LOCAL_PROVISIONER or UNATTACHED_SOURCES.isdisjoint(spec)
+
+
+class Attachments:
+    """The exclusive volumes of a fleet. `pods` has all pods that are bound to a node."""
+
+    def __init__(self, pods: Informer) -> None:
+        self._pods = pods
+        self._attached: set[str] = set()  # The UIDs of pods that got their volumes; their status shows it only later.
+        self._waiting: dict[str, dict[str, Callable[[], object]]] = {}  # The callbacks, by PVC and by the pod's UID.
+
+    def attach(self, pod: Object, volume_names: Mapping[str, str], on_release: Callable[[], object]) -> None:
+        """Attaches all of a pod's exclusive volumes to its node, or none.
+
+        `volume_names` has the name of each PV by the key of its PVC. Raises RuntimeFailure if another node has one of
+        them, and calls `on_release` when that may have changed.
+        """
+        uid = pod["metadata"]["uid"]
+        for claim_key, volume_name in volume_names.items():
+            if users := self._find_users_elsewhere(claim_key, pod["spec"]["nodeName"]):
+                self._waiting.setdefault(claim_key, {})[uid] = on_release
+                raise RuntimeFailure("FailedAttachVolume", describe_multi_attach(volume_name, users))
+        if self._pods.get(pod["metadata"]["name"], pod["metadata"]["namespace"]) is not None:
+            self._attached.add(uid)
+
+    def release(self, pod: Object) -> None:
+        """Handles a pod that is finished or deleted."""
+        self._attached.discard(pod["metadata"]["uid"])
+        for claim_key in claims_of(pod) if self._waiting else ():
+            for on_release in self._waiting.pop(claim_key, {}).values():
+                on_release()
+
+    def _find_users_elsewhere(self, claim_key: str, node_name: str) -> Objects:
+        self._pods.store.add_index(_CLAIM_INDEX, claims_of)  # not earlier, because most fleets have no volumes
+        return [
+            pod
+            for pod in self._pods.store.by_index(_CLAIM_INDEX, claim_key)
+            if pod["spec"]["nodeName"] != node_name and not is_finished(pod)
+            if pod["metadata"]["uid"] in self._attached or is_condition_true(pod, "PodReadyToStartContainers")
+        ]

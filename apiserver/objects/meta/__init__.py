@@ -1,7 +1,7 @@
 """API machinery: functions that work on the objects of every kind. Upstream: k8s.io/apimachinery.
 
 objects, times, quantity, names, addresses, urls, selectors, causes, cron   field values and field errors
-codec, yaml_reader, yaml_writer, schema, typed               decode and encode JSON and YAML, and check the types of fields
+codec, documents, yaml_reader, yaml_writer, schema, typed    decode and encode JSON and YAML, and check the types of fields
 zero_values, spelling                                        Go's zero values, and semantic equality
 patches, strategic                                           apply the patches of PATCH requests
 managed_fields, field_set, shape, compare, apply_merge       server-side apply
@@ -70,6 +70,7 @@ from apiserver.objects.meta.codec import (
     go_type,
     load_config_file,
     load_documents,
+    locate_documents,
     may_have_whole_floats,
     not_a_patch,
     parse_json,
@@ -80,6 +81,7 @@ from apiserver.objects.meta.codec import (
     summarize_body,
 )
 from apiserver.objects.meta.deadlines import DEADLINE, Deadline, check_deadline, deadline_exceeded, remaining_s
+from apiserver.objects.meta.documents import Document, DuplicateKey
 from apiserver.objects.meta.field_set import Node as FieldNode
 from apiserver.objects.meta.field_set import difference, set_of_path
 from apiserver.objects.meta.field_set import has as has_field
@@ -131,7 +133,7 @@ from apiserver.objects.meta.objects import (
 from apiserver.objects.meta.offloading import (
     LARGE_BYTES,
     TooSlowError,
-    is_tentative,
+    current_call,
     offload,
     offload_if_slow,
     yaml_weight,

@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 import orjson
 
 from apiserver.errors import bad_request, too_large
+from apiserver.objects.meta.documents import Document
 
 MAX_BODY_BYTES = 3 * 1024 * 1024  # kube-apiserver's limit of a request body
 MAX_DUPLICATES = 100
@@ -264,13 +265,19 @@ def decode_yaml(body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_
 
 def load_documents(text: bytes) -> list[Any]:
     """Parses the documents of a YAML or JSON file of any size. Raises ValueError."""
+    return [document.value for document in locate_documents(text)]
+
+
+def locate_documents(text: bytes) -> list[Document]:
+    """Works like `load_documents`, but also returns the lines of the documents, and their duplicate keys."""
     import yaml
 
     from apiserver.objects.meta.yaml_reader import describe_yaml_error, read_documents
 
     try:
         return [
-            orjson.loads(orjson.dumps(document, option=orjson.OPT_NON_STR_KEYS)) for document in read_documents(text)
+            document._replace(value=orjson.loads(orjson.dumps(document.value, option=orjson.OPT_NON_STR_KEYS)))
+            for document in read_documents(text)
         ]
     except (yaml.YAMLError, orjson.JSONEncodeError) as error:
         raise ValueError(describe_yaml_error(error)) from None

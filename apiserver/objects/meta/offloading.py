@@ -2,6 +2,9 @@
 
 Although Python runs only one thread at a time, this helps: the interpreter switches every 5 ms, and the YAML parser lets other
 threads run, too (yaml_reader.py). There are only two threads, because they compete with the event loop.
+
+A thread cannot be cancelled. So a function that may run for long checks `current_call()`, and stops when its request has
+timed out or its client has left: a read's task is then cancelled, and a write's deadline expires (deadlines.py).
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import ParamSpec, TypeVar
 
+from apiserver.objects.meta.deadlines import deadline_exceeded, remaining_s
 from kvcluster.process.thread_pool import TransientThreadPool
 
 A = TypeVar("A")
@@ -22,8 +26,43 @@ LARGE_BYTES = 64 * 1024
 Larger objects go to a thread. A lower limit would make usual objects pay for the handover.
 """
 
+
+class AbandonedError(Exception):
+    """Raised by an offloaded function whose result is no longer wanted. Its caller gets a 504 instead."""
+
+
+class Call:
+    """The state of one call of a function by `offload` or `offload_if_slow`.
+
+    Attributes:
+        is_tentative: Whether `offload_if_slow` has called it on the event loop.
+        spent: What a tentative call has cost so far, in the function's own unit.
+        is_abandoned: Whether its result is no longer wanted. It should then raise AbandonedError.
+    """
+
+    __slots__ = ("is_tentative", "spent")
+    is_abandoned = False
+
+    def __init__(self, is_tentative: bool = False) -> None:
+        self.is_tentative = is_tentative
+        self.spent = 0
+
+
+class _ThreadCall(Call):
+    """A call in a thread. Only such calls are long enough to be worth reading the clock."""
+
+    is_awaited = True
+
+    @property
+    def is_abandoned(self) -> bool:  # type: ignore[override]
+        return not (self.is_awaited and remaining_s())
+
+
+DIRECT_CALL = Call()
+"""The state of a function that was not offloaded. It never changes."""
+
 _threads = TransientThreadPool(2, "large-object")
-_is_tentative = ContextVar("is_tentative", default=False)
+_call = ContextVar("call", default=DIRECT_CALL)
 
 
 class TooSlowError(Exception):
@@ -39,25 +78,40 @@ async def offload(size_bytes: int, function: Callable[P, T], *arguments: P.args,
     """Calls the function, in a thread if `size_bytes` exceeds LARGE_BYTES."""
     if size_bytes <= LARGE_BYTES:
         return function(*arguments, **named)
-    return await _threads.run(lambda: function(*arguments, **named))
+    return await _call_in_thread(lambda: function(*arguments, **named))
 
 
 async def offload_if_slow(size_bytes: int, function: Callable[[A], T], argument: A) -> T:
     """Works like `offload`, for a function without side effects whose run time does not depend on the size alone.
 
-    If `is_tentative()` is true, the function may raise TooSlowError. It is then called again, in a thread.
+    If `current_call().is_tentative` is true, the function may raise TooSlowError. It is then called again, in a thread.
     """
     if size_bytes <= LARGE_BYTES:
-        token = _is_tentative.set(True)
+        token = _call.set(Call(True))
         try:
             return function(argument)
         except TooSlowError:
             pass
         finally:
-            _is_tentative.reset(token)
-    return await _threads.run(lambda: function(argument))
+            _call.reset(token)
+    return await _call_in_thread(lambda: function(argument))
 
 
-def is_tentative() -> bool:
-    """Returns whether `offload_if_slow` has called the current function on the event loop."""
-    return _is_tentative.get()
+async def _call_in_thread(function: Callable[[], T]) -> T:
+    call = _ThreadCall()
+
+    def run() -> T:
+        _call.set(call)  # in the thread's copy of the context
+        return function()
+
+    try:
+        return await _threads.run(run)
+    except AbandonedError:
+        raise deadline_exceeded() from None
+    finally:
+        call.is_awaited = False
+
+
+def current_call() -> Call:
+    """Returns the state of the offloaded call that the current function is a part of."""
+    return _call.get()

@@ -13,13 +13,14 @@ Upstream: sigs.k8s.io/yaml (goyaml.v2, resolve.go).
 
 from __future__ import annotations
 
-import json
 import re
 from base64 import b64decode
 from math import isinf
 from typing import Any
 
 import yaml
+
+from apiserver.objects.meta.documents import Document, DuplicateKey
 
 MAX_DEPTH = 200
 """A deeper document is rejected. It stays below the 255 levels that orjson can encode."""
@@ -48,6 +49,8 @@ MAX_DIGITS = 400
 Longer ones are read as strings. The largest double has 309 digits, and converting a number takes quadratic time.
 """
 _MERGE = object()
+_ITEM_DEPTH = 2
+"""The number of collections around an item of a List: the document, and its `items`."""
 _STREAM_NAME = re.compile(r'^  in "[^"]*",', re.M)
 """The start of a position in PyYAML's messages. It names the stream, not the file."""
 
@@ -74,13 +77,14 @@ class _ChunkReader:
 class _OpenCollection:
     """A map or a list that is still being parsed. `size` is the number of values in it so far."""
 
-    __slots__ = ("value", "anchor", "size", "key", "has_key", "merged", "seen")
+    __slots__ = ("value", "anchor", "size", "key", "key_line", "has_key", "merged", "seen")
 
     def __init__(self, value: Any, anchor: str | None) -> None:
         self.value = value
         self.anchor = anchor
         self.size = 1
         self.key: Any = None
+        self.key_line = 0
         self.has_key = False
         self.merged: list[dict[Any, Any]] = []
         self.seen: set[str] = set()
@@ -98,17 +102,17 @@ def read_yaml(body: bytes, *, first_only: bool = False) -> tuple[Any, list[str]]
         reader.take(event)
         if first_only and type(event) is yaml.DocumentEndEvent:
             break
-    return reader.result, reader.duplicate_errors
+    return reader.result, [*map(str, reader.duplicates)]
 
 
-def read_documents(body: bytes) -> list[Any]:
+def read_documents(body: bytes) -> list[Document]:
     """Parses all documents of a file. For duplicate keys, the last one wins. Raises the errors of `read_yaml`."""
     documents = []
     reader = _Reader()
     for event in yaml.parse(_ChunkReader(body), Loader=_Loader):
         reader.take(event)
         if type(event) is yaml.DocumentEndEvent:
-            documents.append(reader.result)
+            documents.append(Document(reader.result, reader.line, reader.item_lines, reader.duplicates))
             reader = _Reader()
     return documents
 
@@ -121,7 +125,9 @@ def describe_yaml_error(error: Exception) -> str:
 class _Reader:
     def __init__(self) -> None:
         self.result: Any = None
-        self.duplicate_errors: list[str] = []
+        self.line = 0
+        self.item_lines: list[int] = []
+        self.duplicates: list[DuplicateKey] = []
         self._documents = 0
         self._open: list[_OpenCollection] = []
         self._anchors: dict[str, tuple[Any, int]] = {}  # anchor → (value, its size)
@@ -132,6 +138,8 @@ class _Reader:
         if self._events > MAX_EVENTS:
             raise ValueError("document has too many values")
         kind = type(event)
+        if len(self._open) <= _ITEM_DEPTH and isinstance(event, yaml.NodeEvent):
+            self._record_line(event.start_mark.line + 1)
         if kind is yaml.ScalarEvent:
             value = _resolve(event)
             if event.anchor is not None:
@@ -160,6 +168,13 @@ class _Reader:
             if self._documents > 1:
                 raise ValueError("expected a single document")
 
+    def _record_line(self, line: int) -> None:
+        """Records where a value starts, if it is the document itself or an item of its `items`."""
+        if not self._open:
+            self.line = line
+        elif len(self._open) == _ITEM_DEPTH and self._open[0].key == "items":
+            self.item_lines.append(line)
+
     def _add(self, value: Any, size: int, event: Any) -> None:
         """Adds a parsed value, which contains `size` values."""
         if not self._open:
@@ -176,6 +191,7 @@ class _Reader:
                 raise ValueError("a map or a list cannot be a key")
             is_merge = value == "<<" and type(event) is yaml.ScalarEvent and event.implicit[0]
             parent.key, parent.has_key = _MERGE if is_merge else value, True
+            parent.key_line = event.start_mark.line + 1
         else:
             parent.has_key = False
             self._set(parent, value, event)
@@ -188,7 +204,7 @@ class _Reader:
                 raise ValueError("map merge requires map or sequence of maps as the value")
             return
         if key in parent.value:
-            self.duplicate_errors.append(f"line {event.start_mark.line + 1}: key {json.dumps(key)} already set in map")
+            self.duplicates.append(DuplicateKey(key, parent.key_line, len(self._open), event.start_mark.line + 1))
         parent.value[key] = value
 
 

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from apiserver.objects.meta import Object, canonical_quantity, parse_quantity
+from apiserver.objects.meta import Object, canonical_quantity, encode, parse_quantity
+from apiserver.objects.meta.structural import DefaultsBudget
 from apiserver.objects.placement import pod_quantities
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 
@@ -40,6 +41,7 @@ async def _set_defaults(attributes: Attributes) -> None:
     pod = attributes.obj
     lists = {field: [dict(container) for container in pod["spec"][field]] for field in _LISTS if pod["spec"].get(field)}
     pod["spec"] = {**pod["spec"], **lists}  # a resized pod shares its containers with the stored one
+    budget = DefaultsBudget()
     for limits in await _limit_range_items(attributes):
         defaults: dict[str, Object] = {"requests": {}, "limits": {}}
         for limit in limits:
@@ -49,7 +51,7 @@ async def _set_defaults(attributes: Attributes) -> None:
         defaulted = [
             entry
             for container_type, container in _containers(pod)
-            for entry in _apply_defaults(container_type, container, defaults)
+            for entry in _apply_defaults(container_type, container, defaults, budget)
         ]
         if defaulted:
             annotations = pod["metadata"].get("annotations") or {}
@@ -59,13 +61,16 @@ async def _set_defaults(attributes: Attributes) -> None:
             }
 
 
-def _apply_defaults(container_type: str, container: Object, defaults: dict[str, Object]) -> Iterator[str]:
+def _apply_defaults(
+    container_type: str, container: Object, defaults: dict[str, Object], budget: DefaultsBudget
+) -> Iterator[str]:
     """Sets missing requests and limits of a container. Yields the entries of the annotation that lists them."""
     for field, resource_list in defaults.items():
         resources = container.get("resources") or {}
         specified = resources.get(field) or {}
         missing = {name: quantity for name, quantity in resource_list.items() if name not in specified}
         if missing:
+            budget.spend(len(encode(missing)))
             container["resources"] = {**resources, field: {**missing, **specified}}
             yield f"{', '.join(sorted(missing))} {field[:-1]} for {container_type} {container.get('name', '')}"
 

@@ -290,6 +290,7 @@ _declared = declare(
     prepare_update=_prepare_update,
     prepare_delete=_prepare_delete,
     validate_change=_validate_change,
+    validation_cost=lambda _: 0,  # unknown in advance: costly rules for its defaults raise TooSlowError
     canonicalize=_canonicalize,
     warn=_warn,
 )

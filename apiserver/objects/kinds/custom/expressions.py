@@ -29,11 +29,11 @@ from apiserver.objects.meta import (
     TooSlowError,
     at,
     child,
+    current_call,
     duplicate,
     forbidden,
     invalid,
     invalid_without_value,
-    is_tentative,
     missing,
     sorted_json,
 )
@@ -175,22 +175,30 @@ class Expressions:
     def validate(self, obj: Object, old: Object | None) -> list[Cause]:
         """Evaluates the rules for a resource. `old` is the stored object, or None on create.
 
-        Raises TooSlowError if `is_tentative()` is true and the rules cost more than QUICK_COST.
+        Raises TooSlowError in a tentative call whose rules cost more than QUICK_COST.
         """
-        budget = Budget(QUICK_COST, QUICK_COST) if is_tentative() else Budget()
-        causes = self._validate(obj, old, "", _Run(budget, self._passed), (obj, old, self._schema))
-        if budget.left < 0 and is_tentative():
-            raise TooSlowError
-        return causes
+        return self._validate_root(obj, old, "", self._passed, ratchets=True)
 
     def validate_default(self, value: Any, path: str) -> list[Cause]:
-        """Evaluates the rules for a default value: first as an update that leaves it unchanged, then as a create."""
+        """Evaluates the rules for a default value: first as an update that leaves it unchanged, then as a create.
 
-        def validate(old: Any) -> list[Cause]:
-            run = _Run(Budget(), SizedCache(), ratchets=False)
-            return self._validate_once(value, old, path, run, (value, old, self._schema))
+        Raises TooSlowError like `validate`.
+        """
+        causes = self._validate_root(value, value, path, SizedCache(), ratchets=False)
+        return causes or self._validate_root(value, None, path, SizedCache(), ratchets=False)
 
-        return validate(value) or validate(None)
+    def _validate_root(
+        self, value: Any, old: Any, path: str, passed: SizedCache[int], *, ratchets: bool
+    ) -> list[Cause]:
+        """Evaluates the rules with a new budget. All defaults of a CRD share the QUICK_COST of one tentative call."""
+        call = current_call()
+        budget = Budget(QUICK_COST - call.spent, QUICK_COST) if call.is_tentative else Budget()
+        causes = self._validate(value, old, path, _Run(budget, passed, ratchets), (value, old, self._schema))
+        if call.is_tentative:
+            if budget.left < 0:
+                raise TooSlowError
+            call.spent = QUICK_COST - budget.left
+        return causes
 
     def _validate_once(self, value: Any, old: Any, path: _Path, run: _Run, change: _Change) -> list[Cause]:
         """Works like `_validate`, but a value that has passed before is only charged its cached cost.

@@ -49,6 +49,7 @@ from apiserver.objects.meta import (
     join_api_version,
 )
 from apiserver.objects.meta.structural import (
+    DefaultsBudget,
     Schema,
     build_type,
     deep_equal,
@@ -248,17 +249,24 @@ class VersionRules:
 
     def defaults(self, obj: Object) -> None:
         if self.schema.holds_defaults:
-            self._settled.skip(partial(set_defaults, schema=self.schema), obj)
+            self._settled.skip(partial(set_defaults, schema=self.schema, budget=DefaultsBudget()), obj)
 
     def decode_stored(self, obj: Object) -> None:
-        """Prunes, defaults and canonicalizes an object that is stored in this version."""
+        """Prunes, defaults and canonicalizes an object that is stored in this version.
+
+        A CRD may get defaults that are too large for an object that is already stored. That object is served with
+        those that fit the budget, so that it can be listed, corrected and deleted.
+        """
 
         def read(stored: Object) -> None:
             repair_custom(stored, self.schema)
-            set_defaults(stored, self.schema)
+            set_defaults(stored, self.schema, DefaultsBudget())
             canonicalize_custom(stored)
 
-        self._settled.learn(read, obj)
+        try:
+            self._settled.learn(read, obj)
+        except StatusError:
+            canonicalize_custom(obj)
 
     def is_decoded(self, obj: Object) -> bool:
         """Returns true only if an object is stored in this version, and `decode_stored` would not change it."""

@@ -28,7 +28,6 @@ from apiserver.features import is_enabled
 from apiserver.objects.meta.cel import nodes, runtime
 from apiserver.objects.meta.cel.calls import Invocation
 from apiserver.objects.meta.cel.checker import dotted_name
-from apiserver.objects.meta.cel.errors import CostError
 from apiserver.objects.meta.cel.nodes import INDEXING, NOT_CONSTANT, Expr
 from apiserver.objects.meta.cel.types import StructType
 from apiserver.objects.meta.cel.values import KEY_TYPES, to_key
@@ -48,7 +47,7 @@ Python limits nested blocks (to 20) and recursion, and compiling a very long fun
 MAX_TERMS = 32
 """Longer chains of `||` or `&&` are split into groups, which can be compiled as separate functions."""
 
-_GLOBALS = {**vars(runtime), "CostError": CostError, "to_key": to_key}
+_GLOBALS = {**vars(runtime), "to_key": to_key}
 """The names that generated code can use."""
 
 _INLINE: dict[str, tuple[tuple[type, ...], str, type]] = {
@@ -343,7 +342,7 @@ class _Generator:
             self._declare(dict(zip(node.names, names, strict=True))),
         ):
             code.write("run.work_left -= 1")  # bounds loops whose iterations cost nothing
-            code.write("if run.left < 0 or run.work_left < 0: raise CostError")
+            code.write("if run.left < 0 or run.work_left < 0 or run.call.is_abandoned: raise run.interruption()")
             yield names
 
     def _fold(self, node: nodes.Fold) -> str:

@@ -18,6 +18,7 @@ from apiserver.objects.meta.cel.nodes import Expr
 from apiserver.objects.meta.cel.parser import BIND, parse, recursion_limit_error
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import Evaluation
+from apiserver.objects.meta.offloading import AbandonedError, current_call
 from apiserver.objects.meta.structural.patterns import PatternError
 
 MAX_CALL_COST = 1_000_000
@@ -34,11 +35,15 @@ expressions that Kubernetes accepts; the cap bounds how long one object can occu
 
 
 class Budget:
-    """The cost budget for all expressions on one object. `left` is negative once the budget is exceeded."""
+    """The cost budget for all expressions on one object. `left` is negative once the budget is exceeded.
 
-    __slots__ = ("left", "work_left")
+    It belongs to the offloaded call in which it is created, and its evaluations end when that call is abandoned.
+    """
+
+    __slots__ = ("call", "left", "work_left")
 
     def __init__(self, left: int = MAX_TOTAL_COST, max_work: int = MAX_WORK) -> None:
+        self.call = current_call()
         self.left = left
         self.work_left: float = min(left * WORK_FACTOR, max_work)
 
@@ -56,11 +61,16 @@ class Program:
         self._function = Function(node, names)
 
     def evaluate(self, data: dict[str, Any], budget: Budget) -> Any:
-        """Evaluates the program with the variables in `data`. Raises EvaluationError, or CostError above a cost limit."""
+        """Evaluates the program with the variables in `data`.
+
+        Raises EvaluationError, CostError above a cost limit, or AbandonedError.
+        """
+        if budget.call.is_abandoned:
+            raise AbandonedError
         if budget.left < 0:
             raise CostError
         allowed, work = min(MAX_CALL_COST, budget.left), budget.work_left
-        run = Evaluation(allowed, work)
+        run = Evaluation(allowed, work, budget.call)
         try:
             return self._function.call(run, data)
         except RecursionError:
@@ -78,8 +88,10 @@ def all_true(programs: Iterable[Program], data: dict[str, Any], budget: Budget) 
     This is faster than evaluating each. The budget is charged only if the result is true, so that the caller can
     otherwise evaluate the programs one by one.
     """
+    if budget.call.is_abandoned:
+        raise AbandonedError
     allowed = budget.left if budget.left < MAX_CALL_COST else MAX_CALL_COST
-    run = Evaluation(allowed, budget.work_left)
+    run = Evaluation(allowed, budget.work_left, budget.call)
     try:
         for program in programs:
             if program._function.call(run, data) is not True or run.left < 0:

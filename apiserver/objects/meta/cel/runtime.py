@@ -152,6 +152,7 @@ def matches(run: Evaluation, text: Any, regex: Any, pattern_size: int, is_method
     cost = search(text, pattern_size)
     run.spend(cost if is_method else 1)
     run.work(cost)
+    run.check_search(regex, text)
     return has_match(regex, text)
 
 

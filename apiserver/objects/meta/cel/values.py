@@ -31,6 +31,7 @@ from apiserver.objects.meta.cel.types import (
     UINT,
     CelType,
 )
+from apiserver.objects.meta.offloading import DIRECT_CALL, AbandonedError, Call
 
 
 class Uint(int):
@@ -120,6 +121,11 @@ KEY_TYPES = frozenset((*_NUMBERS, bool, str))
 _SCALARS = frozenset((*_NUMBERS, bool, str, bytes, type(None), Timestamp, Duration))
 CHARACTER = 0.1
 """The cost of reading one character: cel-go's StringTraversalCostFactor. Most other operations cost 1."""
+SEARCH_STEPS_PER_WORK = 25
+"""The steps of RE2, one for each instruction and character, that count as one unit of work.
+
+With MAX_WORK, one search has at most 500 million steps. A search that could have more is rejected as too costly.
+"""
 
 
 def integer_bounds(kind: type) -> tuple[int, int]:
@@ -162,11 +168,13 @@ class Evaluation:
         left: The remaining cost budget, counted as Kubernetes counts it. Calls and loops check it.
         work_left: The remaining budget for work that Kubernetes does not count, such as comparing nested lists.
         patterns: The regular expressions used so far, up to a limit.
+        call: The offloaded call that it is a part of. Loops and `work` raise AbandonedError if that is abandoned.
     """
 
-    __slots__ = ("left", "patterns", "work_left")
+    __slots__ = ("call", "left", "patterns", "work_left")
 
-    def __init__(self, left: int, work_left: float) -> None:
+    def __init__(self, left: int, work_left: float, call: Call = DIRECT_CALL) -> None:
+        self.call = call
         self.left = left
         self.work_left = work_left
         self.patterns: set[str] = set()
@@ -180,8 +188,21 @@ class Evaluation:
     def work(self, amount: float) -> None:
         """Charges work that Kubernetes does not count, in units of cost. Raises CostError if `work_left` runs out."""
         self.work_left -= amount
-        if self.work_left < 0:
+        if self.work_left < 0 or self.call.is_abandoned:
+            raise self.interruption()
+
+    def check_search(self, regex: Any, text: str) -> None:
+        """Raises CostError if one search could take longer than all the remaining work. RE2 cannot be interrupted.
+
+        Nothing is charged, because RE2 needs only one step for each character of most strings.
+        """
+        if len(text) * regex.programsize > self.work_left * SEARCH_STEPS_PER_WORK:
+            self.work_left = -1
             raise CostError
+
+    def interruption(self) -> Exception:
+        """Returns the error that ends an evaluation which is abandoned, or has exceeded a budget."""
+        return AbandonedError() if self.call.is_abandoned else CostError()
 
 
 def equal(left: Any, right: Any, run: Evaluation) -> bool:

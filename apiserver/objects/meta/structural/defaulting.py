@@ -17,42 +17,65 @@ from typing import Any
 
 import orjson
 
-from apiserver.objects.meta.codec import deep_copy
+from apiserver.errors import too_large
+from apiserver.objects.meta.codec import MAX_BODY_BYTES, deep_copy
 from apiserver.objects.meta.structural.schema import Schema
 
 
-def set_defaults(value: Any, schema: Schema) -> None:
-    """Sets the schema's defaults in the value, in place."""
+class DefaultsBudget:
+    """Limits how much defaults add to one object.
+
+    A default is copied into every item of a list, so a small request could otherwise expand to gigabytes.
+
+    Args:
+        max_bytes: The limit, in bytes of JSON. The default is the limit of a request, and twice that of the store.
+    """
+
+    __slots__ = ("_left_bytes", "_max_bytes")
+
+    def __init__(self, max_bytes: int = MAX_BODY_BYTES) -> None:
+        self._left_bytes = self._max_bytes = max_bytes
+
+    def spend(self, size_bytes: int) -> None:
+        """Charges a value before it is added. Raises RequestEntityTooLarge if the budget is exceeded."""
+        self._left_bytes -= size_bytes
+        if self._left_bytes < 0:
+            raise too_large(f"Request entity too large: defaults add more than {self._max_bytes} bytes")
+
+
+def set_defaults(value: Any, schema: Schema, budget: DefaultsBudget) -> None:
+    """Sets the schema's defaults in the value, in place. Raises RequestEntityTooLarge if they exceed the budget."""
     if type(value) is dict:
         properties = schema.properties
         for key in schema.default_names:
             if key not in value or (value[key] is None and not properties[key].nullable):
-                value[key] = _copy_default(properties[key])
+                value[key] = _copy_default(properties[key], len(key), budget)
         if holders := schema.default_holders:
             for key in value:
                 if key in holders:
-                    set_defaults(value[key], properties[key])
+                    set_defaults(value[key], properties[key], budget)
         if schema.additional is not None:
-            _default_elements(value, value.keys() - properties.keys(), schema.additional)
+            _default_elements(value, value.keys() - properties.keys(), schema.additional, budget)
     elif type(value) is list and (items := schema.items) is not None:
         if items.has_default:
-            _default_elements(value, range(len(value)), items)
+            _default_elements(value, range(len(value)), items, budget)
         elif items.holds_defaults:
             for item in value:
-                set_defaults(item, items)
+                set_defaults(item, items, budget)
 
 
-def _copy_default(schema: Schema) -> Any:
+def _copy_default(schema: Schema, key_bytes: int, budget: DefaultsBudget) -> Any:
+    budget.spend(key_bytes + schema.default_bytes)
     return schema.default if type(schema.default) is str else deep_copy(schema.default)
 
 
-def _default_elements(values: Any, keys: Iterable[str | int], schema: Schema) -> None:
+def _default_elements(values: Any, keys: Iterable[str | int], schema: Schema, budget: DefaultsBudget) -> None:
     """Sets the defaults of the values of a map, or of the items of a list."""
     for key in keys:
         if values[key] is None and schema.has_default and not schema.nullable:
-            values[key] = _copy_default(schema)
+            values[key] = _copy_default(schema, 0, budget)
         if schema.holds_defaults:
-            set_defaults(values[key], schema)
+            set_defaults(values[key], schema, budget)
 
 
 def drop_nulls(value: Any, schema: Schema) -> None:

@@ -12,6 +12,8 @@ import re
 from functools import lru_cache
 from typing import Any
 
+from apiserver.objects.meta.offloading import AbandonedError, current_call
+
 MAX_PATTERN = 20_000
 """Maximum length of a pattern, in characters.
 
@@ -82,11 +84,13 @@ def compile_pattern(pattern: str) -> Any:
 
 
 def has_match(regex: Any, text: str) -> bool:
-    """Returns whether a compiled pattern matches any part of the text."""
+    """Returns whether a compiled pattern matches any part of the text. Raises AbandonedError."""
     return _cached_search(regex, text) if len(text) <= MAX_CACHED_CHARS else _search(regex, text)
 
 
 def _search(regex: Any, text: str) -> bool:
+    if current_call().is_abandoned:
+        raise AbandonedError
     return regex.search(text.encode()) is not None
 
 

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any
 
 from apiserver.features import is_enabled
+from apiserver.objects.meta.codec import encode
 from apiserver.objects.meta.objects import Object
 from apiserver.objects.meta.structural.formats import NUMBER_FORMATS, find_format, is_checked_format
 from apiserver.objects.meta.structural.patterns import PatternError, compile_pattern
@@ -34,6 +35,7 @@ class Schema:
         checked_format: The format, unless validation ignores it.
         matches_format: The predicate of a known string format, or None.
         has_range: Whether numbers and their limits must fit the type and the format.
+        default_bytes: The size of the default as JSON.
         allows_additional: Whether additional properties are allowed.
         holds_embedded: Whether the schema has an embedded resource at any depth. None until it is computed.
         holds_unique: Whether it has a list of type `set` or `map` at any depth.
@@ -45,8 +47,8 @@ class Schema:
     """
 
     __slots__ = (
-        "additional", "all_of", "allows_additional", "any_of", "checked_format", "default", "default_holders", "default_names",
-        "embedded", "enum", "exclusive_maximum", "exclusive_minimum", "format", "has_additional", "has_default",
+        "additional", "all_of", "allows_additional", "any_of", "checked_format", "default", "default_bytes", "default_holders",
+        "default_names", "embedded", "enum", "exclusive_maximum", "exclusive_minimum", "format", "has_additional", "has_default",
         "has_operators", "has_range", "holds_defaults", "holds_embedded", "holds_rules", "holds_unique", "int_or_string", "items",
         "list_keys", "list_type", "map_type", "matches_format", "max_items", "max_length", "max_properties", "maximum",
         "min_items", "min_length", "min_properties", "minimum", "multiple_of", "not_", "nullable", "one_of", "pattern",
@@ -74,6 +76,7 @@ class Schema:
         self.nullable = bool(get("nullable"))
         self.default = get("default")
         self.has_default = self.default is not None
+        self.default_bytes = len(encode(self.default)) if self.has_default else 0
         self.properties = {name: parse(field_source) for name, field_source in (get("properties") or {}).items()}
         additional = get("additionalProperties")
         self.additional = parse(additional) if isinstance(additional, dict) else None

@@ -12,7 +12,7 @@ from apiserver.objects.kinds.custom import expressions, resources
 from apiserver.objects.kinds.custom.expressions import QUICK_COST, compile_rules
 from apiserver.objects.meta import SizedCache, deep_copy, encode, fits_shape, reencode
 from apiserver.objects.meta.result_cache import MAX_CACHE_BYTES
-from apiserver.objects.meta.structural import Schema, find_causes, find_duplicates
+from apiserver.objects.meta.structural import DefaultsBudget, Schema, find_causes, find_duplicates
 from apiserver.objects.meta.structural.screening import MAX_INLINED
 from tests.apiserver.server.customresources.conftest import MERGE, WIDGETS, Api, make_crd, version, widget
 
@@ -122,9 +122,9 @@ async def test_a_status_update_does_not_decode_the_spec_again(api: Api, monkeypa
     await api.create(WIDGETS, widget())
     specs, set_defaults = [], resources.set_defaults
 
-    def record(obj: Any, schema: Schema) -> None:
+    def record(obj: Any, schema: Schema, budget: DefaultsBudget) -> None:
         specs.append(obj["spec"])
-        set_defaults(obj, schema)
+        set_defaults(obj, schema, budget)
 
     monkeypatch.setattr(resources, "set_defaults", record)
     assert (await api.patch(f"{WIDGETS}/a/status", {"status": {"size": 2}}))["spec"] == {"size": 1}

@@ -8,6 +8,7 @@ import pytest
 
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.meta.structural import (
+    DefaultsBudget,
     Schema,
     drop_nulls,
     find_causes,
@@ -223,13 +224,13 @@ def test_embedded_resources_keep_their_type_and_metadata():
 def test_defaults_replace_nulls(spec, expected):
     obj = {"spec": spec}
     drop_nulls(obj, SCHEMA)
-    set_defaults(obj, SCHEMA)
+    set_defaults(obj, SCHEMA, DefaultsBudget())
     assert obj == {"spec": expected}
 
 
 def test_missing_objects_get_no_defaults():
     obj: dict[str, Any] = {}
-    set_defaults(obj, SCHEMA)
+    set_defaults(obj, SCHEMA, DefaultsBudget())
     assert obj == {}
 
 
@@ -237,10 +238,10 @@ def test_default_objects_are_completed_and_copied():
     inner = {"type": "object", "default": {}, "properties": {"n": {"type": "integer", "default": 3}}}
     schema = Schema({"type": "object", "properties": {"spec": inner}})
     first: dict[str, Any] = {}
-    set_defaults(first, schema)
+    set_defaults(first, schema, DefaultsBudget())
     first["spec"]["n"] = 7
     second: dict[str, Any] = {}
-    set_defaults(second, schema)
+    set_defaults(second, schema, DefaultsBudget())
     assert second == {"spec": {"n": 3}}
 
 

@@ -101,8 +101,11 @@ def _join(run: Evaluation, strings: list[Any], separator: str = "") -> str:
     return separator.join(strings)
 
 
-def _compile(run: Evaluation, pattern: str, prefix: str = "") -> Any:
-    """Compiles a pattern. Beyond CACHED_PATTERNS patterns in one evaluation, each call is charged for compiling it."""
+def _compile(run: Evaluation, pattern: str, text: str, prefix: str = "") -> Any:
+    """Compiles a pattern to search `text`.
+
+    Beyond CACHED_PATTERNS patterns in one evaluation, each call is charged for compiling it.
+    """
     try:
         compiled = compile_pattern(pattern)
     except PatternError as error:
@@ -111,6 +114,7 @@ def _compile(run: Evaluation, pattern: str, prefix: str = "") -> Any:
         run.patterns.add(pattern)
     if len(run.patterns) > CACHED_PATTERNS:
         run.work(compiled.programsize * 10)
+    run.check_search(compiled, text)
     return compiled
 
 
@@ -119,17 +123,17 @@ def _contains_cost(text: str, wanted: str) -> int:
 
 
 def _matches(run: Evaluation, text: str, pattern: str) -> bool:
-    return bool(_compile(run, pattern).search(text))
+    return bool(_compile(run, pattern, text).search(text))
 
 
 def _find(run: Evaluation, text: str, pattern: str) -> str:
-    match = _compile(run, pattern, "Illegal regex: ").search(text)
+    match = _compile(run, pattern, text, "Illegal regex: ").search(text)
     return match.group(0) if match else ""
 
 
 def _find_all(run: Evaluation, text: str, pattern: str, limit: int = -1) -> list[str]:
     """Finds matches like Go's FindAllString, which skips an empty match directly after another match."""
-    matches: Iterator[Any] = _compile(run, pattern, "Illegal regex: ").finditer(text)
+    matches: Iterator[Any] = _compile(run, pattern, text, "Illegal regex: ").finditer(text)
     matched: list[str] = []
     previous_end = -1
     while len(matched) != limit and (match := next(matches, None)) is not None:

@@ -9,38 +9,47 @@ from collections.abc import Callable, Mapping, Sequence
 from textwrap import indent
 
 from apiserver.cli.junit import Case, Failure, format_suite
-from apiserver.diagnosis.manifest_check import Finding, Manifest
+from apiserver.diagnosis.manifest_files import Finding, Inputs
 from apiserver.diagnosis.verdicts import Verdict
 
 VERDICT_ICONS = {Verdict.READY: "✅", Verdict.NOT_READY: "❌", Verdict.UNKNOWN: "❔"}
 
 
-def to_text(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
+def to_text(inputs: Inputs, findings: Sequence[Finding]) -> str:
     lines = [f"{problem}: {manifest}\n{indent(message, '    ')}" for problem, manifest, message, *_ in findings]
-    return "\n".join([*lines, summarize(manifests, findings)])
+    return "\n".join([*lines, summarize(inputs, findings)])
 
 
-def to_json(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
+def to_json(inputs: Inputs, findings: Sequence[Finding]) -> str:
     """Returns the findings as JSON.
 
-    {"objects": 2, "verdict": "not ready", "unknown": 0,
-     "findings": [{"problem": "rejected", "object": "pod/web", "file": …, "why": …, "isMistake": true}]}
+    {"objects": 2, "verdict": "not ready", "unknown": 0, "notExamined": ["what containers do (they do not run)"],
+     "findings": [{"problem": "rejected", "object": "pod/web", "file": …, "line": 1, "why": …, "isMistake": true}]}
+
+    `line` is null if it is unknown.
     """
     entries = [
-        {"problem": problem, "object": manifest.name, "file": manifest.file, "why": message, "isMistake": is_mistake}
+        {
+            "problem": problem,
+            "object": manifest.name,
+            "file": manifest.file,
+            "line": manifest.line or None,
+            "why": message,
+            "isMistake": is_mistake,
+        }
         for problem, manifest, message, is_mistake, _ in findings
     ]
-    totals = {"objects": len(manifests), "verdict": find_verdict(findings), "unknown": _count_unknown(findings)}
-    return json.dumps({**totals, "findings": entries}, indent=2)
+    totals = {"objects": len(inputs.manifests), "verdict": find_verdict(findings), "unknown": _count_unknown(findings)}
+    return json.dumps({**totals, "notExamined": _list_unexamined(inputs), "findings": entries}, indent=2)
 
 
-def to_junit(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
+def to_junit(inputs: Inputs, findings: Sequence[Finding]) -> str:
     """Returns JUnit XML with a test case for each object and each unreadable file. `classname` is the file name.
 
     An object whose readiness is unknown is a skipped test case.
     """
     findings_by_case: defaultdict[tuple[str, str], list[Finding]] = defaultdict(list)
-    for manifest in manifests:
+    for manifest in inputs.manifests:
         _ = findings_by_case[manifest.file, manifest.name]
     for finding in findings:
         findings_by_case[finding.manifest.file, finding.manifest.name].append(finding)
@@ -48,14 +57,15 @@ def to_junit(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
     for (file, name), case_findings in findings_by_case.items():
         errors = [finding for finding in case_findings if finding.is_mistake]
         message = "; ".join(finding.message for finding in errors)
-        failure = Failure(errors[0].problem, message, message) if errors else None
+        details = "\n".join(f"{finding.manifest.location}: {finding.message}" for finding in errors)
+        failure = Failure(errors[0].problem, message, details) if errors else None
         warnings = [f"{finding.problem}: {finding.message}" for finding in case_findings if not finding.is_mistake]
         skipped = "" if errors else "; ".join(finding.message for finding in case_findings if finding.is_unknown)
         cases.append(Case(file, name or file, failure, warnings, skipped))
     return format_suite("apiserver try", cases)
 
 
-FORMATS: Mapping[str, Callable[[Sequence[Manifest], Sequence[Finding]], str]] = {
+FORMATS: Mapping[str, Callable[[Inputs, Sequence[Finding]], str]] = {
     "text": to_text,
     "json": to_json,
     "junit": to_junit,
@@ -73,11 +83,21 @@ def _count_unknown(findings: Sequence[Finding]) -> int:
     return sum(finding.is_unknown for finding in findings)
 
 
-def summarize(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
-    """Returns the last line. It says "ready" only if every object was examined."""
+def summarize(inputs: Inputs, findings: Sequence[Finding]) -> str:
+    """Returns the last line: the result, and what it says nothing about."""
+    return f"{_describe_result(inputs, findings)}. Not examined: {'; '.join(_list_unexamined(inputs))}."
+
+
+def _list_unexamined(inputs: Inputs) -> list[str]:
+    helm_tests = [_count(len(inputs.helm_tests), "Helm test hook")] if inputs.helm_tests else []
+    return [*helm_tests, "what containers do (they do not run)"]
+
+
+def _describe_result(inputs: Inputs, findings: Sequence[Finding]) -> str:
+    """Returns the counts. It says "ready" only if the readiness of every object is known."""
     errors, unknown = sum(finding.is_mistake for finding in findings), _count_unknown(findings)
     warnings = len(findings) - errors - unknown
-    objects = _count(len(manifests), "object")
+    objects = _count(len(inputs.manifests), "object")
     if errors:
         summary = f"{objects}, {_count(errors, 'problem')}"
     else:
@@ -93,13 +113,13 @@ def _count(number: int, noun: str) -> str:
     return f"{number} {noun}{'s' * (number != 1)}"
 
 
-def to_markdown(title: str, manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
+def to_markdown(title: str, inputs: Inputs, findings: Sequence[Finding]) -> str:
     """Returns a Markdown heading, and a table with a row for each finding."""
-    lines = [f"### {VERDICT_ICONS[find_verdict(findings)]} {_code_span(title)}", "", summarize(manifests, findings), ""]
+    lines = [f"### {VERDICT_ICONS[find_verdict(findings)]} {_code_span(title)}", "", summarize(inputs, findings), ""]
     if findings:
         lines += ["| Problem | Object | File | Why |", "|---|---|---|---|"]
     for problem, manifest, message, *_ in findings:
-        lines.append(f"| {' | '.join((problem, *map(_code_span, (manifest.name, manifest.file, message))))} |")
+        lines.append(f"| {' | '.join((problem, *map(_code_span, (manifest.name, manifest.location, message))))} |")
     return "\n".join([*lines, "", ""])
 
 

@@ -11,7 +11,8 @@ from apiserver.cli.findings import FORMATS, find_verdict, to_markdown
 from apiserver.cli.running import fail
 from apiserver.client import ManifestError
 from apiserver.config import ApiServerConfig
-from apiserver.diagnosis.manifest_check import Finding, check_manifests, read_manifests
+from apiserver.diagnosis.manifest_check import check_manifests
+from apiserver.diagnosis.manifest_files import Finding, read_manifests
 from apiserver.diagnosis.verdicts import Verdict
 from apiserver.features import KubernetesVersion
 from apiserver.testing.aio import AsyncLocalCluster
@@ -68,18 +69,18 @@ def run_try(
                 except ValueError as error:
                     raise UsageError(f"--service: {error}") from error
             await cluster.wait_ready()
-            findings = unreadable + await check_manifests(cluster, manifests, routes)
+            findings = inputs.findings + await check_manifests(cluster, inputs.manifests, routes)
         if is_strict:
             findings = [*map(_count_warning_as_mistake, findings)]
-        echo(FORMATS[output](manifests, findings))
+        echo(FORMATS[output](inputs, findings))
         if summary is not None:
             with summary.open("a") as file:
-                file.write(to_markdown(" ".join(map(str, sources)), manifests, findings))
+                file.write(to_markdown(" ".join(map(str, sources)), inputs, findings))
         return {Verdict.NOT_READY: INVALID, Verdict.UNKNOWN: UNKNOWN if is_strict else 0}.get(find_verdict(findings), 0)
 
     try:
         # Read outside the event loop, so that Ctrl-C interrupts a read from stdin.
-        manifests, unreadable = read_manifests(sources)
+        inputs = read_manifests(sources)
         return run_command(
             command, *KNOWN_ERRORS, ManifestError, prog="apiserver", new_event_loop=clock.new_event_loop,
             error_code=NOT_RUN,

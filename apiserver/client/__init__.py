@@ -38,6 +38,7 @@ from apiserver.client.leader_election import LeaderElector
 from apiserver.client.manifests import (
     MANIFEST_SUFFIXES,
     STDIN,
+    LocatedObject,
     ManifestError,
     Manifests,
     load_manifests,

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import orjson
 
 from apiserver.client.client import Object
 from apiserver.client.kustomize import KustomizeError, build_kustomization, find_inputs, is_kustomization
 from apiserver.client.models import Model, as_object, is_model, to_plain
-from apiserver.objects.meta import load_documents
+from apiserver.objects.meta import Document, DuplicateKey, locate_documents
 from kvcluster.process.user_files import read_file
 
 MANIFEST_SUFFIXES = (".yaml", ".yml", ".json")
@@ -34,6 +36,14 @@ class ManifestError(ValueError):
     """A manifest cannot be applied; the message names the file and the document."""
 
 
+class LocatedObject(NamedTuple):
+    """An object of a manifest, its first line (0 if it has none), and the keys that its YAML has twice."""
+
+    object: Object
+    line: int
+    duplicates: Sequence[DuplicateKey]
+
+
 def load_manifests(source: Manifests) -> list[Object]:
     """Reads the objects of manifests, without applying them.
 
@@ -45,13 +55,13 @@ def load_manifests(source: Manifests) -> list[Object]:
         The objects as dicts. A List is replaced by its items.
 
     Raises:
-        ManifestError: The source cannot be read, or a document is not a Kubernetes object.
+        ManifestError: The source cannot be read, a document is not a Kubernetes object, or `---` is missing between two objects.
     """
     objects = []
     for manifest in _read(source):
         if isinstance(manifest, ManifestError):
             raise manifest
-        objects.append(manifest)
+        objects.append(manifest.object)
     return objects
 
 
@@ -92,7 +102,7 @@ def _is_inline(source: str | Path) -> bool:
     return isinstance(source, str) and ("\n" in source or source.startswith("{") or not source.strip())
 
 
-def _read(source: Manifests) -> Iterator[Object | ManifestError]:
+def _read(source: Manifests) -> Iterator[LocatedObject | ManifestError]:
     if isinstance(source, str) and not source.strip():
         return  # as a path, "" would be the current directory
     if isinstance(source, str) and _is_inline(source):
@@ -103,11 +113,13 @@ def _read(source: Manifests) -> Iterator[Object | ManifestError]:
         for file in _files(path) if is_plain else [path]:
             yield from read_manifest(file)
     elif isinstance(source, Mapping) or is_model(source) or not isinstance(source, Iterable):
-        yield from _validate([_convert(source)], "the manifest")
+        yield from _validate([Document(_convert(source))], "the manifest")
     else:
         for number, entry in enumerate(source, 1):
             yield from (
-                _read(entry) if isinstance(entry, str | Path) else _validate([_convert(entry)], "the manifest", number)
+                _read(entry)
+                if isinstance(entry, str | Path)
+                else _validate([Document(_convert(entry))], "the manifest", number)
             )
 
 
@@ -124,7 +136,7 @@ def _files(directory: Path) -> list[Path]:
     return files
 
 
-def read_manifest(path: Path) -> Iterator[Object | ManifestError]:
+def read_manifest(path: Path) -> Iterator[LocatedObject | ManifestError]:
     """Yields the objects of a file, standard input or a kustomization, and an error for each invalid document.
 
     Raises ManifestError if the source cannot be read.
@@ -144,35 +156,54 @@ def read_manifest(path: Path) -> Iterator[Object | ManifestError]:
     return _parse(content, "standard input" if path == STDIN else str(path))
 
 
-def _parse(content: bytes, origin: str) -> Iterator[Object | ManifestError]:
+def _parse(content: bytes, origin: str) -> Iterator[LocatedObject | ManifestError]:
     try:
-        documents = load_documents(content)
+        documents = locate_documents(content)
     except ValueError as cause:
         yield ManifestError(f"{origin}: not YAML: {cause}")
         return
     yield from _validate(documents, origin)
 
 
-def _validate(documents: Iterable[Any], origin: str, first: int = 1) -> Iterator[Object | ManifestError]:
-    """Yields each document's objects, with Lists flattened, or an error if the document is invalid.
-
-    Items of typed lists, such as ConfigMapList, may omit apiVersion and kind. Upstream: decodeToList in apimachinery,
-    unstructured/helpers.go.
-    """
+def _validate(documents: Iterable[Document], origin: str, first: int = 1) -> Iterator[LocatedObject | ManifestError]:
+    """Yields each document's objects, with Lists flattened, or an error if the document is invalid."""
     for number, document in enumerate(documents, first):
-        location = f"{origin}, document {number}"
-        if document is None:
+        value, line, _, duplicates = document
+        location = f"{origin}, document {number}" + (f" (line {line})" if line else "")
+        if value is None:
             continue
-        if not isinstance(document, Mapping):
-            yield ManifestError(f"{location}: expected an object, got {type(document).__name__}")
-        elif document.get("kind") == "List" or isinstance(document.get("items"), list):
-            kind = str(document.get("kind", "")).removesuffix("List")
-            type_meta = {"apiVersion": document.get("apiVersion"), "kind": kind}
-            items = document.get("items") or ()
-            yield from _validate(
-                [{**type_meta, **listed} if isinstance(listed, Mapping) else listed for listed in items], location
-            )
-        elif not document.get("kind") or not document.get("apiVersion"):
+        if not isinstance(value, Mapping):
+            yield ManifestError(f"{location}: expected an object, got {type(value).__name__}")
+        elif second_line := _find_second_object(duplicates):
+            yield ManifestError(f"{location}: another object starts in line {second_line}; put a line `---` before it")
+        elif value.get("kind") == "List" or isinstance(value.get("items"), list):
+            yield from _validate(_list_items(document), location)
+        elif not value.get("kind") or not value.get("apiVersion"):
             yield ManifestError(f"{location}: needs apiVersion and kind")
         else:
-            yield dict(document)
+            yield LocatedObject(dict(value), line, duplicates)
+
+
+def _find_second_object(duplicates: Sequence[DuplicateKey]) -> int:
+    """Returns the line where the fields of a document start again, or 0. kubectl silently drops the first object."""
+    fields = {duplicate.key: duplicate.line for duplicate in reversed(duplicates) if duplicate.depth == 1}
+    return min(fields.values()) if {"kind", "metadata"} <= fields.keys() else 0
+
+
+def _list_items(document: Document) -> Iterator[Document]:
+    """Yields the items of a List. Those of typed lists, such as ConfigMapList, may omit apiVersion and kind.
+
+    Upstream: decodeToList in apimachinery, unstructured/helpers.go.
+    """
+    value, item_lines = document.value, document.item_lines
+    type_meta = {"apiVersion": value.get("apiVersion"), "kind": str(value.get("kind", "")).removesuffix("List")}
+    items = value.get("items") or ()
+    if len(item_lines) != len(items):  # the items are an alias, or the list is nested
+        item_lines = [document.line] * len(items)
+    duplicates = defaultdict(list)
+    for duplicate in document.duplicates:
+        duplicates[max(bisect_right(item_lines, duplicate.line) - 1, 0)].append(duplicate)
+    for index, item in enumerate(items):
+        yield Document(
+            {**type_meta, **item} if isinstance(item, Mapping) else item, item_lines[index], (), duplicates[index]
+        )

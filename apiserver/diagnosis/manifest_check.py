@@ -1,39 +1,29 @@
 """Validates manifests by applying them to a new cluster, for `apiserver try`.
 
-    CRDs, namespaces ─► quotas, limits ─► policies ─► webhooks ─► everything else ─► WAIT_S of the cluster's time
+    CRDs, namespaces ─► quotas, limits ─► policies ─► webhooks ─► volumes ─► the rest ─► WAIT_S of the cluster's time
 
 A rejected object is retried after the others, because it may depend on one of them. Simulated nodes run the pods,
-every PVC gets a PersistentVolume, and every Ingress with a class gets an address. The clock is virtual, so nothing
-waits in real time.
+every PVC gets a PersistentVolume, every Ingress with a class gets an address, and every CronJob starts one Job. The
+clock is virtual, so nothing waits in real time.
 """
 
 from __future__ import annotations
 
-import os
 import re
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
-from apiserver.client import (
-    MANIFEST_SUFFIXES,
-    STDIN,
-    Client,
-    ManifestError,
-    Object,
-    Objects,
-    discover,
-    find_included_directories,
-    is_kustomization,
-    read_manifest,
-)
+from apiserver.client import Client, ManifestError, Object, Objects, controller_of, discover
+from apiserver.controllers.cron_job import build_job
+from apiserver.diagnosis.dangling import is_redundant
 from apiserver.diagnosis.dependents import has_address, has_class
 from apiserver.diagnosis.known_objects import is_custom
 from apiserver.diagnosis.loading import diagnose
-from apiserver.diagnosis.verdicts import Problem, Severity, State, name_of
+from apiserver.diagnosis.manifest_files import Finding, Manifest
+from apiserver.diagnosis.verdicts import Obstacle, Problem, Severity, State
 from apiserver.errors import StatusError
-from apiserver.objects.placement import PROVISIONED_BY
+from apiserver.objects.placement import LOCAL_PROVISIONER, PROVISIONED_BY, storage_class_of
 from kvcluster.timing.virtual_clock import VirtualClock
 
 WAIT_S = 600.0
@@ -49,8 +39,10 @@ APPLY_ORDER = (
     ("ValidatingAdmissionPolicy", "MutatingAdmissionPolicy"),
     ("ValidatingAdmissionPolicyBinding", "MutatingAdmissionPolicyBinding"),
     ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration"),
+    ("StorageClass", "PersistentVolume"),
+    ("PersistentVolumeClaim",),
 )
-"""The kinds that affect the admission of other objects, in the order in which they are applied."""
+"""The kinds that affect the admission or the placement of other objects, in the order in which they are applied."""
 VOLUME_DRIVER = "volumes.kvcluster"
 INGRESS_ADDRESS = "192.0.2.1"
 CERT_MANAGER = "cert-manager.io/"
@@ -63,6 +55,8 @@ class Commands(Protocol):
     """The methods of `ObjectCommands` that the check needs."""
 
     async def apply(self, manifests: Object) -> Objects: ...
+
+    async def create(self, manifests: Object) -> Objects: ...
 
     async def list(self, resource: str) -> Objects: ...
 
@@ -83,105 +77,6 @@ class Target(Protocol):
     def commands_as(self, manager: str, on_warning: Callable[[str], None]) -> Commands: ...
 
 
-class Manifest(NamedTuple):
-    """An object and its source.
-
-    Attributes:
-        file: The path as the user gave it, or the directory of a kustomization.
-        object: {} if the file is unreadable.
-    """
-
-    file: str
-    object: Object
-
-    @property
-    def name(self) -> str:
-        """The object's display name, such as "deployment/web" or "deployment/web -n shop"; "" if it is unreadable."""
-        return name_of(self.object) if self.object else ""
-
-    def __str__(self) -> str:
-        """Returns the name and the file, such as "deployment/web (deploy/shop.yaml)"."""
-        return f"{self.name} ({self.file})" if self.object else self.file
-
-
-class Finding(NamedTuple):
-    """A problem with a manifest.
-
-    Attributes:
-        problem: "unreadable", "rejected", "warning", "not ready" or "unknown".
-        message: The message from the server, the scheduler or an Event.
-        is_mistake: False for a warning, and if the object's readiness is unknown. An object that waits for a
-            dependency that a controller creates later, such as the Secret of a certificate, gets a warning.
-        is_unknown: Whether the object's readiness depends on a controller or process that this cluster does not run.
-    """
-
-    problem: str
-    manifest: Manifest
-    message: str
-    is_mistake: bool = True
-    is_unknown: bool = False
-
-
-def read_manifests(sources: Iterable[Path]) -> tuple[list[Manifest], list[Finding]]:
-    """Reads files, directories (recursively) and "-" for stdin.
-
-    Returns the manifests, and a finding for each unreadable one. Raises ManifestError if a source itself is unreadable
-    or contains no manifests.
-    """
-    manifests: list[Manifest] = []
-    findings: list[Finding] = []
-    for source in sources:
-        count = len(manifests) + len(findings)
-        for file in _find_files(source):
-            name = "standard input" if file == STDIN else str(file)
-            for document in _read(file, is_named=file == source):
-                if isinstance(document, ManifestError):
-                    message = str(document).removeprefix(name).lstrip(":, ")
-                    findings.append(Finding("unreadable", Manifest(name, {}), message))
-                else:
-                    manifests.append(Manifest(name, document))
-        if len(manifests) + len(findings) == count:
-            raise ManifestError(f"{source}: there are no manifests ({', '.join(MANIFEST_SUFFIXES)})")
-    return manifests, findings
-
-
-def _read(file: Path, *, is_named: bool) -> Iterator[Object | ManifestError]:
-    """Yields a file's objects and errors. If the user named the file directly (`is_named`), errors are raised."""
-    try:
-        if _is_chart(file):
-            raise ManifestError(f"{file}: this is a Helm chart; try `helm template {file} | apiserver try -`")
-        yield from read_manifest(file)
-    except ManifestError as error:
-        if is_named:
-            raise
-        yield error
-
-
-def _is_chart(directory: Path) -> bool:
-    return (directory / "Chart.yaml").is_file()
-
-
-def _find_files(source: Path) -> list[Path]:
-    """Returns the manifest files, charts and kustomizations under a directory.
-
-    Directories that a kustomization includes are omitted.
-    """
-    if not source.is_dir():
-        return [source]
-    files, built = [], []
-    for root, directories, names in os.walk(source):
-        directory = Path(root)
-        if _is_chart(directory) or is_kustomization(directory):
-            built.append(directory)
-            directories.clear()
-            continue
-        directories[:] = [name for name in directories if not name.startswith(".")]
-        paths = (directory / name for name in names if not name.startswith("."))
-        files += [path for path in paths if path.suffix in MANIFEST_SUFFIXES and path.is_file()]
-    included = {subdirectory for directory in built for subdirectory in find_included_directories(directory)}
-    return sorted(files + [directory for directory in built if directory.resolve() not in included])
-
-
 async def check_manifests(
     cluster: Target, manifests: Sequence[Manifest], routed: Collection[str] = ()
 ) -> list[Finding]:
@@ -190,20 +85,90 @@ async def check_manifests(
     `routed` are the Services ("NAMESPACE/NAME") that were given to `cluster.service`. They need not exist.
     """
     applied, findings = await _apply(cluster, manifests)
+    findings += _find_replaced(applied)
     manifests_of = {obj["metadata"]["uid"]: manifest for manifest, obj in applied}
     await _provide_addresses(cluster)
-    for _ in range(int(WAIT_S / STEP_S)):  # wait even if all objects are ready: a container may crash later
-        await _provide_volumes(cluster)
-        await cluster.clock.advance(STEP_S)
-    problems = defaultdict(list)
-    diagnosis = await diagnose(cluster.client(), uids=manifests_of)
+    await _run(
+        cluster, WAIT_S / 2
+    )  # as in production, the other workloads get their share of a quota before the CronJobs
+    jobs = await _start_jobs(cluster, manifests_of)
+    await _run(cluster, WAIT_S / 2)  # even if all objects are ready: a container may crash later
+    diagnosis = await diagnose(
+        cluster.client(), uids={*manifests_of, *(job["metadata"]["uid"] for job in jobs.started.values())}
+    )
     findings += await _find_unexamined(cluster, manifests_of, diagnosis.unlisted)
+    problems = defaultdict(list)
     for problem in diagnosis.problems:
         if not _is_created_later(problem, manifests) and not _is_routed(problem, routed):
             problems[problem.object["metadata"]["uid"]].append(problem)
+    for uid, job in jobs.started.items():
+        problems[uid] = _add_failure(problems[uid], _find_job_failure(problems[job["metadata"]["uid"]]))
+    for uid, rejection in jobs.rejected.items():
+        problems[uid] = _add_failure(problems[uid], rejection)
     return findings + [
         _to_finding(manifest, problem, manifests) for uid, manifest in manifests_of.items() for problem in problems[uid]
     ]
+
+
+async def _run(cluster: Target, seconds: float) -> None:
+    for _ in range(int(seconds / STEP_S)):
+        await _provide_volumes(cluster)
+        await cluster.clock.advance(STEP_S)
+
+
+def _find_replaced(applied: Sequence[tuple[Manifest, Object]]) -> Iterator[Finding]:
+    """Yields a finding for each manifest of an object that an earlier one has created: the earlier one is lost.
+
+    The server's UID identifies the object, whichever API version and namespace the manifests name.
+    """
+    latest: dict[str, Manifest] = {}
+    for manifest, obj in applied:
+        if earlier := latest.get(obj["metadata"]["uid"]):
+            is_equal = earlier.object == manifest.object
+            message = f"it {'repeats' if is_equal else 'replaces'} the same object in {earlier.location}"
+            yield Finding("warning" if is_equal else "duplicate", manifest, message, is_mistake=not is_equal)
+        latest[obj["metadata"]["uid"]] = manifest
+
+
+class _Jobs(NamedTuple):
+    """The Job that each CronJob has started, or its rejection, by the UID of the CronJob."""
+
+    started: dict[str, Object]
+    rejected: dict[str, Problem]
+
+
+async def _start_jobs(cluster: Target, uids: Collection[str]) -> _Jobs:
+    """Starts a Job for each of these CronJobs that has none and is not suspended, so that quotas and policies see it."""
+    owners = {(controller_of(job) or {}).get("uid") for job in await cluster.objects.list("jobs")}
+    jobs = _Jobs({}, {})
+    for cron_job in await cluster.objects.list("cronjobs"):
+        name, uid = cron_job["metadata"]["name"], cron_job["metadata"]["uid"]
+        if uid not in uids or uid in owners or cron_job["spec"].get("suspend"):
+            continue
+        job = build_job(cron_job, f"{name}-try", cluster.clock.now_s())
+        # Otherwise the CronJob controller would delete a failed Job if its failedJobsHistoryLimit is 0.
+        job["metadata"]["ownerReferences"][0]["controller"] = False
+        try:
+            [jobs.started[uid]] = await cluster.objects.create(job)
+        except (StatusError, TimeoutError) as error:
+            jobs.rejected[uid] = Problem("CronJob", cron_job, Obstacle("it cannot create Jobs", str(error), cron_job))
+    return jobs
+
+
+def _find_job_failure(problems: Sequence[Problem]) -> Problem | None:
+    """Returns the problem of a Job as one of its CronJob. A Job that is running normally has none."""
+    for problem in problems:
+        if problem.severity is Severity.PROBLEM and not problem.obstacle.is_progressing:
+            summary = f"job/{problem.object['metadata']['name']}: {problem.obstacle.summary}"
+            return problem._replace(obstacle=problem.obstacle.inherited(summary))
+    return None
+
+
+def _add_failure(problems: list[Problem], failure: Problem | None) -> list[Problem]:
+    """Adds a failure to the problems of a CronJob, unless a scheduled run has failed, too."""
+    if failure is None or any(problem.severity is Severity.PROBLEM for problem in problems):
+        return problems
+    return [failure, *(warning for warning in problems if not is_redundant(warning.obstacle, failure.obstacle))]
 
 
 async def _find_unexamined(
@@ -342,14 +307,14 @@ async def _apply(cluster: Target, manifests: Sequence[Manifest]) -> tuple[list[t
     """Applies the manifests. Returns them with their stored objects, and the server's rejections and warnings."""
     warnings: list[str] = []
     commands = cluster.commands_as("kubectl", warnings.append)
-    applied: list[tuple[Manifest, Object]] = []
+    stored: dict[int, Object] = {}
     findings: dict[int, list[Finding]] = {}
 
     async def apply(number: int) -> None:
         manifest, rejections = manifests[number], []
         warnings.clear()
         try:
-            applied.extend((manifest, obj) for obj in await commands.apply(manifest.object))
+            [stored[number]] = await commands.apply(manifest.object)
         except (StatusError, ManifestError, TimeoutError) as error:
             rejections.append(Finding("rejected", manifest, str(error)))
         findings[number] = [
@@ -358,6 +323,8 @@ async def _apply(cluster: Target, manifests: Sequence[Manifest]) -> tuple[list[t
 
     ranks = {kind: rank for rank, kinds in enumerate(APPLY_ORDER) for kind in kinds}
     for rank in range(len(APPLY_ORDER) + 1):
+        if rank == len(APPLY_ORDER):
+            await _bind_claims_early(cluster)
         for number, manifest in enumerate(manifests):
             if ranks.get(manifest.object["kind"], len(APPLY_ORDER)) == rank:
                 await apply(number)
@@ -365,6 +332,7 @@ async def _apply(cluster: Target, manifests: Sequence[Manifest]) -> tuple[list[t
     for number in range(len(manifests)):
         if any(finding.problem == "rejected" for finding in findings[number]):
             await apply(number)
+    applied = [(manifests[number], stored[number]) for number in sorted(stored)]
     return applied, [finding for number in range(len(manifests)) for finding in findings[number]]
 
 
@@ -377,23 +345,35 @@ async def _provide_addresses(cluster: Target) -> None:
             await cluster.objects.set_status(f"ingress/{name}", status, namespace=namespace)
 
 
-async def _provide_volumes(cluster: Target) -> None:
+async def _bind_claims_early(cluster: Target) -> None:
+    """Binds PVCs before their pods exist, unless they may be meant for a PersistentVolume of the manifests.
+
+    The first pods of an unbound PVC all go to one node. That would hide, until the first rollout, that they share a
+    ReadWriteOnce volume.
+    """
+    await _provide_volumes(cluster, {*map(storage_class_of, await cluster.objects.list("persistentvolumes"))})
+    await cluster.clock.settle()
+
+
+async def _provide_volumes(cluster: Target, excluded_classes: Collection[str] = ()) -> None:
     """Creates a PersistentVolume for each unbound PVC, as a dynamic provisioner would."""
     for claim in await cluster.objects.list("persistentvolumeclaims"):
         metadata, spec = claim["metadata"], claim["spec"]
-        if spec.get("volumeName"):
+        if spec.get("volumeName") or storage_class_of(claim) in excluded_classes:
             continue
         reference = {"namespace": metadata["namespace"], "name": metadata["name"], "uid": metadata["uid"]}
         volume = {
             "capacity": {"storage": spec["resources"]["requests"]["storage"]}, "accessModes": spec["accessModes"],
             "volumeMode": spec.get("volumeMode", "Filesystem"), "storageClassName": spec.get("storageClassName", ""),
-            "claimRef": reference, "hostPath": {"path": "/volumes"},
+            "claimRef": reference,
         }  # fmt: skip
         if attributes := spec.get("volumeAttributesClassName"):  # only CSI volumes have attributes
-            del volume["hostPath"]
             csi = {"driver": VOLUME_DRIVER, "volumeHandle": metadata["uid"]}
             volume |= {"volumeAttributesClassName": attributes, "csi": csi}
-        identity = {"name": f"pvc-{metadata['uid']}", "annotations": {PROVISIONED_BY: VOLUME_DRIVER}}
+        else:
+            volume["hostPath"] = {"path": "/volumes"}
+        provisioner = VOLUME_DRIVER if attributes else LOCAL_PROVISIONER
+        identity = {"name": f"pvc-{metadata['uid']}", "annotations": {PROVISIONED_BY: provisioner}}
         await cluster.objects.apply(
             {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": identity, "spec": volume}
         )

@@ -122,7 +122,18 @@ def explain_pod(pod: Object, warnings: dict[str, str]) -> tuple[str, Crash | Non
         return (str(status["message"]), None) if status.get("message") else (str(crash or last), crash)
     if crash:
         return "; ".join(filter(None, (str(crash), _find_fatal_probe_failure(warnings)))), crash
+    if not last and (name := _find_running_init_container(pod)):
+        return f'init container "{name}" has not exited', None
     return str(last or status.get("message") or (find_condition(pod, "Ready") or {}).get("message", "")), None
+
+
+def _find_running_init_container(pod: Object) -> str:
+    """Returns the name of the init container whose exit the pod waits for, or "". Sidecars need not exit."""
+    containers = pod["spec"].get("initContainers") or ()
+    awaited = {container["name"] for container in containers if container.get("restartPolicy") != "Always"}
+    statuses = (pod.get("status") or {}).get("initContainerStatuses") or ()
+    running = (status["name"] for status in statuses if "running" in (status.get("state") or {}))
+    return next((name for name in running if name in awaited), "")
 
 
 def _explain_waiting(waiting: Object, crash: Crash | None, warnings: dict[str, str]) -> str:

@@ -14,6 +14,7 @@ import pytest
 from tests.apiserver.cli.processes import ROOT, start
 
 PAGE = (ROOT / "docs/try.md").read_text()
+LIMITS = ". Not examined: what containers do (they do not run)."
 
 
 async def run(directory: Path, *arguments: str) -> tuple[int | None, str, str]:
@@ -21,6 +22,10 @@ async def run(directory: Path, *arguments: str) -> tuple[int | None, str, str]:
     process = await start(directory, "try", *arguments)
     out, error = await process.communicate()
     return process.returncode, out.decode(), error.decode()
+
+
+def omit_line_numbers(out: str) -> str:
+    return re.sub(r"(?<=\.yaml):\d+", "", out)
 
 
 def snippets(language: str) -> list[str]:
@@ -36,7 +41,7 @@ async def test_the_documented_example(tmp_path: Path):
     assert (code, error) == (1, "")
     assert re.sub(r"cart-\w+-\w+", "cart-9d58fb599-lvn8k", out) == snippets("text")[0]
     summary = (tmp_path / "summary.md").read_text()
-    assert "| rejected | ` deployment/web ` | ` deploy/shop.yaml ` | ` deployments.apps" in summary
+    assert "| rejected | ` deployment/web ` | ` deploy/shop.yaml:1 ` | ` deployments.apps" in summary
 
 
 @pytest.mark.process
@@ -54,7 +59,7 @@ async def test_manifests_give_no_commands_to_a_ci_service(tmp_path: Path):
 async def test_a_named_pipe_is_no_manifest(tmp_path: Path):
     os.mkfifo(tmp_path / "pipe.yaml")
     (tmp_path / "map.yaml").write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
-    assert await run(tmp_path, ".") == (0, "1 object: all are accepted and ready\n", "")
+    assert await run(tmp_path, ".") == (0, f"1 object: all are accepted and ready{LIMITS}\n", "")
     assert await run(tmp_path, "pipe.yaml") == (2, "", "apiserver: pipe.yaml: Not a regular file\n")
 
 
@@ -108,7 +113,7 @@ async def test_mistakes_are_explained(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(MISTAKES)
     code, out, _ = await run(tmp_path, "all.yaml", "--summary", "summary.md")
     assert code == 1
-    lines = out.splitlines()
+    lines = omit_line_numbers(out).splitlines()
     found = dict(zip(lines[:-1:2], map(str.strip, lines[1::2]), strict=False))
     assert list(found) == [
         "warning: pod/spy -n strict (all.yaml)",
@@ -170,21 +175,21 @@ async def test_missing_objects_are_mistakes_unless_a_controller_creates_them(tmp
     (tmp_path / "all.yaml").write_text(INCOMPLETE)
     code, out, _ = await run(tmp_path, "all.yaml")
     assert code == 1
-    assert out.splitlines() == [
+    assert omit_line_numbers(out).splitlines() == [
         "not ready: pod/nobody-makes-it (all.yaml)",
         '    CreateContainerConfigError: secret "db" not found',
         "not ready: pod/misspelt (all.yaml)",
         "    CreateContainerConfigError: couldn't find key pasword in Secret default/cache",
-        "4 objects, 2 problems",
+        f"4 objects, 2 problems{LIMITS}",
     ]
     (tmp_path / "all.yaml").write_text(GENERATED)
     code, out, _ = await run(tmp_path, "all.yaml")
     assert code == 0
-    assert out.splitlines() == [
+    assert omit_line_numbers(out).splitlines() == [
         "warning: pod/web (all.yaml)",
         '    ContainerCreating: MountVolume.SetUp failed for volume "tls" : secret "web-tls" not found; '
         "job/keys (all.yaml) may create it",
-        "2 objects: all are accepted, and some wait for other controllers",
+        f"2 objects: all are accepted, and some wait for other controllers{LIMITS}",
     ]
 
 
@@ -273,7 +278,7 @@ async def test_objects_whose_target_is_missing_are_mistakes_unless_an_operator_m
     (tmp_path / "all.yaml").write_text(LOST)
     code, out, _ = await run(tmp_path, "all.yaml")
     assert code == 1
-    assert re.sub(r"api-\w+-\w+$", "api-…", out, flags=re.M).splitlines() == [
+    assert re.sub(r"api-\w+-\w+$", "api-…", omit_line_numbers(out), flags=re.M).splitlines() == [
         "not ready: service/web (all.yaml)",
         "    it selects no pod: no pod has the labels app=wbe",
         "not ready: ingress/shop (all.yaml)",
@@ -289,12 +294,12 @@ async def test_objects_whose_target_is_missing_are_mistakes_unless_an_operator_m
         "missing request for cpu in container c of Pod api-…",
         "not ready: service/api (all.yaml)",
         '    its port 80 has no endpoints: no pod has a port "http"',
-        "10 objects, 7 problems",
+        f"10 objects, 7 problems{LIMITS}",
     ]
     (tmp_path / "all.yaml").write_text(OPERATED)
     code, out, _ = await run(tmp_path, "all.yaml")
     assert code == 0
-    assert "no pod has the labels cluster=orders; database/orders (all.yaml) may create it" in out
+    assert "no pod has the labels cluster=orders; database/orders (all.yaml) may create it" in omit_line_numbers(out)
 
 
 WEBHOOK = """
@@ -363,12 +368,20 @@ spec:
 """)
     code, out, _ = await run(tmp_path, "train.yaml")
     assert code == 1 and "request gpu: device class gpu.nvidia.com does not exist" in out
-    assert await run(tmp_path, "train.yaml", "--devices", "h100") == (0, "2 objects: all are accepted and ready\n", "")
+    assert await run(tmp_path, "train.yaml", "--devices", "h100") == (
+        0,
+        f"2 objects: all are accepted and ready{LIMITS}\n",
+        "",
+    )
 
 
 @pytest.mark.process
 async def test_manifests_without_mistakes_and_without_files(tmp_path: Path):
-    assert await run(tmp_path, str(ROOT / "examples/web.yaml")) == (0, "2 objects: all are accepted and ready\n", "")
+    assert await run(tmp_path, str(ROOT / "examples/web.yaml")) == (
+        0,
+        f"2 objects: all are accepted and ready{LIMITS}\n",
+        "",
+    )
     assert (await run(tmp_path, "."))[::2] == (2, "apiserver: .: there are no manifests (.yaml, .yml, .json)\n")
 
 
@@ -380,8 +393,8 @@ async def test_warnings_fail_only_with_strict(tmp_path: Path):
 {apiVersion: v1, kind: Endpoints, metadata: {name: deprecated}}
 """)
     for flags, expected_code, summary in (
-        ((), 0, "2 objects: all are accepted and ready, 2 warnings"),
-        (("--strict",), 1, "2 objects, 2 problems"),
+        ((), 0, f"2 objects: all are accepted and ready, 2 warnings{LIMITS}"),
+        (("--strict",), 1, f"2 objects, 2 problems{LIMITS}"),
     ):
         code, out, _ = await run(tmp_path, "all.yaml", *flags)
         assert (code, out.splitlines()[-1]) == (expected_code, summary)
@@ -407,5 +420,5 @@ async def test_a_strict_check_on_github_with_more_nodes(tmp_path: Path):
     (tmp_path / "job.yaml").write_text(ON_THE_FOURTH_NODE)
     process = await start(tmp_path, "try", "job.yaml", "--nodes=4", "--strict", GITHUB_STEP_SUMMARY="summary.md")
     out, _ = await process.communicate()
-    assert (process.returncode, out.decode().splitlines()[0]) == (3, "unknown: job/endless (job.yaml)")
+    assert (process.returncode, out.decode().splitlines()[0]) == (3, "unknown: job/endless (job.yaml:2)")
     assert "job/endless" in (tmp_path / "summary.md").read_text()

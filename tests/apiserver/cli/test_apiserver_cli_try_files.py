@@ -14,7 +14,8 @@ from tests.processes import find_binary
 pytestmark = pytest.mark.process
 
 
-READY = "all are accepted and ready"
+LIMITS = "Not examined: what containers do (they do not run)."
+READY = f"all are accepted and ready. {LIMITS}"
 MAP = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\n"
 LISTS = """
 apiVersion: v1
@@ -68,10 +69,10 @@ async def test_a_file_that_cannot_be_read_does_not_hide_the_others(tmp_path: Pat
         "unreadable: broken.yaml",
         "unreadable: chart",
         "unreadable: half.yaml",
-        "rejected: configmap/A (rejected.yaml)",
-        "2 objects, 4 problems",
+        "rejected: configmap/A (rejected.yaml:1)",
+        f"2 objects, 4 problems. {LIMITS}",
     ]
-    assert "    document 1: needs apiVersion and kind\n" in out
+    assert "    document 1 (line 1): needs apiVersion and kind\n" in out
     assert "    this is a Helm chart; try `helm template chart | apiserver try -`\n" in out
 
 
@@ -80,9 +81,9 @@ async def test_the_result_can_be_json_or_a_junit_report(tmp_path: Path):
     code, out = await run(tmp_path, ".", "--output", "json")
     result = json.loads(out)
     assert (code, result["objects"]) == (1, 2)
-    assert [(each["problem"], each["object"], each["file"]) for each in result["findings"]] == [
-        ("unreadable", "", "broken.yaml"),
-        ("rejected", "configmap/A", "all.yaml"),
+    assert [(each["problem"], each["object"], each["file"], each["line"]) for each in result["findings"]] == [
+        ("unreadable", "", "broken.yaml", None),
+        ("rejected", "configmap/A", "all.yaml", 5),
     ]
     code, out = await run(tmp_path, ".", "--output", "junit")
     suite = ElementTree.fromstring(out)

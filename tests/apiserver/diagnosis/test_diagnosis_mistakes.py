@@ -15,7 +15,8 @@ from apiserver.cli.app import app
 from apiserver.cli.manifest_check import SERVER
 from apiserver.client import load_manifests
 from apiserver.dashboard.events import stream_events
-from apiserver.diagnosis.manifest_check import Finding, Manifest, check_manifests, read_manifests
+from apiserver.diagnosis.manifest_check import check_manifests
+from apiserver.diagnosis.manifest_files import Finding, Manifest, read_manifests
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.builders import deployment
 from tests.waiting import WAIT_S
@@ -105,13 +106,13 @@ def test_try_finds_mistakes_that_no_status_shows():
     file = DATA / "silent.yaml"
     expected = re.findall(r"^# ((?:not ready|warning): .*)$", file.read_text(), re.M)
     result = CliRunner().invoke(app, ["try", str(file), "--nodes=1", "--service=default/guard=https://127.0.0.1:1"])
-    *lines, _ = result.output.replace(f" ({file})\n    ", ": ").splitlines()
+    *lines, _ = re.sub(rf" \({re.escape(str(file))}:\d+\)\n    ", ": ", result.output).splitlines()
     assert len(lines) == len(expected), lines
     assert [each for each in expected if not any(matches(each, line) for line in lines)] == []
 
 
 def test_the_examples_get_no_warning():
-    manifests, _ = read_manifests([EXAMPLES])  # some YAML files configure other tools, and are not manifests
+    manifests = read_manifests([EXAMPLES]).manifests  # some YAML files configure other tools, and are not manifests
     with LocalCluster(nodes=1, time="manual", devices="h100", server=SERVER) as kube:
         findings = kube._call(check_manifests, kube._inner, manifests)
     assert len(manifests) >= 30

@@ -8,7 +8,8 @@ from pathlib import Path
 
 from apiserver import AsyncLocalCluster
 from apiserver.dashboard.events import stream_events
-from apiserver.diagnosis.manifest_check import check_manifests, read_manifests
+from apiserver.diagnosis.manifest_check import check_manifests
+from apiserver.diagnosis.manifest_files import read_manifests
 from apiserver.objects.kinds import catalog
 from apiserver.objects.placement import REFERENCE_FIELDS
 from kvcluster.timing.virtual_clock import VirtualClock
@@ -25,7 +26,7 @@ def check(name: str, *questions: dict[str, str]) -> list[list[str]]:
         async with AsyncLocalCluster(nodes=2, time=clock) as cluster:
             await cluster.wait_ready()
             assert await cluster.objects.why() == ""
-            findings = await check_manifests(cluster, read_manifests([DATA / name])[0])
+            findings = await check_manifests(cluster, read_manifests([DATA / name]).manifests)
             lines = [f"{each.problem}: {each.manifest.name}: {each.message}" for each in findings]
             return [lines, *[(await cluster.objects.why(**each)).splitlines() for each in questions]]
 

@@ -14,7 +14,8 @@ from apiserver import LocalCluster
 from apiserver.cli.app import app
 from apiserver.cli.findings import FORMATS, to_markdown
 from apiserver.client import Object
-from apiserver.diagnosis.manifest_check import Manifest, check_manifests
+from apiserver.diagnosis.manifest_check import check_manifests
+from apiserver.diagnosis.manifest_files import Inputs, Manifest
 from apiserver.diagnosis.progress import ReadinessExplainer
 from tests.apiserver.cli.processes import strip_waiting_notice
 from tests.builders import config_map, container, deployment, job, pod, pod_spec, service
@@ -231,12 +232,13 @@ def test_an_undeclared_probe_port_is_not_suspect_once_a_real_kubelet_has_probed_
 def test_each_format_of_try_says_what_is_unknown(kube: LocalCluster):
     manifests = [Manifest("all.yaml", obj) for obj in (CRD, cache(), config_map())]
     findings = kube._call(check_manifests, kube._inner, manifests)
-    text, as_json, junit = (FORMATS[name](manifests, findings) for name in ("text", "json", "junit"))
+    inputs = Inputs(manifests, [], [])
+    text, as_json, junit = (FORMATS[name](inputs, findings) for name in ("text", "json", "junit"))
     assert text.splitlines() == [
         "unknown: cache/c (all.yaml)",
         "    it has no status: no controller has reported on it",
-        "3 objects: all are accepted; the readiness of 1 is unknown",
+        "3 objects: all are accepted; the readiness of 1 is unknown. Not examined: what containers do (they do not run).",
     ]
     assert json.loads(as_json).items() >= {"verdict": "unknown", "unknown": 1}.items()
     assert [case.get("name") for case in ElementTree.fromstring(junit).findall("testcase[skipped]")] == ["cache/c"]
-    assert "✅" not in to_markdown("all.yaml", manifests, findings)
+    assert "✅" not in to_markdown("all.yaml", inputs, findings)

@@ -138,7 +138,7 @@ class _Reader:
         if self._events > MAX_EVENTS:
             raise ValueError("document has too many values")
         kind = type(event)
-        if len(self._open) <= _ITEM_DEPTH and isinstance(event, yaml.NodeEvent):
+        if len(self._open) <= _ITEM_DEPTH and issubclass(kind, yaml.NodeEvent):
             self._record_line(event.start_mark.line + 1)
         if kind is yaml.ScalarEvent:
             value = _resolve(event)

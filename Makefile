@@ -160,11 +160,12 @@ fuzz: $(TEST_STAMP)  ## Attack both servers while another client works, then ten
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.fuzz.attacks
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.fuzz.run --seconds $(or $(FOR),600)
 
-differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), and CRDs with a real kube-apiserver (CASES=50000, SEED=1)
+differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), and with a real kube-apiserver (CASES=50000, REQUESTS=100000, SEED=1)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.kvcluster.differential.run --operations $(or $(OPERATIONS),200000)
 	@test -x $(BIN)/kube-apiserver || $(BIN)/python tools/binaries kube-apiserver kubectl
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.crds.run --cases $(or $(CASES),50000) --seed $(or $(SEED),1)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.services.run --seed $(or $(SEED),1)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.kinds.run --requests $(or $(REQUESTS),100000) --seed $(or $(SEED),1)
 
 decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with Kubernetes (RECORD=KUBECONFIG records it anew, with two simulated nodes)
 	$(if $(RECORD),$(BIN)/python -m tests.decisions.record $(RECORD),PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest tests/decisions)

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from apiserver.errors import bad_request
+from apiserver.errors import StatusError, bad_request
 from apiserver.errors import invalid as invalid_object
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.kinds.schemas import find_type
@@ -71,8 +71,8 @@ def decode_options(body: bytes, kind: str = "DeleteOptions", *, yaml: bool = Fal
     obj = (decode_yaml if yaml else decode_json)(body, kind).obj
     api_version = str(obj.get("apiVersion") or "v1")
     version = split_api_version(api_version)[1]
-    if obj.get("kind", kind) != kind:
-        raise bad_request(f'no kind "{obj.get("kind")}" is registered for version "{api_version}"')
+    if obj.get("kind") not in (None, "", kind):  # the status code is upstream's
+        raise StatusError(500, "", f'no kind "{obj.get("kind")}" is registered for version "{api_version}"')
     _decode(obj, find_type(f"meta.v1.{kind}"), version, kind)
     return obj
 

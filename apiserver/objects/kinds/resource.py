@@ -302,6 +302,6 @@ class Resource:
     def bind_field_selector(self, selector: FieldSelector) -> Callable[[Object], bool]:
         """Returns a predicate on objects of this kind. Raises BadRequest `field label not supported: …`."""
         labels = {**METADATA_LABELS, **self.field_labels}
-        if self.versions and not self.namespaced:  # upstream: crConverter.ConvertFieldLabel
+        if (self.versions or self.field_labels) and not self.namespaced:  # upstream converts their labels itself
             del labels["metadata.namespace"]
         return selector.bind(labels)

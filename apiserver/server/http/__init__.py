@@ -46,7 +46,14 @@ from apiserver.server.http.in_flight import InFlightLimiter
 from apiserver.server.http.media import PROTOBUF, ResponseFormat
 from apiserver.server.http.objects import Handlers
 from apiserver.server.http.pipeline import Extension, Interceptor, Pipeline, Serve
-from apiserver.server.http.query import EXACT, collect_query, parse_bool, parse_number, parse_selection
+from apiserver.server.http.query import (
+    EXACT,
+    collect_query,
+    parse_bool,
+    parse_number,
+    parse_selection,
+    requested_revision,
+)
 from apiserver.server.http.requests import OTHER_VERB, Request, RequestInfo, RequestTarget, request_timeout_s
 from apiserver.server.http.responses import (
     BodyStream,

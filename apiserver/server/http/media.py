@@ -31,6 +31,8 @@ UNSTORED_FORMS = (OBJECT, PARTIAL, PARTIAL_LIST)
 """The forms of what can only be created, such as a review or a token."""
 MAX_ACCEPT_CHARS = 4096
 """The rest of a longer Accept header is ignored. The headers of kubectl and client-go have a few hundred characters."""
+MAX_ACCEPT_CLAUSES = 64
+"""Further media types are ignored, because sorting them takes quadratic time. kubectl sends three."""
 
 
 class ResponseFormat(NamedTuple):
@@ -65,9 +67,22 @@ def _parse(item: str) -> _Clause:
 
 
 def _clauses(accept: str) -> list[_Clause]:
-    """Returns the media types of an Accept header, best first: by q, then exact ones before `application/*` before `*/*`."""
-    clauses = [_parse(item) for item in accept[:MAX_ACCEPT_CHARS].split(",")]
-    return sorted(clauses, key=lambda clause: (-clause.quality, clause.media_type.count("*")))
+    """Returns the media types of an Accept header, best first.
+
+    As upstream, one moves ahead if it has a higher q or fewer wildcards. That is no total order, so it needs this sort.
+    """
+    clauses: list[_Clause] = []
+    for clause in map(_parse, accept[:MAX_ACCEPT_CHARS].split(",")[:MAX_ACCEPT_CLAUSES]):
+        at = len(clauses)
+        while at and _precedes(clause, clauses[at - 1]):
+            at -= 1
+        if "/" in clause.media_type:
+            clauses.insert(at, clause)
+    return clauses
+
+
+def _precedes(clause: _Clause, other: _Clause) -> bool:
+    return clause.quality > other.quality or clause.media_type.count("*") < other.media_type.count("*")
 
 
 @lru_cache(maxsize=1024)

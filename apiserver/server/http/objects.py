@@ -27,6 +27,7 @@ from apiserver.server.http.bodies import (
 from apiserver.server.http.converted_watch import open_converted_watch
 from apiserver.server.http.media import YAML
 from apiserver.server.http.query import (
+    SelectionPredicate,
     check_list_options,
     parse_bool,
     parse_dry_run,
@@ -48,6 +49,7 @@ from apiserver.server.registry import (
     delete_warnings,
     parse_delete_options,
 )
+from apiserver.server.storage import MAX_REVISION, PageRequest
 
 Handler = Callable[[Registry, Request, RequestTarget], Awaitable[Response]]
 Handlers = Mapping[str, Mapping[str, Handler]]
@@ -93,10 +95,18 @@ async def list_objects(registry: Registry, request: Request, target: RequestTarg
     responder = Responder(registry, request, target.resource)
     selection = parse_selection(target.resource, target.namespace, "", query)
     page = await registry.list(
-        target.resource, target.namespace, parse_page_request(query),
+        target.resource, target.namespace, _page_request(target, selection, query),
         accepts=selection.namespace_filter, accepts_view=selection.accepts_view,
     )  # fmt: skip
     return await responder.page(page)
+
+
+def _page_request(target: RequestTarget, selection: SelectionPredicate, query: Mapping[str, str]) -> PageRequest:
+    """Returns the page of a list. As upstream, the list of one named object has no pages, and so no exact revision."""
+    is_named = selection.trigger is not None and selection.trigger[0] == "metadata.name"
+    if is_named and (target.namespace or not target.resource.namespaced):
+        query = {**query, "limit": "0"}
+    return parse_page_request(query)
 
 
 async def watch(registry: Registry, request: Request, target: RequestTarget) -> Response:
@@ -243,12 +253,14 @@ async def delete_collection(registry: Registry, request: Request, target: Reques
     selection = parse_selection(resource, target.namespace, "", query)
     options = await _delete_options(request)
     request.warnings.extend(delete_warnings(resource, options))
+    if query.get("resourceVersion") and not parse_number(query, "limit"):
+        query = {**query, "limit": str(MAX_REVISION)}  # upstream lists in pages, which makes the revision exact
     page = await registry.delete_collection(
         resource,
         target.namespace,
         options,
         selection.namespace_filter,
-        parse_page_request(query),
+        _page_request(target, selection, query),
         selection.accepts_view,
     )
     return await responder.page(page)

@@ -168,7 +168,7 @@ class Request:
 def request_timeout_s(query: Mapping[str, str]) -> float:
     """Returns the timeout in seconds, from the Go duration in `timeout` ("1m30s"). Raises BadRequest."""
     value = query.get("timeout")
-    if not value:
+    if not value or parse_bool(query, "watch"):  # a watch has timeoutSeconds
         return REQUEST_TIMEOUT_S
     seconds = parse_duration(value)
     if seconds is None:

@@ -25,6 +25,7 @@ from apiserver.server.http.requests import (
 
 PROXY = "proxy"
 """The only subresource of built-in resources that accepts every HTTP method and additional path segments."""
+_WITHOUT_TABLE = ("ephemeralcontainers", "resize")
 _ACROSS_NAMESPACES = ("list", "watch")
 """The only verbs that a namespaced resource supports across all namespaces."""
 
@@ -106,11 +107,8 @@ def check_accept(resource: Resource, request: Request) -> None:
     if not resource.is_custom:
         check_route(accept, info.verb in _ACROSS_NAMESPACES)
     if info.verb not in _ACROSS_NAMESPACES:  # a list or a watch first checks its options
-        forms = (
-            RESOURCE_FORMS
-            if "get" in (resource.find_subresource(info.subresource) or resource).verbs
-            else UNSTORED_FORMS
-        )
+        is_readable = "get" in (resource.find_subresource(info.subresource) or resource).verbs
+        forms = RESOURCE_FORMS if is_readable and info.subresource not in _WITHOUT_TABLE else UNSTORED_FORMS
         negotiate(accept, forms, is_custom=resource.is_custom and info.subresource != "scale")
 
 

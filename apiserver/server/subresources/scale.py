@@ -53,6 +53,7 @@ from apiserver.server.http import (
     read_apply_configuration,
     read_patch,
     read_subresource_body,
+    requested_revision,
     write_options,
 )
 from apiserver.server.registry import Projection, Registry, Write, WriteOptions, check_configuration, check_names
@@ -72,7 +73,8 @@ If the returned managedFields are None, the caller computes them.
 
 
 async def get_scale(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    stored = await registry.get(target.resource, target.namespace, target.name)
+    revision = requested_revision(request.query) if request.query.get("resourceVersion") else None
+    stored = await registry.get(target.resource, target.namespace, target.name, revision)
     replicas = target.resource.scale.spec_replicas if target.resource.scale is not None else ""
     if target.resource.is_custom and find_field(stored.obj, replicas) is None:
         raise internal_error(f'the spec replicas field ".{replicas}" does not exist')

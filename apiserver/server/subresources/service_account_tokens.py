@@ -65,7 +65,7 @@ async def post_token(registry: Registry, request: Request, target: RequestTarget
         seconds = min(seconds, accounts.max_seconds)
     audiences = spec["audiences"]
     reference = spec.get("boundObjectRef")
-    bound, node = await _find_bound_object(registry, target, reference) if reference else (None, None)
+    bound, node = await _find_bound_object(registry, target, reference) if reference is not None else (None, None)
     token, expires_s = accounts.issue(account, audiences, seconds, bound, node, str(uuid4()))
     result = {
         "kind": "TokenRequest",
@@ -118,6 +118,8 @@ async def _find_bound_object(
     plural = _BINDABLE.get(kind)
     if plural is None or group:
         raise bad_request(f"cannot bind token to object of type {group}/{version}, Kind={kind}")
+    if not name:
+        raise bad_request("Name parameter required.")
     resource = registry.catalog.builtin("", "v1", plural)
     obj = (await registry.get(resource, target.namespace if resource.namespaced else "", name)).obj
     node = None

@@ -205,6 +205,7 @@ RESOURCE = declare(
     defaults=_default,
     prepare_create=empty_status,
     prepare_status_update=_prepare_status_update,
+    returns_deleted=True,
     validate=lambda claim: validate_claim(nested(claim, "spec"), "spec"),
     validate_update=immutable_fields("spec"),
     validate_status=_validate_status,

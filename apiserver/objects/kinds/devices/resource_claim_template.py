@@ -30,6 +30,7 @@ RESOURCE = declare(
     "resource.k8s.io/v1 resourceclaimtemplates",
     table=ONLY_AGE,
     defaults=_default,
+    returns_deleted=True,
     validate=_validate,
     validate_update=immutable_fields("spec"),
     validation_cost=lambda template: claim_validation_cost(nested(nested(template, "spec"), "spec")),

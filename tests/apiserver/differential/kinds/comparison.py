@@ -71,6 +71,8 @@ class Comparison:
         self.counts[verb_of(request)][real.code] += 1
         differences = compare(request, real, ours)
         reasons = [explain(scenario, request, difference) for difference in differences]
+        if diverging := next((known for known in reasons if known and known.diverges), None):
+            reasons = [diverging] * len(differences)
         self.equal += not differences
         self.explained.update({known.reason for known in reasons if known})
         unexplained = {
@@ -83,9 +85,7 @@ class Comparison:
             self.unexplained[min(effects, key=[ACCEPTED, STORED, REPORTED].index)] += 1
         is_read_back = request.method == "GET" and "?" not in request.url and request.accept == Request("", "").accept
         has_diverged = real.is_accepted != ours.is_accepted or STORED in effects
-        return (request.may_write or is_read_back) and (
-            has_diverged or any(known and known.diverges for known in reasons)
-        )
+        return (request.may_write or is_read_back) and (has_diverged or diverging is not None)
 
     def report(self, width: int) -> Iterator[str]:
         """Yields the groups of differences, each with its smallest example, and then the counts. Lines are cut at `width`."""

@@ -15,7 +15,7 @@ class Explanation(NamedTuple):
     Attributes:
         scenario: A regular expression for a part of the scenario's ID.
         difference: A regular expression for the start of "METHOD CONTENT_TYPE EFFECT SIGNATURE | DETAIL".
-        diverges: Whether the rest of the scenario cannot be compared.
+        diverges: Whether it explains all differences of its request, after which the scenario cannot be compared.
     """
 
     reason: str
@@ -24,20 +24,66 @@ class Explanation(NamedTuple):
     diverges: bool = False
 
 
+_ANY = r"\S+ \S+ "
+_APPLY = r"PATCH \S+apply\S+ "
 EXPLAINED = [
-    Explanation("kube-apiserver lists the same cause twice", "", rf"\S+ \S+ reported {REPEATED_CAUSE}"),
-    Explanation("the descriptions of a Table's columns differ", "", r"\S+ \S+ stored columnDefinitions\.description:"),
-    Explanation("Events have no managedFields", "/events/", r"\S+ \S+ stored managedFields "),
+    Explanation("kube-apiserver lists the same cause twice", "", f"{_ANY}reported {REPEATED_CAUSE}"),
+    Explanation("the descriptions of a Table's columns differ", "", rf"{_ANY}stored columnDefinitions\.description:"),
+    Explanation("Events have no managedFields", "/events/", f"{_ANY}stored managedFields "),
     Explanation(
-        "Events have no managedFields, so apply finds no conflict and removes no field",
+        "apply finds other conflicts in an Event, and removes no field",
         "/events/",
-        r"PATCH \S+apply\S+ (\w+ (only real rejects, 409|real 409 Conflict, .*).*Apply failed|stored [^|]*real '\(absent\)')",
+        rf"{_APPLY}(.*(real|ours): Apply failed with|stored [^|]*real '\(absent\)')",
         diverges=True,
     ),
     Explanation(
         "CRDs have no managedFields entry for the server's own status writes",
         "/customresourcedefinitions/",
-        r"\S+ \S+ stored managedFields .*kube-apiserver Update status",
+        f"{_ANY}stored managedFields .*kube-apiserver Update status",
+    ),
+    Explanation(
+        "an apply to the status of a CRD does not conflict with the server",
+        "/customresourcedefinitions/",
+        f'{_APPLY}.*real: Apply failed .* with "kube-apiserver"',
+        diverges=True,
+    ),
+    Explanation(
+        "the opaque parameters of devices are compared as JSON, not as text",
+        "/(deviceclasses|resourceclaims|resourceclaimtemplates)/",
+        rf'{_ANY}(accepted only real rejects, 422: .*"Opaque":{{.*field is immutable|stored managedFields f:spec\.f:config:)',
+        diverges=True,
+    ),
+    Explanation(
+        "kube-apiserver writes again what it has only defaulted on a read",
+        "/(jobs|persistentvolumeclaims)/",
+        r"(PUT|PATCH) \S+ stored metadata\.resourceVersion:",
+        diverges=True,
+    ),
+    Explanation(
+        "the token volumes of different pods have the same name",
+        "/pods/",
+        rf'{_ANY}stored volume(Mount)?s\.name: .*real "<name [\d.]+>", ours "<name [\d.]+>"$',
+    ),
+    Explanation(
+        "the empty object of a bookmark lacks replicas, and its Table has no cells",
+        "",
+        r"GET \S+ stored (spec\.replicas: real 0|rows\.cells: .*ours None|object\.columnDefinitions: .*ours None).* \| \.events",
+    ),
+    Explanation(
+        "admin access to devices is checked only if the claim is otherwise valid",
+        "/resourceclaim",
+        rf"{_ANY}reported only real has the cause \w+\.adminAccess: Forbidden",
+    ),
+    Explanation(
+        "the text of a ControllerRevision's data is checked only if the rest is valid",
+        "/controllerrevisions/",
+        f"{_ANY}reported only real has the cause data: .*field is immutable",
+    ),
+    Explanation(
+        "apply rejects unknown fields in subresources.status of a CRD",
+        "/customresourcedefinitions/",
+        rf"{_APPLY}accepted only ours rejects, 500: .*\.subresources\.status\.[^:]*: field not declared in schema$",
+        diverges=True,
     ),
 ]
 

@@ -1,0 +1,75 @@
+"""Our server responds to a recorded sample as kube-apiserver 1.34.3 did, and the differential test notices planted faults.
+
+`make differential` runs it with new requests against kube-apiserver. To record the sample anew:
+
+    python -m tests.apiserver.differential.kinds.run --record tests/apiserver/differential/kinds/testdata/sample.jsonl.xz \\
+        --seed 58 --requests 2400
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from apiserver.client import Object, Transport
+from tests.apiserver.differential import recordings
+from tests.apiserver.differential.kinds.api import discover
+from tests.apiserver.differential.kinds.comparison import Comparison
+from tests.apiserver.differential.kinds.recorder import Recorded, record
+from tests.apiserver.differential.kinds.run import replay_file
+from tests.apiserver.differential.kinds.servers import with_our_server
+from tests.apiserver.differential.kinds.values import TESTDATA
+
+SAMPLE = TESTDATA / "sample.jsonl.xz"
+
+
+class Faulty:
+    """A transport that changes the bodies of responses."""
+
+    def __init__(self, transport: Transport, change: Callable[[Object], object]) -> None:
+        self._transport = transport
+        self._change = change
+
+    async def request(self, method: str, path: str, **options: Any) -> Any:
+        response: Any = await self._transport.request(method, path, **options)
+        if not response.body.startswith(b'{"kind"'):
+            return response
+        body = json.loads(response.body)
+        self._change(body)
+        return response._replace(body=json.dumps(body).encode())
+
+
+def test_the_responses_equal_those_of_kube_apiserver():
+    comparison = replay_file(SAMPLE)
+    assert not comparison.findings, "\n".join(comparison.report(400))
+    assert comparison.requests > 2000
+    assert len(comparison.counts) == 10, "a verb is missing"
+
+
+def test_planted_faults_are_found():
+    faults: dict[str, Callable[[Object], object]] = {
+        "managedFields": lambda body: body["metadata"].pop("managedFields", None),
+        "resourceVersion": lambda body: "uid" in body["metadata"] and body["metadata"].update(resourceVersion="7"),
+        "only real has the cause": lambda body: body.get("details", {}).pop("causes", None),
+    }
+    scenario = Recorded.from_row(next(recordings.load(SAMPLE, "/statefulsets/")))
+
+    async def replay(transport: Transport) -> None:
+        for signature, change in faults.items():
+            comparison = Comparison(Faulty(transport, change))  # type: ignore[arg-type]
+            await comparison.replay(scenario)
+            assert signature in "\n".join(comparison.report(0))
+
+    with_our_server(scenario.seed, replay)
+
+
+@pytest.mark.slow
+def test_a_seed_determines_its_scenarios():
+    async def generate(transport: Transport) -> list[Recorded]:
+        scenarios = record(transport, await discover(transport), seed=1)
+        return [await anext(scenarios) for _ in range(90)]
+
+    assert with_our_server(1, generate) == with_our_server(1, generate)

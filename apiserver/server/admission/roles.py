@@ -6,7 +6,7 @@
 
 An update that changes the labels of a role is checked too: an aggregationRule selects roles by their labels.
 
-Unlike kube-apiserver, this server validates the object first.
+As in kube-apiserver, the check comes before validation, so the object may be invalid.
 
 Upstream: pkg/registry/rbac.
 """

@@ -34,6 +34,8 @@ def split_rule(rule: PolicyRule) -> list[PolicyRule]:
     single: list[PolicyRule] = []
     names = rule.get("resourceNames") or []
     verbs = rule.get("verbs") or []
+    if not verbs:  # MAX_CHECKED does not limit the other lists of such a rule
+        return single
     for group in rule.get("apiGroups") or ():
         for resource in rule.get("resources") or ():
             for verb in verbs:

@@ -106,3 +106,14 @@ def test_huge_rules_are_rejected_without_checking_each_permission():
     assert escalation_message(User("ada"), held, huge) == (
         'user "ada" is attempting to grant more than 10000 permissions at once'
     )
+
+
+def test_the_lists_of_a_rule_without_verbs_are_not_combined():
+    """Such a rule counts as no permission, and is checked before validation rejects it."""
+
+    class Unreadable(list):
+        def __iter__(self):
+            raise AssertionError("the list was read")
+
+    rule = {"verbs": None, "apiGroups": ["apps"], "resources": Unreadable(["deployments"])}
+    assert escalation_message(User("ada"), ResolvedRules([]), [rule]) == ""

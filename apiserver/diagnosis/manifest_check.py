@@ -88,9 +88,8 @@ async def check_manifests(
     findings += _find_replaced(applied)
     manifests_of = {obj["metadata"]["uid"]: manifest for manifest, obj in applied}
     await _provide_addresses(cluster)
-    await _run(
-        cluster, WAIT_S / 2
-    )  # as in production, the other workloads get their share of a quota before the CronJobs
+    # As in production, the other workloads get their share of a quota before the CronJobs.
+    await _run(cluster, WAIT_S / 2)
     jobs = await _start_jobs(cluster, manifests_of)
     await _run(cluster, WAIT_S / 2)  # even if all objects are ready: a container may crash later
     diagnosis = await diagnose(

@@ -80,7 +80,14 @@ from apiserver.objects.meta.codec import (
     sorted_json,
     summarize_body,
 )
-from apiserver.objects.meta.deadlines import DEADLINE, Deadline, check_deadline, deadline_exceeded, remaining_s
+from apiserver.objects.meta.deadlines import (
+    DEADLINE,
+    Deadline,
+    check_deadline,
+    deadline_exceeded,
+    remaining_s,
+    without_deadline,
+)
 from apiserver.objects.meta.documents import Document, DuplicateKey
 from apiserver.objects.meta.field_set import Node as FieldNode
 from apiserver.objects.meta.field_set import difference, set_of_path

@@ -9,7 +9,8 @@ Upstream: the context of a request.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 from math import inf
 from time import monotonic
@@ -49,6 +50,16 @@ def remaining_s() -> float:
     """Returns the seconds until the deadline: 0 if it has expired, and infinity outside a write."""
     deadline = DEADLINE.get()
     return inf if deadline is None else max(0.0, deadline.expires_s - monotonic())
+
+
+@contextmanager
+def without_deadline() -> Iterator[None]:
+    """Suspends the deadline, for the steps that must follow a write which has reached the store."""
+    token = DEADLINE.set(None)
+    try:
+        yield
+    finally:
+        DEADLINE.reset(token)
 
 
 def deadline_exceeded() -> StatusError:

@@ -114,11 +114,12 @@ class ServiceAllocator:
 
     async def release(self, service: Object, revision: int) -> None:
         """Releases the addresses and ports of a service that was deleted at `revision`, and deletes its Endpoints."""
-        with ignoring("NotFound"):  # the next Service of this name must not inherit them
-            options = DeleteOptions(is_admitted=False)
-            await self._registry.delete(self._resource("", "endpoints"), *service_key(service), options)
-        spec = service.get("spec") or {}
-        await self._release_allocations(_addresses(spec), _port_numbers(spec), revision)
+        spec, options = service.get("spec") or {}, DeleteOptions(is_admitted=False)
+        try:
+            with ignoring("NotFound"):  # the next Service of this name must not inherit them
+                await self._registry.delete(self._resource("", "endpoints"), *service_key(service), options)
+        finally:
+            await self._release_allocations(_addresses(spec), _port_numbers(spec), revision)
 
     async def _release_allocations(self, addresses: Iterable[str], ports: Iterable[int], revision: int = 0) -> None:
         """Releases IPs and ports. An IP that was allocated after `revision` belongs to another Service, and is kept."""

@@ -20,7 +20,7 @@ import orjson
 from apiserver.errors import conflict, too_large
 from apiserver.features import FeatureSet
 from apiserver.objects.kinds import Catalog, Resource
-from apiserver.objects.meta import Object, check_deadline, deep_copy
+from apiserver.objects.meta import Object, check_deadline, deep_copy, without_deadline
 from apiserver.server.admission import EMPTY_VALUES, Attributes, RelatedUpdate, Step, WriteOptions
 from apiserver.server.registry import deletion
 from apiserver.server.registry.leases import Leases
@@ -89,7 +89,8 @@ class Persistence(ServedResources):
         """Releases the reservations of an object that was deleted at `revision`."""
         allocator = self._allocators.get(resource.storage_prefix)
         if allocator is not None:
-            await allocator.release(obj, revision)
+            with without_deadline():
+                await allocator.release(obj, revision)
 
     # ---- create and update ----
 

@@ -406,7 +406,7 @@ async def disconnect_during_write(kv: SlowStore, server: ApiServer, request: str
 
 
 async def test_a_request_is_finished_even_if_its_client_disconnects():
-    """A Service and its address are always created and deleted together."""
+    """A Service and its address are always created and deleted together, and its Endpoints are deleted with it."""
     async with AsyncCluster(members=1) as store:
         kv, slow = store.client(), SlowStore(store.client())
         async with running(ApiServer(ApiServerConfig(), slow)) as server:  # type: ignore[arg-type]
@@ -416,9 +416,11 @@ async def test_a_request_is_finished_even_if_its_client_disconnects():
             await disconnect_during_write(slow, server, f"POST {path} HTTP/1.1\r\n{head}{text}")
             assert (await kv.get(SERVICE_KEY)).kv is not None
             assert "s" in (await addresses(client)).values()
+            await client.create("endpoints", {"metadata": {"name": "s", "namespace": "default"}})
             await disconnect_during_write(slow, server, f"DELETE {path}/s HTTP/1.1\r\nHost: h\r\n\r\n")
             assert (await kv.get(SERVICE_KEY)).kv is None
             assert "s" not in (await addresses(client)).values()
+            assert (await rejected(client.get("endpoints", "s", "default"))).reason == "NotFound"
 
 
 async def test_a_service_with_many_families_takes_no_addresses(servers):

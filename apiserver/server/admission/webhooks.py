@@ -21,7 +21,7 @@ from uuid import uuid4
 
 from apiserver.errors import StatusError, bad_request, forbidden, internal_error
 from apiserver.objects.kinds import Resource
-from apiserver.objects.meta import DecodeError, Object, check_deadline, deep_copy, equal_json, remaining_s
+from apiserver.objects.meta import DecodeError, Object, check_deadline, equal_json, remaining_s
 from apiserver.server.admission.chain import Attributes, Reinvoke
 from apiserver.server.admission.matching import AdmissionMatcher, Conditions, MatchConditionError
 from apiserver.server.admission.mutating import Reinvocation, VersionedObjects, decode_patched, run_reinvocable
@@ -198,7 +198,7 @@ async def _patch(
 ) -> bool:
     """Applies the patch of a webhook. Returns whether it has changed the object."""
     current = objects.obj
-    patched = deep_copy(apply_patch(webhook, current, operations))  # because it shares fields with the old object
+    patched = apply_patch(webhook, current, operations)
     try:
         decode_patched(attributes, version, patched)
     except DecodeError as error:

@@ -186,6 +186,8 @@ class AccessControl:
 
     async def _find_role_rules(self, kind: str, namespace: str, name: str) -> list[dict[str, list[str]]] | None:
         """Returns the stored rules of a Role or ClusterRole; None if there is none."""
+        if "/" in name:  # in a key, it would name a Role of any namespace
+            return None
         plural = "clusterroles" if kind == "ClusterRole" else "roles"
         resource = self._registry.catalog.builtin(RBAC_GROUP, "v1", plural)
         stored = await self._registry.store(resource).find("" if kind == "ClusterRole" else namespace, name)

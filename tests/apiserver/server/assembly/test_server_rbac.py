@@ -131,6 +131,16 @@ async def test_users_can_only_grant_permissions_that_they_have(server):
     )
 
 
+async def test_an_invalid_binding_does_not_show_the_rules_of_a_namespaced_role(server):
+    """The check for escalation comes before validation, which rejects the kind and the name of this reference."""
+    await create(server, "clusterroles", role("binder", rule(["create"], "rbac.authorization.k8s.io", ["*"])))
+    await create(server, "clusterrolebindings", binding("b", "ClusterRole", "binder", "ada"))
+    await create(server, "namespaces/default/roles", role("hidden", rule(["get"], "", ["secrets"])))
+    invalid = binding("x", "Role", "default/hidden", "ada")
+    status, obj = await call(server, ADA, "POST", f"{GROUP}/clusterrolebindings", invalid)
+    assert (status, obj["message"]) == (404, 'roles.rbac.authorization.k8s.io "default/hidden" not found')
+
+
 async def test_a_label_that_adds_rules_to_other_roles_needs_these_rules(server):
     """With the label, everybody with the role `view` would get the rules of cluster-admin."""
     await create(

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from apiserver.objects.kinds.resource import Resource, Subresource
     from apiserver.objects.kinds.scaling import apply_scale, scale_of, scale_table, validate_scale
     from apiserver.objects.kinds.schemas import find_type, types
-    from apiserver.objects.kinds.strategy import restore
+    from apiserver.objects.kinds.strategy import USER_METADATA, restore
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -80,6 +80,6 @@ else:
             "apiserver.objects.kinds.resource": ["Resource", "Subresource"],
             "apiserver.objects.kinds.scaling": ["apply_scale", "scale_of", "scale_table", "validate_scale"],
             "apiserver.objects.kinds.schemas": ["find_type", "types"],
-            "apiserver.objects.kinds.strategy": ["restore"],
+            "apiserver.objects.kinds.strategy": ["USER_METADATA", "restore"],
         },
     )

@@ -66,5 +66,5 @@ def validate_scale(resource: Resource, scale: Object) -> list[Cause]:
     """Validates a Scale. Its metadata is not stored, but must be valid for built-in kinds."""
     if resource.is_custom:
         return []  # the replicas are validated in the custom resource
-    causes = validate_metadata({**scale["metadata"], "namespace": ""}, check_dns1123_subdomain, namespaced=False)
+    causes = validate_metadata(scale["metadata"], check_dns1123_subdomain, namespaced=True)
     return causes + not_negative(find_field(scale, "spec.replicas", 0), "spec.replicas")

@@ -320,7 +320,8 @@ def update_entries(shape: Shape, old: Object, new: Object, writer: WriteContext,
         managed = _update(shape, old, new, managed, writer)
     except StatusError:
         return []
-    if managed is before and (requested is None or requested == known):
+    # A write to the scale subresource can leave two entries of one manager, of which only the last counts.
+    if managed is before and len(known) == len(managed) and (requested is None or requested == known):
         return list(known)
     return encode_managed(_cap_update_entries(managed))
 

@@ -140,7 +140,9 @@ class AdmissionMatcher:
 
 
 def _labels(obj: Object | None) -> Mapping[str, str]:
-    return ((obj or {}).get("metadata") or {}).get("labels") or {}
+    metadata = (obj or {}).get("metadata")
+    labels = metadata.get("labels") if isinstance(metadata, dict) else None  # a patch may have left any value
+    return labels if isinstance(labels, dict) else {}
 
 
 async def objects_in(version: Resource, attributes: Attributes) -> tuple[Object | None, Object | None]:

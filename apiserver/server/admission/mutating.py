@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any
 
 from apiserver.errors import StatusError, invalid
-from apiserver.objects.kinds import Resource, check_type_meta, find_type
+from apiserver.objects.kinds import USER_METADATA, Resource, check_type_meta, find_type
 from apiserver.objects.meta import DecodeError, Object, decode_typed, deep_copy, equal_json
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.admission.chain import CONNECT, EMPTY_VALUES, Attributes, Reinvoke
@@ -32,6 +32,8 @@ def decode_patched(attributes: Attributes, version: Resource, patched: Any, *, i
     subresource = find_subresource_with_own_kind(version, attributes.subresource)
     if subresource is None and version.is_custom:
         _decode_custom_metadata(attributes, version, patched)
+        return
+    if version.is_custom and not is_strict:  # its Scale stays unstructured until `VersionedObjects.commit`
         return
     expected = request_kind(version, attributes.subresource)
     try:
@@ -86,7 +88,7 @@ class VersionedObjects:
 
     async def convert(self, version: Resource) -> None:
         """Sets `obj` and `old` to the objects as reviews have them. Errors of a conversion webhook propagate."""
-        if version is not self._version:
+        if self._version is None or (version is not self._version and not _has_own_kind(self._attributes)):
             await self.commit()
             attributes, self._version = self._attributes, version
             obj, old = await objects_in(version, attributes)
@@ -100,7 +102,9 @@ class VersionedObjects:
             changed.setdefault("metadata", {})
         attributes.is_patched = self._is_changed = True
         self.obj = changed
-        if version.conversion is not None and not _has_own_kind(attributes):
+        if version.is_custom and _has_own_kind(attributes):
+            return
+        if version.conversion is not None:
             version.defaults(changed)
         else:
             await self.commit()
@@ -120,6 +124,13 @@ class VersionedObjects:
             changed = await attributes.objects.convert(changed, version, attributes.resource)
             if not version.is_custom:
                 attributes.resource.defaults(changed)
+        elif version.is_custom:
+            try:
+                decode_typed(changed, body_type(version, attributes.subresource))
+            except DecodeError as error:
+                raise StatusError(
+                    500, "", f"unable to convert unstructured object to autoscaling/v1, Kind=Scale: {error.converted}"
+                ) from None
         attributes.obj.clear()
         attributes.obj.update(changed)
         self._is_changed = False
@@ -130,6 +141,34 @@ def _has_own_kind(attributes: Attributes) -> bool:
 
 
 # Reinvocation ---------------------------------------------------------------------------------------------------------
+
+
+def is_always_changed(attributes: Attributes) -> bool:
+    """Returns whether Kubernetes takes any patch for a change, even one without effect. That is true only of the first.
+
+    If the request sets a field of a built-in kind, its managedFields entry has a new time, whose nanoseconds get lost in
+    JSON. The Scale of a custom resource changes its Go type.
+    """
+    resource, obj, old = attributes.resource, attributes.obj, attributes.old
+    if attributes.is_patched or attributes.operation == CONNECT:
+        return False
+    if resource.is_custom:
+        return _has_own_kind(attributes)
+    if not obj["metadata"].get("managedFields") and not resource.lifetime_s:  # our Events have none
+        return False
+    if old is None:
+        return True
+    unowned = "spec" if attributes.subresource == "status" else "" if attributes.subresource else "status"
+    fields = {name: value for name, value in obj.items() if name != unowned}
+    metadata = {name: obj["metadata"][name] for name in USER_METADATA if name in obj["metadata"]}
+    return _sets_fields({**fields, "metadata": metadata}, old)
+
+
+def _sets_fields(new: Any, old: Any) -> bool:
+    """Returns whether `new` adds or changes a value. Removals do not count."""
+    if isinstance(new, dict) and isinstance(old, dict):
+        return any(name not in old or _sets_fields(value, old[name]) for name, value in new.items())
+    return bool(new != old)
 
 
 class Reinvocation:

@@ -27,6 +27,7 @@ from apiserver.server.admission.policies import (
     build_activation,
     with_variables,
 )
+from apiserver.server.admission.reviews import describe_patch_error
 
 
 class MutationError(Exception):
@@ -145,10 +146,8 @@ def _apply_operations(obj: Object, patches: list[Any], budget: Any) -> Object:
     try:
         return json_patch(obj, operations)
     except PatchError as error:
-        op, path = error.operation.get("op"), error.operation.get("path", "")
-        if op == "test":
+        if error.operation.get("op") == "test":
             return obj  # a failed test skips the whole patch
-        message = f'{op} operation does not apply: doc is missing path: "{path}": missing value'
-        raise MutationError(f"JSON Patch: {message}") from None
+        raise MutationError(f"JSON Patch: {describe_patch_error(obj, error)}") from None
     except StatusError as error:
         raise MutationError(f"JSON Patch: {error.message}") from None

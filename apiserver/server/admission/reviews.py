@@ -137,9 +137,9 @@ def read_response(review: Any, uid: str, api_version: str, *, may_patch: bool) -
     for field, kind in _STATUS_FIELDS.items():
         if not isinstance((response.get("status") or {}).get(field), kind | None):
             raise UndecodableResponseError(f"response.status.{field} is not of type {kind.__name__}")
+    patch = _decode_base64(response.get("patch") or "")
     if api_version == "v1":  # nothing of this is checked in v1beta1
         _check_response(review, uid, may_patch=may_patch)
-    patch = _decode_base64(response.get("patch") or "")
     return ReviewResponse(
         response.get("allowed") is True,
         response.get("status") or {},
@@ -191,7 +191,8 @@ def read_patch(response: ReviewResponse) -> list[Object]:
     if operations is not None and not (
         isinstance(operations, list) and all(isinstance(operation, dict) for operation in operations)
     ):
-        raise UndecodablePatchError("json: cannot unmarshal it into Go value of type jsonpatch.Patch")
+        shown = "object" if isinstance(operations, dict) else "it"
+        raise UndecodablePatchError(f"json: cannot unmarshal {shown} into Go value of type jsonpatch.Patch")
     if operations and response.patch_type != JSON_PATCH:
         raise UnsupportedPatchError(f'unsupported patch type "{response.patch_type}"')
     return operations or []
@@ -207,11 +208,26 @@ def apply_patch(webhook: str, obj: Object | None, operations: Any) -> Any:
     try:
         return json_patch(obj, operations)
     except PatchError as error:
-        op, path = error.operation.get("op"), error.operation.get("path", "")
-        message = f'{op} operation does not apply: doc is missing path: "{path}": missing value'
-        raise internal_error(f"testing value {path} failed: test failed" if op == "test" else message) from None
+        raise internal_error(describe_patch_error(obj, error)) from None
     except StatusError as error:
         raise internal_error(error.message) from None
+
+
+def describe_patch_error(obj: Object, error: PatchError) -> str:
+    """Returns the message of Kubernetes' JSON Patch library for an operation that does not apply to the object."""
+    op, path = error.operation.get("op"), str(error.operation.get("path", ""))
+    if op == "test":
+        return f"testing value {path} failed: test failed"
+    *steps, key = path.split("/")[1:] or [""]
+    parent: Any = obj
+    for step in steps:
+        parent = parent.get(step) if isinstance(parent, dict) else None
+    if op == "remove" and isinstance(parent, dict):
+        return f"error in remove for path: '{path}': Unable to remove nonexistent key: {key}: missing value"
+    if op == "replace":
+        absent = "key" if isinstance(parent, dict) else "path"
+        return f"replace operation does not apply: doc is missing {absent}: {path}: missing value"
+    return f'{op} operation does not apply: doc is missing path: "{path}": missing value'
 
 
 def denial(webhook: str, result: Object) -> StatusError:

@@ -24,7 +24,13 @@ from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import DecodeError, Object, check_deadline, equal_json, remaining_s
 from apiserver.server.admission.chain import Attributes, Reinvoke
 from apiserver.server.admission.matching import AdmissionMatcher, Conditions, MatchConditionError
-from apiserver.server.admission.mutating import Reinvocation, VersionedObjects, decode_patched, run_reinvocable
+from apiserver.server.admission.mutating import (
+    Reinvocation,
+    VersionedObjects,
+    decode_patched,
+    is_always_changed,
+    run_reinvocable,
+)
 from apiserver.server.admission.policies import VersionsOf, build_activation
 from apiserver.server.admission.reviews import (
     VERSIONS,
@@ -203,6 +209,8 @@ async def _patch(
         decode_patched(attributes, version, patched)
     except DecodeError as error:
         raise internal_error(str(error)) from None
-    is_changed = not equal_json(as_review_object(attributes, patched, version), current)
+    is_changed = is_always_changed(attributes) or not equal_json(
+        as_review_object(attributes, patched, version), current
+    )
     await objects.replace(patched)
     return is_changed

@@ -8,7 +8,6 @@ Upstream: apiserver/pkg/util/webhook.
 from __future__ import annotations
 
 import asyncio
-import json
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -20,7 +19,7 @@ from urllib.parse import urlsplit
 import aiohttp
 
 from apiserver.errors import StatusError
-from apiserver.objects.meta import DEADLINE, Object, encode, parse_json
+from apiserver.objects.meta import DEADLINE, Object, encode, go_quote, parse_json
 from apiserver.server.admission import CallError
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session, tls_context
 
@@ -39,12 +38,10 @@ _REJECTED = "the server rejected our request for an unknown reason"
 _STATUSES = {
     400: _REJECTED,
     401: "the server has asked for the client to provide credentials",
-    403: "the server does not allow access to the requested resource",
     404: "the server could not find the requested resource",
     405: "the server does not allow this method on the requested resource",
     406: "the server was unable to respond with a content type that the client supports",
     409: "the server reported a conflict",
-    415: "the server does not support the supplied content type",
     422: "the server rejected our request due to an error in our request",
     429: "the server has received too many requests and has asked us to try again later",
     503: "the server is currently unable to handle the request",
@@ -199,10 +196,12 @@ def _read(response: _Response) -> object:
         return parse_json(body, CallError)
     if message := _read_failure(body):
         raise CallError(message)
+    is_text = not content_type or content_type.lower().startswith("text/")
+    text = body[:2048].decode(errors="replace").strip() if is_text else "unknown"
+    if status in (403, 415) or (status == 406 and text not in ("", "unknown")):
+        raise CallError(text)
     if status in _STATUSES:
         raise CallError(_STATUSES[status])
     if status >= 500:
-        is_text = not content_type or content_type.lower().startswith("text/")
-        quoted_body = json.dumps(body[:2048].decode(errors="replace").strip() if is_text else "unknown")
-        raise CallError(f"an error on the server ({quoted_body}) has prevented the request from succeeding")
+        raise CallError(f"an error on the server ({go_quote(text)}) has prevented the request from succeeding")
     raise CallError(f"the server responded with the status code {status} but did not return more information")

@@ -32,6 +32,7 @@ from apiserver.server.registry.metadata import (
     ensure_namespace,
     failed_precondition,
     fill_system_fields,
+    has_same_metadata,
     track_create,
     validate_field_manager,
     wipe_system_fields,

@@ -117,7 +117,11 @@ def begin_deletion(resource: Resource, obj: Object, options: DeleteOptions, now_
         metadata["deletionTimestamp"] = format_time(now_s)
         resource.prepare_delete(obj, metadata["deletionTimestamp"])
         if resource.has_spec_finalizers:  # the first delete of a CRD ignores propagationPolicy
-            _set_finalizers(resource, metadata, options)
+            # For a namespace, `orphanDependents: false` means a foreground deletion.
+            is_foreground = options.orphan_dependents is False
+            _set_finalizers(
+                resource, metadata, options._replace(propagation="Foreground") if is_foreground else options
+            )
         return MARK
     if _has_spec_finalizers(resource, obj):
         return KEEP

@@ -138,6 +138,9 @@ class Persistence(ServedResources):
         old = None if before is None else before.origin or before
         sent_revision = 0 if old is not None else clear_storage_fields(attributes.obj["metadata"], options)
         obj = attributes.obj if resource.hub is None else await self.to_stored(resource, attributes.obj)
+        if old is not None and deletion.is_ready_for_removal(resource, obj):
+            is_removed = options.dry_run or await self._remove(resource, old, obj) is not None
+            return Stored(old.key, encode_value(obj), old.revision) if is_removed else None
         obj = resource.as_stored(obj, attributes.old if old is before else None)
         raw_data = encode_data(attributes, before) if resource.has_raw_data else ""
         if old is None:
@@ -150,10 +153,7 @@ class Persistence(ServedResources):
             # A write would wake every watcher, and a controller that writes on each event would never rest.
             if is_unchanged(obj, decoded or old.obj):
                 return old
-            is_gone = deletion.is_ready_for_removal(resource, obj)
-            if is_gone and not options.dry_run and await self._remove(resource, old, obj) is None:
-                return None
-            if is_gone or options.dry_run:
+            if options.dry_run:
                 return Stored(old.key, encode_value(obj), old.revision)
         return await self._write(
             resource,

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from weakref import WeakValueDictionary
@@ -29,6 +30,7 @@ from apiserver.errors import (
     conflict,
     forbidden,
     ignoring,
+    internal_error,
     name_not_generated,
     not_found,
 )
@@ -143,6 +145,8 @@ class Registry(Persistence):
         metadata = attributes.obj["metadata"]
         if metadata.get("name") or not metadata.get("generateName"):
             stored = await self._try_create(attributes, steps, now)
+        elif options.verb in UPDATE_VERBS:  # a webhook has removed the name of the URL
+            raise internal_error("metadata.name was not generated")
         else:
             stored = await self._try_generated_names(attributes, steps, now)
         if stored is None:
@@ -173,8 +177,10 @@ class Registry(Persistence):
                 attributes.obj, attributes.name = parse_json(mutated), name
             generated = self.identities.generate_name(attributes.requested, attributes.namespace, base)
             attributes.obj["metadata"]["name"] = generated
-            if (stored := await self._try_create(attributes, steps, now)) is not None:
-                return stored
+            # As upstream, a webhook can reject a name with that reason, too.
+            with ignoring("AlreadyExists") if attempt + 1 < NAME_ATTEMPTS else nullcontext():
+                if (stored := await self._try_create(attributes, steps, now)) is not None:
+                    return stored
         return None
 
     async def _try_create(self, attributes: Attributes, steps: Steps, now: str) -> Stored | None:
@@ -197,7 +203,7 @@ class Registry(Persistence):
 
     async def _describe_existing(self, attributes: Attributes) -> StatusError:
         """Returns the error for a create whose name exists."""
-        resource, metadata = attributes.resource, attributes.obj["metadata"]
+        resource, metadata = attributes.requested, attributes.obj["metadata"]
         describe = name_not_generated if metadata.get("generateName") else already_exists
         error = describe(resource.group, resource.plural, metadata["name"])
         existing = await self.find_cached(resource.stored.full_name, attributes.namespace, metadata["name"])
@@ -209,24 +215,24 @@ class Registry(Persistence):
 
     async def update(self, write: Write) -> Stored:
         """Updates and returns an object. Raises NotFound, Conflict, Invalid, Forbidden, or errors of `write.change`."""
-        resource = write.resource.rules
-        namespace = write.namespace
-        name = write.name
-        stored = await self._try_update(write, await self.get(resource, namespace, name))
+        resource, namespace, name = write.resource, write.namespace, write.name
+        stored = await self._try_update(write, await self.get(resource.rules, namespace, name, named_as=resource))
         if stored is None:
             # Updates that lost a conflict are serialized. Otherwise each would retry once per competing update.
             async with self._update_locks.setdefault((resource.storage_prefix, namespace, name), asyncio.Lock()):
                 for _ in range(MAX_CONFLICTS):
-                    stored = await self._try_update(write, await self.get(resource, namespace, name))
+                    stored = await self._try_update(
+                        write, await self.get(resource.rules, namespace, name, named_as=resource)
+                    )
                     if stored is not None:
                         break
                 else:
                     raise conflict(resource.group, resource.plural, name)
-        return stored if write.resource.hub is None else await self.view(write.resource, stored)
+        return stored if resource.hub is None else await self.view(resource, stored)
 
     async def update_or_create(self, write: Write) -> tuple[Stored, bool]:
         """Works like `update`, but creates a missing object from `write.change({})`. Also returns whether it did."""
-        resource = write.resource.rules
+        resource = write.resource
         for _ in range(MAX_CONFLICTS):
             try:
                 return await self.update(write), False
@@ -238,8 +244,11 @@ class Registry(Persistence):
             if write.is_replaced:
                 check_uid(resource, obj["metadata"], {"name": write.name, "namespace": write.namespace})
             parse_resource_version(obj["metadata"])
-            with ignoring("AlreadyExists"):  # another client has just created the object
-                return await self._create(write.resource, write.namespace, obj, write.options), True
+            try:
+                return await self._create(resource, write.namespace, obj, write.options), True
+            except StatusError as error:  # start again if another client has just created the object
+                if error.reason != "AlreadyExists" or (error.details or {}).get("name") != write.name:
+                    raise
         raise conflict(resource.group, resource.plural, write.name)
 
     async def _try_update(self, write: Write, before: Stored) -> Stored | None:
@@ -251,7 +260,7 @@ class Registry(Persistence):
         await _mutate(attributes, steps)
         if write.projection is not None:
             attributes.obj, attributes.old = write.projection.merge(old, attributes.obj), old
-        check_resource_version(resource, attributes.obj, old)
+        check_resource_version(write.resource, attributes.obj, old)
         if not write.subresource:
             old = resource.as_compared(old, attributes.obj)
         for prepare in steps.prepare:
@@ -375,7 +384,7 @@ class Registry(Persistence):
             if old is None and marked is not None:
                 return marked, True  # another client finished the deletion
             if old is None:
-                raise not_found(resource.group, resource.plural, name)
+                raise not_found(served.group, served.plural, name)
             known = old.obj if resource.hub is None else (await self.view(resource, old, is_fresh=True)).obj
             if marked is None:  # our own write has changed the resourceVersion that a precondition may name
                 deletion.check_preconditions(resource, known, options)
@@ -396,6 +405,10 @@ class Registry(Persistence):
                     return replaced, outcome != deletion.MARK
                 old = marked = replaced
                 attributes.old = old.obj
+            elif known["metadata"].get("finalizers") and not options.dry_run:
+                await self._admit(
+                    attributes
+                )  # upstream begins to mark it, and finds that the policy ends its finalizer
             await self._admit(attributes)
             removed = old if options.dry_run else await self._remove(resource, old, known)
             if removed is not None:

@@ -159,14 +159,23 @@ class ServedResources:
 
     # ---- reading ----
 
-    async def get(self, resource: Resource, namespace: str, name: str, revision: int | None = None) -> Stored:
+    async def get(
+        self,
+        resource: Resource,
+        namespace: str,
+        name: str,
+        revision: int | None = None,
+        *,
+        named_as: Resource | None = None,
+    ) -> Stored:
         """Returns an object. Raises NotFound or 504.
 
-        `revision` is None for the newest state, 0 for any state, or the minimum revision.
+        `revision` is None for the newest state, 0 for any state, or the minimum revision. `named_as` is the view that
+        errors name, if that is another resource.
         """
         stored = await (await self.cache(resource)).read(namespace, name, revision)
         if stored is None:
-            raise not_found(resource.group, resource.plural, name)
+            raise not_found((named_as or resource).group, resource.plural, name)
         return stored if resource.hub is None else await self.view(resource, stored, is_fresh=revision is None)
 
     def find_newest(self, resource: Resource, namespace: str, name: str) -> Stored | None:

@@ -80,7 +80,7 @@ def apply_change(write: Write, old: Object, shares_fields: bool) -> Object:
     if obj["metadata"].get("namespace", "") != write.namespace:
         ensure_namespace(obj["metadata"], write.namespace)
     if write.is_replaced:
-        check_uid(write.resource.rules, obj["metadata"], old["metadata"])
+        check_uid(write.resource, obj["metadata"], old["metadata"])
     return obj
 
 

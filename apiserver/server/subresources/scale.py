@@ -56,12 +56,19 @@ from apiserver.server.http import (
     requested_revision,
     write_options,
 )
-from apiserver.server.registry import Projection, Registry, Write, WriteOptions, check_configuration, check_names
+from apiserver.server.registry import (
+    Projection,
+    Registry,
+    Write,
+    WriteOptions,
+    check_configuration,
+    check_names,
+    has_same_metadata,
+)
 
 SCALE_VERSION = "autoscaling/v1"
 _SCHEMA = "autoscaling.v1.Scale"
 _IN_SCALE: FieldNode = {"f:spec": {"f:replicas": {}}}
-_STATUS: FieldNode = {"f:status": {}}
 _UNSET = -(2**31)
 """A sentinel for the replicas of the Scale that is patched, if the custom resource has no replicas field."""
 
@@ -132,7 +139,7 @@ async def _write_scale(
     resource = target.resource
 
     def change(live: Object) -> Object:
-        writer = WriteContext(options.manager, SCALE_VERSION, "scale", format_time(registry.clock.now_s()), _STATUS)
+        writer = WriteContext(options.manager, SCALE_VERSION, "scale", format_time(registry.clock.now_s()))
         scale, entries = edit(deep_copy(live), writer)
         metadata = scale.setdefault("metadata", {})
         metadata.pop("managedFields", None)
@@ -204,11 +211,13 @@ def _apply_to_scale(target: RequestTarget, config: Object, *, force: bool) -> Ed
         scale, entries = apply_configuration(_scale_shape(), live, config, writer, force=force)
         scale = deep_copy(scale)
         decode_object(scale, find_type(_SCHEMA), "v1", "Scale", field_validation="Ignore")
-        if is_custom and find_field(scale, "spec.replicas", 0) != find_field(live, "spec.replicas", 0):
+        is_changed = find_field(scale, "spec.replicas", 0) != find_field(live, "spec.replicas", 0)
+        if is_custom and (is_changed or not has_same_metadata(scale, live)):
             metadata = config.get("metadata") or {}
             raise _conversion_error(
                 "failed to convert new object", f"{metadata.get('namespace', '')}/{metadata.get('name', '')}"
             )
+        check_names(target.resource, scale["metadata"], target.namespace, target.name)
         return scale, entries
 
     return edit

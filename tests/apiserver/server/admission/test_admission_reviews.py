@@ -38,11 +38,11 @@ def test_valid_responses():
     ("response", "message"),
     [
         ({"uid": "x"}, 'expected response.uid="u", got "x"'),
-        ({"patch": "x"}, "webhook returned response.patch but not response.patchType"),
+        ({"patch": "W10="}, "webhook returned response.patch but not response.patchType"),
         ({"patchType": "JSONPatch"}, "webhook returned response.patchType but not response.patch"),
         ({"patch": encoded("[{}]"), "patchType": "Merge"}, 'unsupported patch type "Merge"'),
         ({"patch": "e30*", "patchType": "JSONPatch"}, "illegal base64 data at input byte 3"),
-        ({"patch": "x", "may_patch": False}, "validating webhook may not return response.patch"),
+        ({"patch": "W10=", "may_patch": False}, "validating webhook may not return response.patch"),
         ({"patchType": "x", "may_patch": False}, "validating webhook may not return response.patchType"),
         ({"warnings": 7}, "response.warnings is not of type list"),
         ({"status": {"code": "403"}}, "response.status.code is not of type int"),
@@ -90,7 +90,10 @@ def test_denials_always_have_a_message(result: Object, code: int, message: str):
 @pytest.mark.parametrize(
     ("operation", "message"),
     [
-        ({"op": "remove", "path": "/b"}, 'remove operation does not apply: doc is missing path: "/b": missing value'),
+        (
+            {"op": "remove", "path": "/b"},
+            "error in remove for path: '/b': Unable to remove nonexistent key: b: missing value",
+        ),
         ({"op": "test", "path": "/a", "value": 2}, "testing value /a failed: test failed"),
     ],
 )

@@ -1,0 +1,90 @@
+"""Compares the outcomes of a case on two servers."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from typing import Any
+
+from apiserver.client import Object
+from tests.apiserver.differential.fields import FieldDifference, differing_fields
+
+SHOWN_FIELDS, SHOWN_CHARS = 3, 400
+
+
+class Report:
+    """The counts and differences of the scenarios that were compared."""
+
+    def __init__(self) -> None:
+        self.codes: Counter[str] = Counter()
+        self.reviews = 0
+        self.differences: dict[str, list[list[str]]] = defaultdict(list)  # examples by the first field that differs
+
+    def add(self, scenario: Object, outcomes: list[Object]) -> None:
+        """Compares our outcomes with those in the scenario, until the servers have stored different objects."""
+        for number, (case, real, ours) in enumerate(
+            zip(scenario["cases"], scenario["outcomes"], outcomes, strict=True)
+        ):
+            self.codes[str(real["response"].get("code", "none"))] += 1
+            self.reviews += len(real["reviews"])
+            if fields := compare(real, ours):
+                example = [f"{scenario['seed']}, case {number}", json.dumps(case), *map(str, fields[:SHOWN_FIELDS])]
+                self.differences[re.sub(r"\[\d+\]", "", fields[0].path)].append(example)
+                if _reduce(real["stored"]) != _reduce(ours["stored"]):
+                    return
+
+    def __str__(self) -> str:
+        lines = []
+        for path, examples in sorted(self.differences.items(), key=lambda group: -len(group[1])):
+            lines.append(f"{len(examples):,} times: {path} in {'; '.join(example[0] for example in examples)}")
+            lines += [f"  {line}" for line in examples[0][1:]]
+        lines.append("status codes: " + ", ".join(f"{code}: {count:,}" for code, count in sorted(self.codes.items())))
+        count = sum(map(len, self.differences.values()))
+        lines.append(f"{self.codes.total():,} cases, {self.reviews:,} reviews, {count:,} cases differ")
+        return "\n".join(line[:SHOWN_CHARS] for line in lines)
+
+
+def compare(real: Object, ours: Object) -> list[FieldDifference]:
+    """Returns the differences in the reviews, the response and the stored object."""
+    calls = [[_describe(review) for review in outcome["reviews"]] for outcome in (real, ours)]
+    if calls[0] != calls[1]:
+        responses = differing_fields(_reduce(real["response"]), _reduce(ours["response"]), ".response")
+        return [FieldDifference(".calls", *calls), *responses]
+    return list(_compare_fields(real, ours))
+
+
+def _compare_fields(real: Object, ours: Object) -> Iterator[FieldDifference]:
+    for field in ("reviews", "response", "stored"):
+        yield from differing_fields(_reduce(real[field]), _reduce(ours[field]), f".{field}")
+
+
+def _describe(review: Object) -> str:
+    request = review["request"]
+    resource = f"{request['resource']['resource']}/{request.get('subResource', '')}".rstrip("/")
+    return f"{review['webhook'].partition('.')[0]} {request['operation']} {resource}"
+
+
+def _reduce(value: Any) -> Any:
+    """Returns a copy without what may differ: the managedFields of Events, and the field errors of kinds.
+
+    The generator of built-in kinds compares those errors.
+    """
+    if isinstance(value, list):
+        return list(map(_reduce, value))
+    if not isinstance(value, dict):
+        return value
+    reduced = {key: _reduce(member) for key, member in value.items()}
+    if value.get("username") == "system:apiserver":  # ours has no UID, and its groups in another order
+        return {"username": value["username"], "groups": sorted(value["groups"])}
+    if value.get("kind") == "Event" and "metadata" in value:
+        reduced["metadata"].pop("managedFields", None)
+    elif value.get("kind") == "EventList":
+        for item in reduced["items"] or ():
+            item["metadata"].pop("managedFields", None)
+    elif value.get("kind") == "Status" and re.search(r" is invalid: ", value.get("message", "")):
+        fields = {cause.get("field", "") for cause in reduced["details"].get("causes", ())}
+        reduced["details"]["causes"] = sorted(field for field in fields if field.startswith("metadata"))
+        del reduced["message"]
+    return reduced

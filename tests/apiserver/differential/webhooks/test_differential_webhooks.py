@@ -1,0 +1,55 @@
+"""Generated webhooks get the same reviews from our server as they got from kube-apiserver 1.34, in a recorded sample.
+
+`make differential` compares many more cases, and run.py says how to record the sample anew.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from apiserver.config import ApiServerConfig
+from apiserver.server import ApiServer
+from kvcluster import AsyncCluster
+from tests.apiserver.differential import recordings
+from tests.apiserver.differential.webhooks.comparison import Report
+from tests.apiserver.differential.webhooks.endpoint import serve_webhooks
+from tests.apiserver.differential.webhooks.player import Player
+from tests.apiserver.differential.webhooks.scenarios import generate
+from tests.apiserver.servers import running
+
+SAMPLE = Path(__file__).parent / "testdata" / "sample.jsonl.xz"
+
+
+@pytest.fixture
+async def player() -> AsyncIterator[Player]:
+    async with (
+        AsyncCluster(members=1) as store,
+        running(ApiServer(ApiServerConfig(version="1.34"), store.client())) as server,
+        serve_webhooks() as endpoint,
+    ):
+        player = Player(server.in_process_transport(), endpoint)
+        await player.start()
+        yield player
+
+
+def test_a_seed_determines_its_scenario():
+    assert generate("1") == generate("1") != generate("2")
+
+
+async def test_reviews_responses_and_stored_objects_equal_those_of_kube_apiserver(player: Player):
+    report = Report()
+    for scenario in recordings.load(SAMPLE):
+        report.add(scenario, await player.play(scenario))
+    assert not report.differences, str(report)
+    assert report.reviews > report.codes.total() > 0
+
+
+async def test_a_difference_in_a_review_is_found(player: Player):
+    scenario, report = next(recordings.load(SAMPLE)), Report()
+    review = next(review for outcome in scenario["outcomes"] for review in outcome["reviews"])
+    review["request"]["name"] = "planted"
+    report.add(scenario, await player.play(scenario))
+    assert list(report.differences) == [".reviews.request.name"]

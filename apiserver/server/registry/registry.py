@@ -69,7 +69,12 @@ from apiserver.server.registry.metadata import (
 )
 from apiserver.server.registry.persistence import MAX_CONFLICTS, Allocator, Persistence
 from apiserver.server.registry.resources import as_served
-from apiserver.server.registry.validation import FindCauses, find_update_errors, validate_object
+from apiserver.server.registry.validation import (
+    FindCauses,
+    find_errors_without_version,
+    find_update_errors,
+    validate_object,
+)
 from apiserver.server.registry.writes import Projection, Write, apply_change, changed_to_hub, prepare_update
 from apiserver.server.storage import NEWEST, Page, PageRequest, Stored, WatchCache
 from kvcluster.client import Client
@@ -199,7 +204,9 @@ class Registry(Persistence):
         if resource.set_timestamps is not None:
             resource.set_timestamps(obj, None, now)
         attributes.name = attributes.name or obj["metadata"].get("name", "")
-        return await self._finish(attributes, steps, resource.validate)
+        has_version = "resourceVersion" in obj["metadata"]
+        find_causes = partial(find_errors_without_version, resource) if has_version else resource.validate
+        return await self._finish(attributes, steps, find_causes)
 
     async def _describe_existing(self, attributes: Attributes) -> StatusError:
         """Returns the error for a create whose name exists."""

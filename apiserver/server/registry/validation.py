@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.errors import Cause, Causes, invalid
-from apiserver.objects.kinds import Validator
+from apiserver.objects.kinds import Resource, Validator
 from apiserver.objects.meta import (
     LARGE_BYTES,
     RATCHETED,
@@ -61,6 +61,12 @@ def _warn_about_ratcheted(causes: list[Cause], warn: Callable[[str], object]) ->
         if cause.reason == RATCHETED:
             warn(f"{cause.field}: {cause.message}")
     return [cause for cause in causes if cause.reason != RATCHETED]
+
+
+def find_errors_without_version(resource: Resource, obj: Object) -> list[Cause]:
+    """Returns the field errors of a new object that has a resourceVersion, by which validators recognize an update."""
+    metadata = {field: value for field, value in obj["metadata"].items() if field != "resourceVersion"}
+    return resource.validate({**obj, "metadata": metadata})
 
 
 def find_update_errors(write: Write, old: Object, is_checked: bool, obj: Object) -> list[Cause]:

@@ -13,7 +13,7 @@ from apiserver.errors import Causes
 from apiserver.objects.kinds.certificates.signers import validate_signer
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, unique
-from apiserver.objects.kinds.metadata import check_path_segment, update_validator
+from apiserver.objects.kinds.metadata import check_path_segment, is_new, update_validator
 from apiserver.objects.kinds.resource import SubresourceStrategy, field_reader
 from apiserver.objects.kinds.strategy import empty_status, keep_status, replace_status
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, nested, table_of
@@ -74,7 +74,7 @@ def _validate(request: Object) -> Causes:
     seen: set[str] = set()
     for index, usage in enumerate(usages):
         yield from unique(usage, f"spec.usages[{index}]", seen)
-    if signer == "kubernetes.io/legacy-unknown" and "resourceVersion" not in request["metadata"]:
+    if signer == "kubernetes.io/legacy-unknown" and is_new(request):
         yield invalid("spec.signerName", signer, "the legacy signerName is not allowed via this API version")
     else:
         yield from validate_signer(signer, "spec.signerName")

@@ -366,3 +366,16 @@ async def test_an_update_validates_a_new_generate_name(api):
     created["metadata"]["generateName"] = "A_b"
     code, status = await api.call("PUT", "/api/v1/namespaces/default/configmaps/c", created)
     assert (code, status["details"]["causes"][0]["field"]) == (422, "metadata.generateName")
+
+
+@pytest.mark.parametrize("version", ["0", "x"])
+async def test_a_create_with_an_ignored_resource_version_is_validated_as_a_create(api: Api, version: str):
+    await api.ok("POST", "/api/v1/namespaces/default/serviceaccounts", {"metadata": {"name": "app"}})
+    spec = {
+        "serviceAccountName": "app",
+        "containers": [{"name": "c", "image": "x"}],
+        "ephemeralContainers": [{"name": "debug", "image": "x"}],
+    }
+    status, error = await api.call("POST", PODS, {"metadata": {"name": "a", "resourceVersion": version}, "spec": spec})
+    assert status == 422
+    assert "spec.ephemeralContainers: Forbidden: cannot be set on create" in error["message"]

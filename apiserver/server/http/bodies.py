@@ -276,7 +276,14 @@ class Patch(NamedTuple):
 
 async def read_patch(kind: str, body: bytes, schema: Type | None) -> Patch:
     """Decodes a patch of the type "json", "merge" or "strategic". Raises BadRequest for an invalid body."""
-    return await offload(len(body), _read_patch, kind, body, schema)
+    patch = await offload(len(body), _read_patch, kind, body, schema)
+    unused = [patch]
+
+    def apply(old: Object) -> Any:
+        # The result shares values with the patch, and gets defaults and node ports. A retry must not see those.
+        return (unused.pop() if unused else _read_patch(kind, body, schema)).apply(old)
+
+    return Patch(apply, patch.duplicates, patch.quoted)
 
 
 def _read_patch(kind: str, body: bytes, schema: Type | None) -> Patch:

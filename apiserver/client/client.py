@@ -261,7 +261,7 @@ class Client:
             resourceVersionMatch="NotOlderThan" if initial_events else "",
         )
         accept = (("Accept", f"{_PARTIAL},application/json"),) if metadata_only else ()
-        return WatchStream(await self._stream(path_of(resource, namespace), query, accept))
+        return WatchStream(await self._stream(path_of(resource, namespace), query, accept), marks_end=initial_events)
 
     async def raw(
         self,

@@ -38,8 +38,9 @@ class WatchStream:
                 break
     """
 
-    def __init__(self, stream: LineStream) -> None:
+    def __init__(self, stream: LineStream, *, marks_end: bool = True) -> None:
         self._stream = stream
+        self._marks_end = marks_end
         self._events = self._read()
 
     async def __aenter__(self) -> Self:
@@ -67,7 +68,9 @@ class WatchStream:
                 ) from error
             if event_type == "ERROR":
                 raise build_status_error(int(obj.get("code") or 500), obj, b"")
-            yield WatchEvent(event_type, obj)
+            # A server also marks the end of the initial events for a client that has not asked for a streaming list.
+            if event_type != "BOOKMARK" or self._marks_end or b"k8s.io/initial-events-end" not in line:
+                yield WatchEvent(event_type, obj)
 
     async def close(self) -> None:
         """Closes the watch."""

@@ -25,7 +25,7 @@ from apiserver.server.http.requests import (
 
 PROXY = "proxy"
 """The only subresource of built-in resources that accepts every HTTP method and additional path segments."""
-_WITHOUT_TABLE = ("ephemeralcontainers", "resize")
+_WITHOUT_TABLE = ("approval", "ephemeralcontainers", "resize")
 _ACROSS_NAMESPACES = ("list", "watch")
 """The only verbs that a namespaced resource supports across all namespaces."""
 

@@ -167,6 +167,7 @@ class Resource:
     columns: tuple[Column, ...] = ONLY_NAME.columns
     has_status: bool = False
     tracks_generation: bool = False
+    generation_gate: str = ""  # a feature gate without which a new object gets no generation
     counts_dropped_fields: bool = False  # a change of a disabled field raises the generation, although it is dropped
     unconditional_update: bool = True  # a PUT without resourceVersion is accepted
     create_on_update: bool = False  # a PUT of a missing object creates it

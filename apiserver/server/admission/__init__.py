@@ -29,7 +29,7 @@ from apiserver.server.admission.chain import (
 )
 from apiserver.server.admission.default_classes import DEFAULT_INGRESS_CLASS, DEFAULT_STORAGE_CLASS
 from apiserver.server.admission.ignored import IGNORED_OBJECTS
-from apiserver.server.admission.kinds import body_type, request_kind
+from apiserver.server.admission.kinds import body_type, request_kind, set_body_defaults
 from apiserver.server.admission.limits import LIMIT_RANGER
 from apiserver.server.admission.namespaces import NAMESPACE_LIFECYCLE
 from apiserver.server.admission.node_restriction import NODE_RESTRICTION

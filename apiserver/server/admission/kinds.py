@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from apiserver.objects.kinds import Resource, Subresource, find_type
 from apiserver.objects.meta import Object, Type
+from apiserver.server.auth import DEFAULT_SECONDS
 
 _TYPES = {
     "Binding": "core.v1.Binding",
@@ -29,6 +30,12 @@ def request_kind(resource: Resource, subresource: str) -> Object:
         "version": declared.version or resource.version,
         "kind": declared.kind,
     }
+
+
+def set_body_defaults(body: Object) -> None:
+    """Sets the defaults of a body that is not stored."""
+    if body.get("kind") == "TokenRequest" and body["spec"].get("expirationSeconds") is None:
+        body["spec"]["expirationSeconds"] = DEFAULT_SECONDS
 
 
 def body_type(resource: Resource, subresource: str) -> Type:

@@ -14,8 +14,9 @@ from apiserver.objects.kinds import USER_METADATA, Resource, check_type_meta, fi
 from apiserver.objects.meta import DecodeError, Object, decode_typed, deep_copy, equal_json
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.admission.chain import CONNECT, EMPTY_VALUES, Attributes, Reinvoke
-from apiserver.server.admission.kinds import body_type, find_subresource_with_own_kind, request_kind
+from apiserver.server.admission.kinds import body_type, find_subresource_with_own_kind, request_kind, set_body_defaults
 from apiserver.server.admission.matching import objects_in
+from apiserver.server.admission.options import WriteOptions
 from apiserver.server.admission.reviews import as_review_object
 
 _CONNECT_OPTIONS = {"kind", "apiVersion", "stdin", "stdout", "stderr", "tty", "container", "command", "ports", "path"}
@@ -124,7 +125,9 @@ class VersionedObjects:
             changed = await attributes.objects.convert(changed, version, attributes.resource)
             if not version.is_custom:
                 attributes.resource.defaults(changed)
-        elif version.is_custom:
+        elif not version.is_custom:
+            set_body_defaults(changed)
+        else:
             try:
                 decode_typed(changed, body_type(version, attributes.subresource))
             except DecodeError as error:
@@ -154,12 +157,16 @@ def is_always_changed(attributes: Attributes) -> bool:
         return False
     if resource.is_custom:
         return _has_own_kind(attributes)
-    if not obj["metadata"].get("managedFields") and not resource.lifetime_s:  # our Events have none
+    managers = [entry.get("manager") for entry in obj["metadata"].get("managedFields") or ()]
+    assert isinstance(attributes.options, WriteOptions)
+    if attributes.options.manager not in managers and not resource.lifetime_s:  # our Events have no managedFields
         return False
     if old is None:
         return True
-    unowned = "spec" if attributes.subresource == "status" else "" if attributes.subresource else "status"
-    fields = {name: value for name, value in obj.items() if name != unowned}
+    unowned = resource.status_reset_fields if attributes.subresource == "status" else {}
+    if not attributes.subresource:
+        unowned = resource.reset_fields or {"f:status": {}}
+    fields = {name: value for name, value in obj.items() if f"f:{name}" not in unowned}
     metadata = {name: obj["metadata"][name] for name in USER_METADATA if name in obj["metadata"]}
     return _sets_fields({**fields, "metadata": metadata}, old)
 

@@ -122,7 +122,7 @@ def fill_system_fields(resource: Resource, obj: Object, namespace: str, uid: str
     metadata["creationTimestamp"] = now
     if metadata.get("namespace", "") != namespace:  # a webhook may have changed it
         ensure_namespace(metadata, namespace)
-    if resource.tracks_generation:
+    if resource.tracks_generation and (not resource.generation_gate or is_enabled(resource.generation_gate)):
         metadata["generation"] = 1
 
 

@@ -23,7 +23,8 @@ async def post_binding(registry: Registry, request: Request, target: RequestTarg
     await admit_creation(registry, target, binding, options.write, partial(_check, target.name))
     pods = registry.catalog.builtin("", "v1", "pods")
     sent, node = binding["metadata"], binding["target"]
-    name = sent["name"]
+    if not (name := sent.get("name")):
+        raise bad_request("Name parameter required.")
 
     def assign(pod: Object) -> Object:
         metadata, spec = dict(pod["metadata"]), pod["spec"]
@@ -59,8 +60,6 @@ async def post_binding(registry: Registry, request: Request, target: RequestTarg
 async def _check(url_name: str, binding: Object) -> None:
     """Validates a Binding. `url_name` is the name of the pod in the URL, or ""."""
     name = binding["metadata"].get("name")
-    if not name and not url_name:
-        raise bad_request("name must be provided")
     if url_name and name != url_name:
         raise bad_request("name in URL does not match name in Binding object")
     node = binding.get("target") or {}

@@ -13,7 +13,8 @@ from apiserver.errors import StatusError, bad_request, conflict, invalid, no_suc
 from apiserver.features import is_enabled
 from apiserver.objects.meta import Object, format_time, split_api_version
 from apiserver.objects.meta import invalid as invalid_field
-from apiserver.server.auth import DEFAULT_SECONDS, MAX_SECONDS, MIN_SECONDS
+from apiserver.server.admission import set_body_defaults
+from apiserver.server.auth import MAX_SECONDS, MIN_SECONDS
 from apiserver.server.http import (
     Handlers,
     Request,
@@ -37,9 +38,8 @@ async def post_token(registry: Registry, request: Request, target: RequestTarget
     options = write_options(request, "CreateOptions")
     schema = "authentication.v1.TokenRequest"
     token_request = await read_subresource_body(request, schema, _GROUP, options.field_validation)
-    spec: Object = token_request.setdefault("spec", {})
-    if spec.get("expirationSeconds") is None:
-        spec["expirationSeconds"] = DEFAULT_SECONDS
+    token_request["kind"] = "TokenRequest"
+    set_body_defaults(token_request)
     account: Object = {}
 
     async def complete(mutated: Object) -> None:
@@ -56,7 +56,7 @@ async def post_token(registry: Registry, request: Request, target: RequestTarget
             "creationTimestamp": now,
         }
         mutated["status"] = {}
-        _check_expiration(spec.setdefault("expirationSeconds", DEFAULT_SECONDS))
+        _check_expiration(spec["expirationSeconds"])
 
     await admit_creation(registry, target, token_request, options.write, complete)
     spec = token_request["spec"]  # webhooks may have changed it

@@ -13,7 +13,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import POSITIVE, check_each, dns_label, required_string
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.resource_lists import container_resource_name
-from apiserver.objects.kinds.strategy import spec_changed
+from apiserver.objects.kinds.strategy import empty_status, spec_changed
 from apiserver.objects.kinds.tables import (
     AGE,
     NAME,
@@ -69,12 +69,6 @@ def _default_rules(rules: Object, *policies: tuple[str, int, int]) -> None:
         rules["policies"] = [
             {"type": type_, "value": value, "periodSeconds": period} for type_, value, period in policies
         ]
-
-
-def _prepare_create(hpa: Object) -> None:
-    hpa["status"] = {}
-    if not is_enabled("HPAGeneration"):
-        hpa["metadata"].pop("generation", None)
 
 
 def _validate(hpa: Object) -> Causes:
@@ -251,7 +245,8 @@ RESOURCE = declare(
         AGE,
     ),
     defaults=_default,
-    prepare_create=_prepare_create,
+    generation_gate="HPAGeneration",
+    prepare_create=empty_status,
     generation_changed=lambda hpa, old: is_enabled("HPAGeneration") and spec_changed(hpa, old),
     validate=_validate,
     validate_status=status_counts_validator("currentReplicas", "desiredReplicas"),

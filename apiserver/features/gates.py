@@ -525,7 +525,9 @@ GATES: dict[str, Gate] = {
     "StructuredAuthorizationConfiguration": Gate({"1.34": GA_LOCKED, "1.36": NO_GATE_ON}),
     "SystemdWatchdog": Gate({"1.34": BETA, "1.35": GA_LOCKED}),
     "TaintTolerationComparisonOperators": Gate({"1.35": ALPHA}),
-    "TokenRequestServiceAccountUIDValidation": Gate({"1.34": BETA}),
+    "TokenRequestServiceAccountUIDValidation": Gate(
+        {"1.34": BETA}, rules="The UID of a TokenRequest must be that of its ServiceAccount."
+    ),
     "TopologyAwareHints": Gate({"1.34": GA_LOCKED, "1.36": NO_GATE_ON}),
     "TopologyAwareWorkloadScheduling": Gate({"1.36": ALPHA}, requires="GenericWorkload"),
     "TopologyManagerPolicyAlphaOptions": Gate({"1.34": ALPHA}),

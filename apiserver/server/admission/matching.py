@@ -191,7 +191,8 @@ async def evaluate_with_budget(evaluate: Callable[[Any], T]) -> T:
     else:
         if quick.left >= 0:
             return outcome
-    return await offload(LARGE_BYTES + 1, evaluate, Budget())
+    # The Budget must be created in the thread, or it would not notice that the request has ended.
+    return await offload(LARGE_BYTES + 1, lambda: evaluate(Budget()))
 
 
 class Conditions:

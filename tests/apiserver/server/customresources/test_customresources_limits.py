@@ -140,3 +140,20 @@ def test_a_search_that_cannot_be_interrupted_must_fit_into_the_budget(call: str)
     program.evaluate({"self": "a" * 20}, Budget())
     with pytest.raises(CostError):
         program.evaluate({"self": "a" * 20}, Budget(max_work=30))
+
+
+def test_a_write_whose_time_is_up_does_not_finish_its_policies(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    """The expression is too costly for the event loop, and denies the request if it is evaluated to its end."""
+    digits = list(range(30))
+    expression = f"{digits}.exists(a, {digits}.exists(b, {digits}.exists(c, a + b + c < 0)))"
+    rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}
+    policy = {"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": expression}]}
+    binding = {"policyName": "slow", "validationActions": ["Deny"]}
+    common = {"apiVersion": "admissionregistration.k8s.io/v1", "metadata": {"name": "slow"}}
+    kube.apply({**common, "kind": "ValidatingAdmissionPolicy", "spec": policy})
+    kube.apply({**common, "kind": "ValidatingAdmissionPolicyBinding", "spec": binding})
+    with pytest.raises(StatusError, match="failed expression"):
+        kube.create(pod("late"))
+    monkeypatch.setattr("apiserver.objects.meta.offloading.remaining_s", lambda: 0.0)
+    with pytest.raises(StatusError, match="context deadline exceeded"):
+        kube.create(pod("late"))

@@ -40,6 +40,7 @@ _ASSIGNMENT = re.compile(r"[A-Za-z_]\w*=")
 _IGNORED = re.compile(r"(?m)(?:^|(?<=\s))#.*$|\\\n|\d*(?:>>?|<)(?:&\d|\s*[^\s;|&]+)")
 """Matches comments, line continuations and redirections in a script."""
 _INFINITE_LOOP = re.compile(r"while\s+(true|:|\[\s*1\s*\])|until\s+false")
+_LOOP_EXITS = frozenset(("break", "exit", "return"))
 
 
 class Exit(NamedTuple):
@@ -95,13 +96,14 @@ def _run_script(script: str) -> Exit | None:
     if len(script) > MAX_SCRIPT:
         return None
     after_s, exit_code = 0.0, 0
-    for operator, words in _commands(script):
+    commands = _commands(script)
+    for operator, words in commands:
         if (operator == "&&" and exit_code) or (operator == "||" and not exit_code):
             continue
         if words == ["exit"]:
             break
         if _INFINITE_LOOP.match(" ".join(words)):
-            return ENDLESS
+            return ENDLESS if all(_LOOP_EXITS.isdisjoint(later) for _, later in commands) else None
         outcome = _exit_of(tuple(words[1:] if words[0] == "exec" and len(words) > 1 else words))
         if outcome is None:
             return None

@@ -50,6 +50,8 @@ def test_the_exit_of_common_commands_is_known(command, after_s, exit_code):
         script("./run; exit 1"),
         script("if [ -f x ]; then exit 1; fi"),
         script("sleep $N"),
+        script("while true; do nc -z db 5432 && break; sleep 1; done"),
+        script("while :; do\n  if pg_isready; then exit 0; fi\ndone"),
         ["sh"],
         ["exit", "1" * 5000],
         script("1" * 200_000),

@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
 from apiserver.client import Client, ManifestError, Object, Objects, controller_of, discover
@@ -57,6 +58,8 @@ class Commands(Protocol):
     async def apply(self, manifests: Object) -> Objects: ...
 
     async def create(self, manifests: Object) -> Objects: ...
+
+    async def delete(self, reference: str, *, namespace: str, wait: bool) -> None: ...
 
     async def list(self, resource: str) -> Objects: ...
 
@@ -104,6 +107,8 @@ async def check_manifests(
         problems[uid] = _add_failure(problems[uid], _find_job_failure(problems[job["metadata"]["uid"]]))
     for uid, rejection in jobs.rejected.items():
         problems[uid] = _add_failure(problems[uid], rejection)
+    if jobs.started:
+        await _repeat_alone(cluster, problems)
     return findings + [
         _to_finding(manifest, problem, manifests) for uid, manifest in manifests_of.items() for problem in problems[uid]
     ]
@@ -141,17 +146,47 @@ async def _start_jobs(cluster: Target, uids: Collection[str]) -> _Jobs:
     owners = {(controller_of(job) or {}).get("uid") for job in await cluster.objects.list("jobs")}
     jobs = _Jobs({}, {})
     for cron_job in await cluster.objects.list("cronjobs"):
-        name, uid = cron_job["metadata"]["name"], cron_job["metadata"]["uid"]
+        uid = cron_job["metadata"]["uid"]
         if uid not in uids or uid in owners or cron_job["spec"].get("suspend"):
             continue
-        job = build_job(cron_job, f"{name}-try", cluster.clock.now_s())
-        # Otherwise the CronJob controller would delete a failed Job if its failedJobsHistoryLimit is 0.
-        job["metadata"]["ownerReferences"][0]["controller"] = False
         try:
-            [jobs.started[uid]] = await cluster.objects.create(job)
+            [jobs.started[uid]] = await cluster.objects.create(_build_trial_job(cluster, cron_job))
         except (StatusError, TimeoutError) as error:
             jobs.rejected[uid] = Problem("CronJob", cron_job, Obstacle("it cannot create Jobs", str(error), cron_job))
     return jobs
+
+
+async def _repeat_alone(cluster: Target, problems: dict[str, list[Problem]]) -> None:
+    """Starts one Job at a time for the CronJobs that have exceeded a quota, and replaces that problem by the result.
+
+    CronJobs that run at different times need not fit into a quota together. All CronJobs are deleted first.
+    """
+    cron_jobs = await cluster.objects.list("cronjobs")
+    competitors = list(cron_jobs)
+    for cron_job in cron_jobs if len(cron_jobs) > 1 else ():
+        uid = cron_job["metadata"]["uid"]
+        others = [problem for problem in problems[uid] if "exceeded quota" not in problem.message]
+        if len(others) == len(problems[uid]):
+            continue
+        job = _build_trial_job(cluster, cron_job)
+        del job["metadata"]["ownerReferences"]
+        with suppress(StatusError, TimeoutError):  # a policy may forbid these writes; the first result then stands
+            while competitors:
+                competitor = competitors.pop()
+                reference = f"{competitor['kind'].lower()}/{competitor['metadata']['name']}"
+                await cluster.objects.delete(reference, namespace=competitor["metadata"]["namespace"], wait=False)
+            await _run(cluster, STEP_S)  # their pods terminate, and release their quota
+            competitors += await cluster.objects.create(job)
+            await _run(cluster, STEP_S)
+            diagnosis = await diagnose(cluster.client(), uids={competitors[0]["metadata"]["uid"]})
+            problems[uid] = _add_failure(others, _find_job_failure(diagnosis.problems))
+
+
+def _build_trial_job(cluster: Target, cron_job: Object) -> Object:
+    job = build_job(cron_job, f"{cron_job['metadata']['name']}-try", cluster.clock.now_s())
+    # Otherwise the CronJob controller would delete a failed Job if its failedJobsHistoryLimit is 0.
+    job["metadata"]["ownerReferences"][0]["controller"] = False
+    return job
 
 
 def _find_job_failure(problems: Sequence[Problem]) -> Problem | None:

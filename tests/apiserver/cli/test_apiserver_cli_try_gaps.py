@@ -105,6 +105,21 @@ def test_each_cron_job_starts_a_job():
     assert reasons["cronjob/fails"].startswith("job/fails-try: failed: Job has reached the specified backoff limit")
 
 
+def test_cron_jobs_must_fit_into_a_quota_only_one_at_a_time():
+    def requesting(name: str, cpu: str) -> Object:
+        spec = job()["spec"]
+        spec["template"]["spec"]["containers"] = [
+            container(command=["sleep", "1000"], resources={"requests": {"cpu": cpu}})
+        ]
+        return cron_job(name, "cpu", spec)
+
+    cron_jobs = [requesting("first", "1"), requesting("large", "2"), requesting("second", "1")]
+    _, lines = run(all=[*limit("cpu", {"requests.cpu": "1"}), *cron_jobs])
+    assert lines[0] == "not ready: cronjob/large -n cpu (all.yaml:7)"
+    assert "exceeded quota: team, requested: requests.cpu=2, used: requests.cpu=0" in lines[1]
+    assert lines[2].startswith("5 objects, 1 problem.")
+
+
 def test_pods_that_wait_forever_are_explained_and_helm_tests_are_left_out():
     endless = container("migrate", command=["sleep", "infinity"])
     sidecar = container("proxy", restartPolicy="Always")

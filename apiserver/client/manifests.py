@@ -165,7 +165,9 @@ def _parse(content: bytes, origin: str) -> Iterator[LocatedObject | ManifestErro
     yield from _validate(documents, origin)
 
 
-def _validate(documents: Iterable[Document], origin: str, first: int = 1) -> Iterator[LocatedObject | ManifestError]:
+def _validate(
+    documents: Iterable[Document], origin: str, first: int = 1, *, are_items: bool = False
+) -> Iterator[LocatedObject | ManifestError]:
     """Yields each document's objects, with Lists flattened, or an error if the document is invalid."""
     for number, document in enumerate(documents, first):
         value, line, _, duplicates = document
@@ -175,9 +177,10 @@ def _validate(documents: Iterable[Document], origin: str, first: int = 1) -> Ite
         if not isinstance(value, Mapping):
             yield ManifestError(f"{location}: expected an object, got {type(value).__name__}")
         elif second_line := _find_second_object(duplicates):
-            yield ManifestError(f"{location}: another object starts in line {second_line}; put a line `---` before it")
+            separator = "`-`" if are_items else "a line `---`"
+            yield ManifestError(f"{location}: another object starts in line {second_line}; put {separator} before it")
         elif value.get("kind") == "List" or isinstance(value.get("items"), list):
-            yield from _validate(_list_items(document), location)
+            yield from _validate(_list_items(document), location, are_items=True)
         elif not value.get("kind") or not value.get("apiVersion"):
             yield ManifestError(f"{location}: needs apiVersion and kind")
         else:
@@ -202,7 +205,8 @@ def _list_items(document: Document) -> Iterator[Document]:
         item_lines = [document.line] * len(items)
     duplicates = defaultdict(list)
     for duplicate in document.duplicates:
-        duplicates[max(bisect_right(item_lines, duplicate.line) - 1, 0)].append(duplicate)
+        index = max(bisect_right(item_lines, duplicate.line) - 1, 0)
+        duplicates[index].append(duplicate._replace(depth=duplicate.depth - 2))  # without the List and its `items`
     for index, item in enumerate(items):
         yield Document(
             {**type_meta, **item} if isinstance(item, Mapping) else item, item_lines[index], (), duplicates[index]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import textwrap
 from pathlib import Path
 
 import pytest
@@ -81,6 +82,9 @@ def test_objects_that_would_be_lost_are_reported_with_their_lines():
 def test_every_reader_of_manifests_rejects_a_forgotten_separator():
     with pytest.raises(ManifestError, match="another object starts in line 4"):
         load_manifests(MAP % "a" + MAP % "b")
+    items = textwrap.indent(MAP % "a" + MAP % "b", "  ").lstrip()
+    with pytest.raises(ManifestError, match="another object starts in line 7; put `-` before it"):
+        load_manifests(f"apiVersion: v1\nkind: List\nitems:\n- {items}")
 
 
 def test_each_cron_job_starts_a_job():

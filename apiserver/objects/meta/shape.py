@@ -150,6 +150,8 @@ def _shape(type_: Type, field: Field | None, shapes: _ShapeCache, *, is_custom: 
             shape.fields[name] = _shape(inner.type, inner, shapes, is_custom=is_custom)
         if type_.item is not None:
             shape.item = _shape(type_.item, None, shapes, is_custom=is_custom)
+        elif not type_.fields and not is_custom:  # in OpenAPI, a Go struct without fields is an arbitrary object
+            shape.item = UNKNOWN
     elif type_.item is not None:
         shape.item = _shape(type_.item, None, shapes, is_custom=is_custom)
         shape.keys = tuple(sorted(keys))

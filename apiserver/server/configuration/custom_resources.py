@@ -37,7 +37,15 @@ from apiserver.objects.meta import Object, deep_copy, format_time, is_condition_
 from apiserver.server.configuration.api_services import sync_api_services
 from apiserver.server.configuration.compiled_crds import load_crd, share_catalog
 from apiserver.server.configuration.watches import ConfigurationWatch
-from apiserver.server.registry import DeleteOptions, Registry, Write, as_change
+from apiserver.server.registry import (
+    DeleteOptions,
+    Registry,
+    Write,
+    WriteOptions,
+    as_change,
+    build_write_context,
+    track_update,
+)
 from apiserver.server.storage import Stored
 from kvcluster.process.tasks import cancel_tasks
 
@@ -211,8 +219,16 @@ class CrdController:
         await self._update(name, change)
 
     async def _update(self, name: str, change: Callable[[Object], Object]) -> None:
+        """Writes to the status of a CRD, whose spec is not validated again. As upstream, the server owns what it changes."""
+
+        def tracked(old: Object) -> Object:
+            crd = change(old)
+            writer = build_write_context(self._resource, "status", WriteOptions(), self._now(), None)
+            track_update(self._resource, crd, old, writer)
+            return crd
+
         with ignoring("NotFound"):
-            await self._registry.update(Write(self._resource, "", name, change, "status", is_internal=True))
+            await self._registry.update(Write(self._resource, "", name, tracked, "status", is_internal=True))
 
     # ---- publishing ----
 

@@ -25,6 +25,7 @@ from apiserver.server.registry.deletion import check_preconditions, delete_warni
 from apiserver.server.registry.event_limit import enforce_limit_periodically
 from apiserver.server.registry.metadata import (
     MAX_MANAGER_BYTES,
+    build_write_context,
     check_names,
     check_namespace,
     check_uid,
@@ -34,6 +35,7 @@ from apiserver.server.registry.metadata import (
     fill_system_fields,
     has_same_metadata,
     track_create,
+    track_update,
     validate_field_manager,
     wipe_system_fields,
 )

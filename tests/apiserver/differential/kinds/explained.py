@@ -37,17 +37,6 @@ EXPLAINED = [
         diverges=True,
     ),
     Explanation(
-        "CRDs have no managedFields entry for the server's own status writes",
-        "/customresourcedefinitions/",
-        f"{_ANY}stored managedFields .*kube-apiserver Update status",
-    ),
-    Explanation(
-        "an apply to the status of a CRD does not conflict with the server",
-        "/customresourcedefinitions/",
-        f'{_APPLY}.*real: Apply failed .* with "kube-apiserver"',
-        diverges=True,
-    ),
-    Explanation(
         "the opaque parameters of devices are compared as JSON, not as text",
         "/(deviceclasses|resourceclaims|resourceclaimtemplates)/",
         rf'{_ANY}(accepted only real rejects, 422: .*"Opaque":{{.*field is immutable|stored managedFields f:spec\.f:config:)',
@@ -78,12 +67,6 @@ EXPLAINED = [
         "the text of a ControllerRevision's data is checked only if the rest is valid",
         "/controllerrevisions/",
         f"{_ANY}reported only real has the cause data: .*field is immutable",
-    ),
-    Explanation(
-        "apply rejects unknown fields in subresources.status of a CRD",
-        "/customresourcedefinitions/",
-        rf"{_APPLY}accepted only ours rejects, 500: .*\.subresources\.status\.[^:]*: field not declared in schema$",
-        diverges=True,
     ),
 ]
 

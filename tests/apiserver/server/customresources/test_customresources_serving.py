@@ -7,6 +7,7 @@ from random import Random
 
 from tests.apiserver.server.customresources.conftest import (
     APPLY,
+    CRDS,
     MERGE,
     WIDGETS,
     Api,
@@ -48,6 +49,23 @@ async def test_established_crds_have_accepted_names(api: Api):
     assert [each["type"] for each in status["conditions"]] == ["NamesAccepted", "Established"]
     assert status["storedVersions"] == ["v1"]
     assert made["metadata"]["generation"] == 1
+
+
+async def test_the_server_owns_the_status_that_it_writes_to_a_crd(api: Api):
+    entries = (await api.declare(make_crd()))["metadata"]["managedFields"]
+    (entry,) = (entry for entry in entries if entry["manager"] == "kube-apiserver")
+    assert (entry["operation"], entry["subresource"]) == ("Update", "status")
+    assert list(entry["fieldsV1"]["f:status"]) == ["f:acceptedNames", "f:conditions"]
+    applied = {**make_crd(), "status": {"acceptedNames": {"plural": "widgets", "kind": "Other"}}}
+    path = f"{CRDS}/widgets.ex.io/status?fieldManager=me"
+    status, error = await api.call("PATCH", path, applied, Content_Type=APPLY)
+    assert (status, [cause["field"] for cause in error["details"]["causes"]]) == (409, [".status.acceptedNames.kind"])
+
+
+async def test_apply_drops_unknown_fields_of_the_status_subresource_of_a_crd(api: Api):
+    crd = make_crd(version(subresources={"status": {"enabled": True}}))
+    status, made = await api.call("PATCH", f"{CRDS}/widgets.ex.io?fieldManager=me", crd, Content_Type=APPLY)
+    assert (status, made["spec"]["versions"][0]["subresources"]) == (201, {"status": {}})
 
 
 async def test_create_prunes_sets_defaults_and_validates(api: Api):

@@ -83,7 +83,8 @@ async def test_labels_can_be_applied_and_removed_and_have_conflicts(api):
     await prepare(api)
     for path, body in configurations():
         item = f"{path}/{body['metadata']['name']}"
-        await api.ok("POST", path, body)
+        # An apply encodes the data of a ControllerRevision in this way, and its text is immutable.
+        await api.ok("POST", path, json.dumps(body, sort_keys=True, separators=(",", ":")).encode())
         config = {
             "apiVersion": body["apiVersion"],
             "kind": body["kind"],
@@ -99,7 +100,7 @@ async def test_labels_can_be_applied_and_removed_and_have_conflicts(api):
         status, obj = await api.apply(item, config)
         assert "mine" not in obj["metadata"].get("labels", {}), item
         managers = {entry["manager"] for entry in obj["metadata"].get("managedFields", ())}
-        assert managers <= {"tester", "before-first-apply"}, item
+        assert managers <= {"tester", "before-first-apply", "kube-apiserver"}, item  # which writes the status of a CRD
 
 
 async def test_a_pull_secret_without_a_name_has_an_empty_one(api):

@@ -159,12 +159,12 @@ def is_reset(entries: Any) -> bool:
 
 
 def equal_ignoring_times(left: Any, right: Any) -> bool:
-    """Whether two lists of entries are equal, apart from their times."""
+    """Whether two lists of entries are equal, apart from their times. As upstream, another order is a change."""
     if left == right:
         return True
     if not left or not right or len(left) != len(right):
         return False
-    return sorted(map(_without_time, left), key=repr) == sorted(map(_without_time, right), key=repr)
+    return list(map(_without_time, left)) == list(map(_without_time, right))
 
 
 def _without_time(entry: Object) -> Object:

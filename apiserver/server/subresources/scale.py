@@ -40,6 +40,7 @@ from apiserver.objects.meta import (
     set_of_path,
     shape_of,
     update_entries,
+    wrap_integers,
 )
 from apiserver.server.http import (
     Handlers,
@@ -209,7 +210,7 @@ def _apply_to_scale(target: RequestTarget, config: Object, *, force: bool) -> Ed
         if is_custom and not live["metadata"].get("managedFields"):
             raise _conversion_error("failed to create manager for existing fields: failed to convert live object", "/")
         scale, entries = apply_configuration(_scale_shape(), live, config, writer, force=force)
-        scale = deep_copy(scale)
+        scale = wrap_integers(deep_copy(scale), find_type(_SCHEMA))
         decode_object(scale, find_type(_SCHEMA), "v1", "Scale", field_validation="Ignore")
         is_changed = find_field(scale, "spec.replicas", 0) != find_field(live, "spec.replicas", 0)
         if is_custom and (is_changed or not has_same_metadata(scale, live)):

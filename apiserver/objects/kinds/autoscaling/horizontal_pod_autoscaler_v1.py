@@ -25,6 +25,8 @@ _METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR = (
 )
 
 _STATUS_FIELDS = ("observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas")
+# The order of the fields is part of the annotation's text.
+_CONDITION_FIELDS = ("type", "status", "lastTransitionTime", "reason", "message", "observedGeneration")
 # The behavior annotation uses Kubernetes' internal form: all fields, in this order, with capitalized names.
 _POLICY_FIELDS = dict.fromkeys(("type", "value", "periodSeconds"))
 _RULE_FIELDS = {"stabilizationWindowSeconds": None, "selectPolicy": None, "policies": _POLICY_FIELDS, "tolerance": None}
@@ -46,7 +48,10 @@ def _from_v2(hpa: Object) -> Object:
     annotations = {
         _METRICS: other_metrics,
         _CURRENT: [_metric_to_v1(metric, "current") for metric in current],
-        _CONDITIONS: status.get("conditions"),
+        _CONDITIONS: [
+            {field: condition[field] for field in _CONDITION_FIELDS if field in condition}
+            for condition in status.get("conditions") or ()
+        ],
         _BEHAVIOR: _to_internal(behavior, _BEHAVIOR_FIELDS),
     }
     encoded = {key: orjson.dumps(value).decode() for key, value in annotations.items() if value}

@@ -35,6 +35,8 @@ _IMMUTABLE: Object = {
 
 def _to_core(event: Object) -> Object:
     event |= {core_name: event.pop(name) for name, core_name in _NAMES if name in event}
+    if event.get("series") and event["series"].get("count") == 0:  # only the core group omits it
+        event["series"] = {name: value for name, value in event["series"].items() if name != "count"}
     return event | {"apiVersion": "v1"}
 
 

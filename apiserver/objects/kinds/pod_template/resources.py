@@ -66,7 +66,9 @@ def default_pod_resources(spec: Object) -> None:
             and all(name in resource_list_of(container, "limits") for container in containers)
         ):
             limits[name] = max(limited[name], request, key=parse_quantity)
-    spec["resources"] = {**resources, "requests": requests} | ({"limits": limits} if limits else {})
+    spec["resources"] = resources | {
+        name: value for name, value in (("requests", requests), ("limits", limits)) if value
+    }
 
 
 def recorded_qos_class(spec: Object) -> str:

@@ -482,6 +482,7 @@ def test_entries_can_be_compared_without_their_times():
     entry = {"manager": "x", "operation": "Update", "time": "1"}
     assert equal_ignoring_times([entry], [{**entry, "time": "2"}])
     assert not equal_ignoring_times([entry], [{**entry, "manager": "y"}])
+    assert not equal_ignoring_times([entry, {**entry, "manager": "y"}], [{**entry, "manager": "y"}, entry])
 
 
 def leaves(obj, path=(), fields=None):

@@ -238,6 +238,18 @@ async def test_scale_changes_the_owner_of_the_replicas(api):
     assert obj["spec"]["replicas"] == 4
 
 
+async def test_an_apply_to_scale_cuts_the_replicas_to_32_bits(api):
+    await api.apply(f"{DEPLOYMENTS}/d", applied_deployment())
+    scale = {
+        "apiVersion": "autoscaling/v1",
+        "kind": "Scale",
+        "metadata": {"name": "d"},
+        "spec": {"replicas": 2**32 + 3},
+    }
+    status, seen = await api.apply(f"{DEPLOYMENTS}/d/scale", scale, "scaler", "&force=true")
+    assert (status, seen["spec"]) == (200, {"replicas": 3})
+
+
 async def test_invalid_writes_to_scale_are_rejected(api):
     made = await api.ok("POST", DEPLOYMENTS, applied_deployment())
     scale = {"metadata": {"name": "d", "resourceVersion": "1"}, "spec": {"replicas": 3}}

@@ -170,3 +170,9 @@ def test_default_cpu_target():
     hub = V1.to_hub(autoscaler)
     V2.defaults(hub)
     assert V1.from_hub(hub)["spec"]["targetCPUUtilizationPercentage"] == 80
+
+
+def test_the_annotation_of_the_conditions_has_the_field_order_of_kubernetes():
+    autoscaler = _autoscaler() | {"status": {"conditions": [{"status": "True", "type": "AbleToScale"}]}}
+    annotations = V1.from_hub(autoscaler)["metadata"]["annotations"]
+    assert annotations["autoscaling.alpha.kubernetes.io/conditions"] == '[{"type":"AbleToScale","status":"True"}]'

@@ -86,3 +86,8 @@ def test_field_selectors_use_the_field_names_of_this_version(selector: str):
     stored = EVENTS.to_hub(deep_copy(EVENT))
     assert EVENTS.bind_field_selector(parse_field_selector(selector))(stored)
     assert not EVENTS.bind_field_selector(parse_field_selector(selector.replace("=", "!=")))(stored)
+
+
+def test_the_core_group_omits_the_count_of_a_series_if_it_is_zero():
+    event = {"metadata": {"name": "e"}, "series": {"count": 0, "lastObservedTime": None}}
+    assert EVENTS.to_hub(event)["series"] == {"lastObservedTime": None}

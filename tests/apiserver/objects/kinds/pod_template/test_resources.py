@@ -87,6 +87,12 @@ def test_pod_level_resources_cover_what_containers_ask_for_besides():
     assert spec["resources"] == {"requests": {"cpu": "3", "memory": "1Gi"}, "limits": {"cpu": "3"}}
 
 
+def test_limits_that_default_no_request_add_no_empty_requests():
+    spec = {"containers": [_container()], "resources": {"limits": {"other": "2"}}}
+    default_pod_resources(spec)
+    assert spec["resources"] == {"limits": {"other": "2"}}
+
+
 def test_pods_without_pod_level_resources_get_none():
     spec = {"containers": [_container({"cpu": "1"})]}
     default_pod_resources(spec)

@@ -26,14 +26,15 @@ GENERATED_PREFIX = "generated-"
 
 _POLL_S = 0.02
 _LONG_AGO = "2020-01-01T00:00:00Z"
+_DYNAMIC_PORT = r"3(?!00[0-7]\d|008[0-5])[0-2]\d{3}"
 _CHOSEN = re.compile(
     r"""(?P<uid>(?!123e4567)[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12})
     | (?P<name>(?:generated-|kube-api-access-)[a-z0-9]{5})
     | (?P<ip>10\.96\.[1-9]\d*\.\d+ | fd00:96::[0-9a-f]{3,4})
     | (?P<credential>X509SHA256=[0-9a-f]{64} | eyJhbGci[\w.-]+)
-    | (?<=odePort":)(?P<port>3(?!00[0-7]\d|008[0-5])[0-2]\d{3})\b
+    | (?<=odePort":)(?P<port>PORT)\b
     | (?<="resourceVersion":")(?P<version>(?![01]")\d+)
-    | (?<="continue":")(?P<token>[\w=-]+)""",
+    | (?<="continue":")(?P<token>[\w=-]+)""".replace("PORT", _DYNAMIC_PORT),
     re.VERBOSE,
 )
 """Scenarios use other values: UIDs that start with 123e4567, the static ranges of Services, and the resourceVersion 1."""
@@ -206,10 +207,7 @@ class Session:
             if key == "managedFields" and inner and len({entry.get("time") for entry in inner} - {None}) > 1:
                 inner.sort(key=_order_within_a_second)
             if key == "cells":
-                value[key] = [
-                    _AGE.sub("<age>", _SERVER_TIME.sub("<now>", cell)) if isinstance(cell, str) else cell
-                    for cell in inner
-                ]
+                value[key] = [_comparable_cell(cell) if isinstance(cell, str) else cell for cell in inner]
             elif isinstance(inner, str) and _SERVER_TIME.fullmatch(inner):
                 value[key] = f"<time {path}.{key}>"
                 self._values[value[key]] = inner
@@ -226,6 +224,11 @@ def _is_settled(obj: Object) -> bool:
     return any(
         item["type"] == "Available" or (item["type"], item["status"]) == ("Established", "True") for item in conditions
     )
+
+
+def _comparable_cell(cell: str) -> str:
+    cell = _AGE.sub("<age>", _SERVER_TIME.sub("<now>", cell))
+    return re.sub(rf"(?<=:){_DYNAMIC_PORT}(?=/)", "<port>", cell)
 
 
 def _order_within_a_second(entry: Object) -> tuple[Any, ...]:

@@ -165,8 +165,8 @@ differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), an
 	@test -x $(BIN)/kube-apiserver || $(BIN)/python tools/binaries kube-apiserver kubectl
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.crds.run --cases $(or $(CASES),50000) --seed $(or $(SEED),1)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.services.run --seed $(or $(SEED),1)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.kinds.run --requests $(or $(REQUESTS),100000) --seed $(or $(SEED),1)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.webhooks.run --seed $(or $(SEED),1)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.kinds.run --requests $(or $(REQUESTS),100000) --seed $(or $(SEED),1)
 
 decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with Kubernetes (RECORD=KUBECONFIG records it anew, with two simulated nodes)
 	$(if $(RECORD),$(BIN)/python -m tests.decisions.record $(RECORD),PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest tests/decisions)

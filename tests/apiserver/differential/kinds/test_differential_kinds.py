@@ -21,6 +21,7 @@ from tests.apiserver.differential.kinds.comparison import Comparison
 from tests.apiserver.differential.kinds.recorder import Recorded, record
 from tests.apiserver.differential.kinds.run import replay_file
 from tests.apiserver.differential.kinds.servers import with_our_server
+from tests.apiserver.differential.kinds.session import Request
 from tests.apiserver.differential.kinds.values import TESTDATA
 
 SAMPLE = TESTDATA / "sample.jsonl.xz"
@@ -68,8 +69,8 @@ def test_planted_faults_are_found():
 
 @pytest.mark.slow
 def test_a_seed_determines_its_scenarios():
-    async def generate(transport: Transport) -> list[Recorded]:
+    async def generate(transport: Transport) -> list[Request]:
         scenarios = record(transport, await discover(transport), seed=1)
-        return [await anext(scenarios) for _ in range(90)]
+        return [step.request for _ in range(90) for step in (await anext(scenarios)).steps]
 
     assert with_our_server(1, generate) == with_our_server(1, generate)

@@ -221,7 +221,13 @@ class DaemonSetController(PodOwnerController):
         before = owner.get("status") or {}
         if status == {name: before.get(name, 0) for name in status} and "observedGeneration" in before:
             return
-        always = ("currentNumberScheduled", "numberMisscheduled", "desiredNumberScheduled", "numberReady")
+        always: tuple[str, ...] = (
+            "currentNumberScheduled",
+            "numberMisscheduled",
+            "desiredNumberScheduled",
+            "numberReady",
+        )
+        always += ("collisionCount",) if "collisionCount" in before else ()  # the server rejects its removal
         status = {name: value for name, value in status.items() if value or name in always}
         if before.get("conditions"):
             status["conditions"] = before["conditions"]

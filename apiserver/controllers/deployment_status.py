@@ -46,7 +46,7 @@ def calculate_status(deployment: Object, new: Object | None, old: Objects, now_s
     if is_enabled("DeploymentReplicaSetTerminatingReplicas"):
         status["terminatingReplicas"] = _sum(everything, "terminatingReplicas")
     old_status = deployment.get("status") or {}
-    if old_status.get("collisionCount"):
+    if "collisionCount" in old_status:
         status["collisionCount"] = old_status["collisionCount"]
     status["conditions"] = old_status.get("conditions") or []
     _, max_unavailable = resolve_limits(deployment)

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.fields import not_negative
-from apiserver.objects.kinds.metadata import validate_metadata
+from apiserver.objects.kinds.metadata import Validator
 from apiserver.objects.kinds.resource import Resource
+from apiserver.objects.kinds.strategy import no_causes
 from apiserver.objects.kinds.tables import AGE, NAME, Table, column, table_of
-from apiserver.objects.meta import Object, check_dns1123_subdomain, find_field, label_selector_of, set_field
+from apiserver.objects.meta import Object, check_dns1123_subdomain, find_field, serialize_label_selector, set_field
 
 _METADATA = ("name", "namespace", "uid", "resourceVersion", "creationTimestamp")
+_VALIDATOR = Validator(no_causes, check_dns1123_subdomain, namespaced=True)
 _TABLE = table_of(
     NAME._replace(column=NAME.column._replace(format="")),
     column("Desired", "spec.replicas", 0, "integer", description="The desired number of replicas."),
@@ -44,7 +46,7 @@ def scale_of(resource: Resource, obj: Object) -> Object:
     selector = find_field(obj, paths.selector) if paths.selector else None
     if selector is not None:
         selector = {"matchLabels": selector} if paths.selector_is_map else selector
-        if text := selector if paths.selector_is_string else str(label_selector_of(selector)):
+        if text := selector if paths.selector_is_string else serialize_label_selector(selector):
             status["selector"] = text
     metadata = obj["metadata"]
     return {
@@ -66,5 +68,5 @@ def validate_scale(resource: Resource, scale: Object) -> list[Cause]:
     """Validates a Scale. Its metadata is not stored, but must be valid for built-in kinds."""
     if resource.is_custom:
         return []  # the replicas are validated in the custom resource
-    causes = validate_metadata(scale["metadata"], check_dns1123_subdomain, namespaced=True)
+    causes = _VALIDATOR(scale)
     return causes + not_negative(find_field(scale, "spec.replicas", 0), "spec.replicas")

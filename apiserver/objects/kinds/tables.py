@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError
-from apiserver.objects.meta import Column, Object, age, find_field, label_selector_of, parse_path
+from apiserver.objects.meta import Column, Object, age, find_field, parse_path, serialize_label_selector
 
 _NAME_DESCRIPTION = (
     "Name must be unique within a namespace. Is required when creating resources, although some resources may allow a "
@@ -115,7 +115,7 @@ def format_labels(labels: Object | None) -> str:
 
 def format_selector(selector: Object | None) -> str:
     try:
-        return str(label_selector_of(selector)) or NONE
+        return serialize_label_selector(selector) or NONE
     except StatusError:
         return "<error>"
 

@@ -98,7 +98,7 @@ def status_counts_validator(*fields: str) -> Callable[[Object, Object], Causes]:
             if available > counts["readyReplicas"]:
                 yield invalid("status.availableReplicas", available, "cannot be greater than readyReplicas")
         now, was = status.get("collisionCount"), before.get("collisionCount")
-        if was is not None and (now or 0) < was:
+        if was is not None and (now is None or now < was):
             yield invalid("status.collisionCount", now or 0, "cannot be decremented")
 
     return validate

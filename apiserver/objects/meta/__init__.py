@@ -168,6 +168,7 @@ from apiserver.objects.meta.selectors import (
     label_selector_of,
     parse_field_selector,
     parse_label_selector,
+    serialize_label_selector,
 )
 from apiserver.objects.meta.shape import Shape, shape_of
 from apiserver.objects.meta.spelling import spelled_like

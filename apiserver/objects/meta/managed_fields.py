@@ -323,6 +323,8 @@ def update_entries(shape: Shape, old: Object, new: Object, writer: WriteContext,
     # A write to the scale subresource can leave two entries of one manager, of which only the last counts.
     if managed is before and len(known) == len(managed) and (requested is None or requested == known):
         return list(known)
+    if requested:  # a client may send entries without fields
+        managed = {manager: owned for manager, owned in managed.items() if owned.fields}
     return encode_managed(_cap_update_entries(managed))
 
 

@@ -239,6 +239,20 @@ def label_selector_of(selector: Mapping[str, Any] | None) -> LabelSelector:
     return LabelSelector(tuple(sorted(requirements)))
 
 
+def serialize_label_selector(selector: Mapping[str, Any] | None) -> str:
+    """Returns a LabelSelector object in the syntax of a query, as Scales and Tables show it. Raises BadRequest.
+
+    Unlike in the text of a parsed selector, an expression with one value stays a set: `a in (b)`, not `a=b`.
+    """
+    terms = [(key, f"{key}={value}") for key, value in ((selector or {}).get("matchLabels") or {}).items()]
+    for expression in (selector or {}).get("matchExpressions") or ():
+        (requirement,) = label_selector_of({"matchExpressions": [expression]}).requirements
+        key, operator, values = requirement
+        word = "in" if operator == IN else "notin"
+        terms.append((key, f"{key} {word} ({','.join(values)})" if values else str(requirement)))
+    return ",".join(text for _, text in sorted(terms, key=lambda term: term[0]))
+
+
 def format_label_selector(selector: Mapping[str, Any] | None) -> str:
     """Formats a LabelSelector object as Kubernetes' events show it."""
     if selector is None:

@@ -62,16 +62,16 @@ class DeleteOptions(NamedTuple):
     Attributes:
         grace_period_s: The grace period, or None for the object's default.
         propagation: "Foreground", "Background", "Orphan", or "" for the default of the kind.
-        uid: The UID precondition, or "".
-        resource_version: The resourceVersion precondition, or "".
+        uid: The UID precondition, or None. No object meets an empty one.
+        resource_version: The resourceVersion precondition, or None.
         orphan_dependents: The deprecated option that `propagation` was derived from, or None. If it is false, the
             status is 202 when the object is only marked for deletion.
     """
 
     grace_period_s: int | None = None
     propagation: str = ""
-    uid: str = ""
-    resource_version: str = ""
+    uid: str | None = None
+    resource_version: str | None = None
     dry_run: bool = False
     user: User = LOOPBACK_USER
     orphan_dependents: bool | None = None
@@ -90,6 +90,6 @@ class DeleteOptions(NamedTuple):
             "gracePeriodSeconds": self.grace_period_s,
             "orphanDependents": self.orphan_dependents,
             "propagationPolicy": (self.propagation or None) if self.orphan_dependents is None else None,
-            "preconditions": {field: value for field, value in preconditions.items() if value} or None,
+            "preconditions": {field: value for field, value in preconditions.items() if value is not None} or None,
         }
         return {field: value for field, value in options.items() if value is not None}

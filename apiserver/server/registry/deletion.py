@@ -51,8 +51,8 @@ def parse_delete_options(body: Object) -> DeleteOptions:
     return DeleteOptions(
         body.get("gracePeriodSeconds"),
         propagation or "",
-        preconditions.get("uid") or "",
-        preconditions.get("resourceVersion") or "",
+        preconditions.get("uid"),
+        preconditions.get("resourceVersion"),
         bool(dry_run),
         orphan_dependents=orphan,
     )
@@ -69,7 +69,7 @@ def check_preconditions(resource: Resource, obj: Object, options: DeleteOptions)
         (options.uid, metadata.get("uid", ""), "UID", "deleted and then recreated"),
         (options.resource_version, metadata["resourceVersion"], "ResourceVersion", "modified"),
     ):
-        if not expected or expected == current_value:
+        if expected is None or expected == current_value:
             continue
         if resource.full_name in _DELETED_BY_UID:  # their storage checks the preconditions itself
             message = (

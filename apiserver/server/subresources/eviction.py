@@ -83,7 +83,7 @@ async def _evict(registry: Registry, target: RequestTarget, eviction: Object, wr
             await _delete(registry, target, guarded)
             return
         except StatusError as error:
-            if error.reason != "Conflict" or options.resource_version:
+            if error.reason != "Conflict" or options.resource_version is not None:
                 raise
             last = error
     else:
@@ -97,7 +97,7 @@ async def _evict(registry: Registry, target: RequestTarget, eviction: Object, wr
             await _delete(registry, target, _with_version_precondition(options, pod))
             return
         except StatusError as error:
-            if error.reason == "Conflict" and not options.resource_version:
+            if error.reason == "Conflict" and options.resource_version is None:
                 raise _pdb_not_synced_error(pdb["metadata"]["name"]) from None
             raise
     await _count_disruption(registry, target, pdb["metadata"]["name"], dry_run=options.dry_run)
@@ -120,7 +120,7 @@ def _ignores_pdbs(pod: Object) -> bool:
 
 
 def _with_version_precondition(options: DeleteOptions, pod: Object) -> DeleteOptions:
-    if options.resource_version:
+    if options.resource_version is not None:
         return options
     return options._replace(resource_version=pod["metadata"]["resourceVersion"])
 
@@ -147,7 +147,7 @@ async def _delete(registry: Registry, target: RequestTarget, options: DeleteOpti
                 is_internal=True,
             )
         )
-        if options.resource_version:
+        if options.resource_version is not None:
             options = options._replace(resource_version=stored.obj["metadata"]["resourceVersion"])
     await registry.delete(target.resource, target.namespace, target.name, options)
 

@@ -74,7 +74,7 @@ def _validate_conversion(conversion: Object) -> list[Cause]:
     client, versions = webhook.get("clientConfig"), webhook.get("conversionReviewVersions")
     if strategy != "Webhook":
         why = "should not be set when strategy is not set to Webhook"
-        given = [where for where, value in ((client_path, client), (versions_path, versions)) if value is not None]
+        given = [where for where, is_set in ((client_path, client is not None), (versions_path, versions)) if is_set]
         return choice(strategy, "spec.conversion.strategy", STRATEGIES) + [forbidden(where, why) for where in given]
     if client is None:
         causes = [missing(client_path, "required when strategy is set to Webhook")]

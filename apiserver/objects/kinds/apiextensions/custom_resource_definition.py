@@ -131,6 +131,13 @@ def _default(crd: Object) -> None:
         crd["status"] = {**status, "storedVersions": stored}
 
 
+def _drop_empty_webhook(crd: Object) -> None:
+    """Removes a conversion webhook without settings, for which the version that Kubernetes stores has no field."""
+    conversion = crd["spec"].get("conversion") or {}
+    if "webhook" in conversion and not any(conversion["webhook"].values()):
+        crd["spec"] = {**crd["spec"], "conversion": {"strategy": conversion["strategy"]}}
+
+
 def _prepare_create(crd: Object) -> None:
     crd["status"] = {"storedVersions": _storage_versions(crd)}
 
@@ -295,4 +302,4 @@ _declared = declare(
     warn=_warn,
 )
 # Replaces the rules that `declare` adds for metadata, because the name depends on the spec.
-RESOURCE = replace(_declared, validate=_validate)
+RESOURCE = replace(_declared, validate=_validate, default_stored=_drop_empty_webhook)

@@ -27,7 +27,7 @@ from apiserver.objects.kinds.workloads import (
     validate_selector_and_template,
     warnings_for_template,
 )
-from apiserver.objects.meta import Object, forbidden, invalid, label_selector_of, missing, not_supported
+from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported, serialize_label_selector
 
 _ROLLBACK_TO = "deprecated.deployment.rollback.to"
 
@@ -106,7 +106,7 @@ def _validate_strategy(strategy: Object) -> list[Cause]:
 def _format_selector(selector: Object | None) -> str:
     """Formats the selector for the table. An empty selector is shown as "", not as "<none>"."""
     try:
-        return str(label_selector_of(selector))
+        return serialize_label_selector(selector)
     except StatusError:
         return "<invalid>"
 

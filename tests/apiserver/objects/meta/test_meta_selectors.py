@@ -9,7 +9,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.errors import StatusError
-from apiserver.objects.meta import EVERYTHING, NOTHING, label_selector_of, parse_field_selector, parse_label_selector
+from apiserver.objects.meta import (
+    EVERYTHING,
+    NOTHING,
+    label_selector_of,
+    parse_field_selector,
+    parse_label_selector,
+    serialize_label_selector,
+)
 
 
 @pytest.mark.parametrize(
@@ -175,3 +182,13 @@ def test_selectors_with_many_values_are_matched_with_few_comparisons():
         assert selector.matches({"a": Counted("w")}) is not expected
         assert selector.matches({}) is not expected
     assert Counted.compared < 202 * 20
+
+
+def test_a_serialized_selector_keeps_expressions_as_sets_after_the_labels_of_their_key():
+    expressions = [
+        {"key": "c", "operator": "DoesNotExist"},
+        {"key": "b", "operator": "In", "values": ["1"]},
+        {"key": "a", "operator": "NotIn", "values": ["3", "2"]},
+    ]
+    selector = {"matchLabels": {"b": "2"}, "matchExpressions": expressions}
+    assert serialize_label_selector(selector) == "a notin (2,3),b=2,b in (1),!c"

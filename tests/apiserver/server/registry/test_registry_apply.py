@@ -266,6 +266,12 @@ async def test_invalid_writes_to_scale_are_rejected(api):
     assert (status, error["message"]) == (400, "the name of the object (x) does not match the name on the URL (d)")
 
 
+async def test_an_entry_that_a_client_sends_without_fields_is_dropped(api):
+    (entry,) = (await api.ok("POST", CONFIGMAPS, applied_config_map(a="1")))["metadata"]["managedFields"]
+    patch = {"metadata": {"managedFields": [entry, {**entry, "manager": "idle", "fieldsV1": {}}]}}
+    assert (await api.ok("PATCH", f"{CONFIGMAPS}/c", patch, type=MERGE))["metadata"]["managedFields"] == [entry]
+
+
 async def test_clients_can_remove_all_managed_fields(api):
     await api.apply(f"{CONFIGMAPS}/c", applied_config_map(a="1"))
     patch = {"metadata": {"managedFields": [{}]}}

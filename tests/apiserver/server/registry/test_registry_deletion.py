@@ -111,6 +111,12 @@ async def test_invalid_options_are_rejected(api, options, message):
         assert (await api.call("DELETE", f"{CONFIGMAPS}/c?gracePeriodSeconds={number}"))[0] == 400
 
 
+async def test_no_object_meets_an_empty_precondition(api):
+    await api.ok("POST", CONFIGMAPS, config_map())
+    for field in ("uid", "resourceVersion"):
+        assert (await api.call("DELETE", f"{CONFIGMAPS}/c", {"preconditions": {field: ""}}))[0] == 409
+
+
 async def test_preconditions(api):
     made = await api.ok("POST", CONFIGMAPS, config_map())
     status, error = await api.call("DELETE", f"{CONFIGMAPS}/c", {"preconditions": {"resourceVersion": "1"}})

@@ -272,3 +272,10 @@ def test_stored_versions_include_earlier_storage_versions():
     CRDS.prepare_update(new, old)
     assert new["status"]["storedVersions"] == ["v1", "v2"]
     assert old["status"]["storedVersions"] == ["v1"]
+
+
+def test_a_crd_without_a_conversion_webhook_may_have_an_empty_list_of_review_versions():
+    crd = created(make_crd())
+    crd["spec"]["conversion"]["webhook"] = {"conversionReviewVersions": []}
+    assert error_messages(CRDS.validate(crd)) == []
+    assert CRDS.as_stored(crd)["spec"]["conversion"] == {"strategy": "None"}

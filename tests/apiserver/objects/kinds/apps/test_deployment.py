@@ -165,3 +165,13 @@ def test_rows_of_deployments_and_replica_sets():
     wide = ["c,d", "i,j", "a=b"]
     assert cells("apps/v1 deployments", {"spec": spec, "status": status}) == ["x", "2/3", 1, 2, "5m", *wide]
     assert cells("apps/v1 replicasets", {"spec": spec, "status": status}) == ["x", 3, 4, 2, "5m", *wide]
+
+
+def test_the_finalizers_of_a_scale_need_a_domain():
+    scale = {"metadata": {"name": "x", "namespace": "default", "finalizers": ["plain"]}}
+    assert [cause.field for cause in validate_scale(find("apps/v1 deployments"), scale)] == ["metadata.finalizers[0]"]
+
+
+def test_a_collision_count_of_zero_cannot_be_removed():
+    causes = find("apps/v1 deployments").validate_status({"status": {}}, {"status": {"collisionCount": 0}})
+    assert [cause.field for cause in causes] == ["status.collisionCount"]

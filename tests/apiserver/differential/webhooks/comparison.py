@@ -48,11 +48,24 @@ class Report:
 
 def compare(real: Object, ours: Object) -> list[FieldDifference]:
     """Returns the differences in the reviews, the response and the stored object."""
+    real, ours = _without_repetitions(real), _without_repetitions(ours)
     calls = [[_describe(review) for review in outcome["reviews"]] for outcome in (real, ours)]
     if calls[0] != calls[1]:
         responses = differing_fields(_reduce(real["response"]), _reduce(ours["response"]), ".response")
         return [FieldDifference(".calls", *calls), *responses]
     return list(_compare_fields(real, ours))
+
+
+def _without_repetitions(outcome: Object) -> Object:
+    """Drops equal reviews of a request that has timed out.
+
+    With kube-apiserver, all reviews of such a PUT or DELETE sometimes arrive twice. aiohttp repeats these methods if the
+    server closes the connection without a response.
+    """
+    if "failed" not in outcome["response"]:
+        return outcome
+    reviews = outcome["reviews"]
+    return {**outcome, "reviews": [review for index, review in enumerate(reviews) if review not in reviews[:index]]}
 
 
 def _compare_fields(real: Object, ours: Object) -> Iterator[FieldDifference]:

@@ -170,7 +170,7 @@ class WatchFaults:
                         **query,
                         "resourceVersion": str(revision),
                         "resourceVersionMatch": EXACT,
-                        "limit": "",
+                        "limit": "0",
                     }
                     break
         try:

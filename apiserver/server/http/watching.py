@@ -24,7 +24,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from random import Random
 
 from apiserver.errors import ServerUnreachableError, StatusError
-from apiserver.features import current_features, is_enabled, using_features
+from apiserver.features import current_features, using_features
 from apiserver.objects.kinds import Resource
 from apiserver.server.http.media import OBJECT, PARTIAL, PARTIAL_LIST, ResponseFormat, watch_content_type
 from apiserver.server.http.query import SelectionPredicate, parse_bool, parse_number, requested_revision
@@ -336,10 +336,8 @@ async def open_watch(
     timeout_s = _timeout_s(query)
     wants_bookmarks = parse_bool(query, "allowWatchBookmarks")
     wants_initial = parse_bool(query, "sendInitialEvents")
-    # With WatchList, upstream takes a watch without a revision for one with sendInitialEvents.
-    marks_end = wants_initial or (
-        revision == 0 and "sendInitialEvents" not in query and parse_bool(query, "watch") and is_enabled("WatchList")
-    )
+    # With the gate WatchList, which is always on here, upstream takes a watch without a revision for one with sendInitialEvents.
+    marks_end = wants_initial or (revision == 0 and "sendInitialEvents" not in query and parse_bool(query, "watch"))
     min_revision, page = 0, None
     if wants_initial and revision > cache.revision:
         min_revision = revision

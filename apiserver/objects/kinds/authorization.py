@@ -41,19 +41,19 @@ def validate_selectors(spec: Object) -> Causes:
             yield from (cause for cause in validate(requirement, where, ()) if cause.field != f"{where}.operator")
 
 
-def unusable_selectors(spec: Object) -> Iterator[str]:
-    """Yields the names of the valid selectors that an authorizer cannot use in full."""
+def selector_errors(spec: Object) -> Iterator[str]:
+    """Yields a message for each valid selector that an authorizer cannot use in full."""
     for name, selector in _selectors(spec):
-        requirements = selector.get("requirements") or ()
-        if any(term.get("operator") not in _OPERATORS for term in requirements) or (
-            name == "fieldSelector" and any(len(term.get("values") or ()) != 1 for term in requirements)
-        ):
-            yield name
-            continue
+        usable = [
+            term.get("operator") in _OPERATORS and (name != "fieldSelector" or len(term.get("values") or ()) == 1)
+            for term in selector.get("requirements") or ()
+        ]
         try:
             _PARSERS[name](selector.get("rawSelector", ""))
         except StatusError:
-            yield name
+            usable = [False]
+        if not all(usable):
+            yield f"spec.resourceAttributes.{name} {'partially ' if any(usable) else ''}ignored due to parse error"
 
 
 RESOURCES = (

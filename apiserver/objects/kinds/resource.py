@@ -172,8 +172,9 @@ class Resource:
     unconditional_update: bool = True  # a PUT without resourceVersion is accepted
     create_on_update: bool = False  # a PUT of a missing object creates it
     shares_fields: bool = False  # an update shares unchanged fields with the stored object, which saves copying them
-    validates_annotations: bool = False  # `validate` reads annotations, so it also runs if only metadata changes
+    validates_annotations: bool = False  # `validate` reads metadata, so it also runs if only that changes
     has_raw_data: bool = False  # `data` is immutable, and is stored and compared as text (ControllerRevisions)
+    is_stored_as_json: bool = False  # in Kubernetes, where an empty list then stays one (CRDs)
     has_spec_finalizers: bool = False  # spec.finalizers also delay the deletion (namespaces)
     lifetime_s: int = 0  # the TTL in seconds since the last write (events); 0 for no TTL
     returns_deleted: bool = False  # a delete responds with the object, not with a Status
@@ -257,6 +258,8 @@ class Resource:
         """Returns an object of the storage version as kube-apiserver reads it back. `old` is the stored object, if any."""
         if self.default_stored is not None:
             self.default_stored(obj)
+        if self.is_stored_as_json:
+            return with_zero_values(obj, self.stored.schema)
         return obj if self.is_custom else after_protobuf(obj, self.stored.schema, old)
 
     def as_compared(self, old: Object, obj: Object) -> Object:

@@ -120,6 +120,8 @@ def _merge_value(original: Any, patch: Any, owner: Type | None, key: str) -> Any
     field, type_ = _lookup(owner, key)
     if type(patch) is dict:
         return patch if field is not None and field.patch_strategy == "replace" else _merge_map(original, patch, type_)
+    if field is None and owner is not None:  # kube-apiserver finds no patch strategy for a list in a map
+        raise StatusError(500, "", "merging an object in json but data type is not struct, instead is: map")
     if field is None or not field.merges:
         return patch
     if field.merge_key:

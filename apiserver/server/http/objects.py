@@ -45,6 +45,7 @@ from apiserver.server.registry import (
     Write,
     apply_object,
     as_served,
+    check_delete_options,
     check_names,
     delete_warnings,
     parse_delete_options,
@@ -207,6 +208,7 @@ async def _apply(
 
 async def _delete_options(request: Request) -> DeleteOptions:
     sent = await read_delete_options(request) if request.body else _delete_options_from_query(request.query)
+    check_delete_options(sent)
     options = parse_delete_options(sent)
     return options._replace(user=request.user, warn=request.warnings.append, annotations=request.annotations)
 

@@ -21,7 +21,12 @@ Upstream: apiserver/pkg/registry/generic/registry.
 
 from apiserver.server.admission import DeleteOptions, WriteOptions
 from apiserver.server.registry.apply import apply_object, check_configuration
-from apiserver.server.registry.deletion import check_preconditions, delete_warnings, parse_delete_options
+from apiserver.server.registry.deletion import (
+    check_delete_options,
+    check_preconditions,
+    delete_warnings,
+    parse_delete_options,
+)
 from apiserver.server.registry.event_limit import enforce_limit_periodically
 from apiserver.server.registry.metadata import (
     MAX_MANAGER_BYTES,

@@ -31,8 +31,8 @@ MAX_GRACE_S = 1 << 32
 """The cap on grace periods. A longer one would result in an invalid deletionTimestamp."""
 
 
-def parse_delete_options(body: Object) -> DeleteOptions:
-    """Reads a DeleteOptions object. Raises Invalid."""
+def check_delete_options(body: Object) -> None:
+    """Validates a DeleteOptions object. Raises Invalid."""
     orphan, dry_run = body.get("orphanDependents"), body.get("dryRun") or []
     propagation = body.get("propagationPolicy")
     causes = []
@@ -45,6 +45,11 @@ def parse_delete_options(body: Object) -> DeleteOptions:
         causes.append(not_supported("dryRun", dry_run, ("All",)))
     if causes:
         raise invalid("meta.k8s.io", "DeleteOptions", "", causes)
+
+
+def parse_delete_options(body: Object) -> DeleteOptions:
+    """Reads a DeleteOptions object, without validating it."""
+    orphan, propagation = body.get("orphanDependents"), body.get("propagationPolicy")
     if orphan is not None:
         propagation = "Orphan" if orphan else "Background"
     preconditions = body.get("preconditions") or {}
@@ -53,7 +58,7 @@ def parse_delete_options(body: Object) -> DeleteOptions:
         propagation or "",
         preconditions.get("uid"),
         preconditions.get("resourceVersion"),
-        bool(dry_run),
+        bool(body.get("dryRun")),
         orphan_dependents=orphan,
     )
 

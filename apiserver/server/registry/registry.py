@@ -60,6 +60,7 @@ from apiserver.server.registry.metadata import (
     check_uid,
     drop_duplicate_owners,
     ensure_namespace,
+    failed_precondition,
     fill_system_fields,
     parse_resource_version,
     restore_invalid_managed_fields,
@@ -413,9 +414,11 @@ class Registry(Persistence):
                 old = marked = replaced
                 attributes.old = old.obj
             elif known["metadata"].get("finalizers") and not options.dry_run:
-                await self._admit(
-                    attributes
-                )  # upstream begins to mark it, and finds that the policy ends its finalizer
+                # Upstream begins to mark it, and finds that the policy ends its finalizer. It then takes the version of
+                # an object that it has not written as the precondition, which is empty.
+                await self._admit(attributes)
+                if options.resource_version is not None:
+                    raise failed_precondition(resource, known["metadata"], "ResourceVersion", "", str(old.revision))
             await self._admit(attributes)
             removed = old if options.dry_run else await self._remove(resource, old, known)
             if removed is not None:

@@ -99,6 +99,8 @@ def _new_causes(find_causes: Callable[[Object], Causes], obj: Object, old: Objec
 def _validate_update(write: Write, old: Object, is_checked: bool, obj: Object) -> list[Cause]:
     """Validates an update. Unchanged fields are not validated again."""
     resource, subresource = write.resource.rules, write.subresource
+    if subresource == "binding":  # Kubernetes stores a bound pod without validating it
+        return []
     strategy = resource.subresource_strategies.get(subresource)
     if strategy is not None:
         return strategy.check_supported(obj, old) or resource.validate(obj) + strategy.validate_update(obj, old)

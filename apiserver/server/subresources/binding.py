@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from functools import partial
 
-from apiserver.errors import StatusError, bad_request, conflict, invalid
+from apiserver.errors import StatusError, bad_request, conflict
 from apiserver.features import is_enabled
-from apiserver.objects.meta import Object, check_dns1123_subdomain, format_time, missing, not_supported
-from apiserver.objects.meta import invalid as invalid_value
+from apiserver.objects.kinds.metadata import validate_annotations, validate_labels
+from apiserver.objects.meta import Object, format_time, missing, not_supported
 from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_subresource_body, write_options
 from apiserver.server.registry import Registry, Write, failed_precondition
 from apiserver.server.subresources.shared import admit_creation, created_response, set_condition_true
@@ -37,11 +37,6 @@ async def post_binding(registry: Registry, request: Request, target: RequestTarg
             raise conflict("", "pods/binding", name, f'pod {name} is already assigned to node "{spec["nodeName"]}"')
         if spec.get("schedulingGates"):
             raise conflict("", "pods/binding", name, f"pod {name} has non-empty .spec.schedulingGates")
-        errors = check_dns1123_subdomain(node["name"])
-        if errors:
-            raise invalid(
-                "", "Pod", name, [invalid_value("spec.nodeName", node["name"], message) for message in errors]
-            )
         for field in ("annotations", "labels"):
             if sent.get(field) and (field == "annotations" or is_enabled("PodTopologyLabelsAdmission")):
                 metadata[field] = {**(metadata.get(field) or {}), **sent[field]}
@@ -53,7 +48,9 @@ async def post_binding(registry: Registry, request: Request, target: RequestTarg
         return bound
 
     write = options.write._replace(is_admitted=False)
-    await registry.update(Write(pods, target.namespace, name, assign, "binding", write, is_internal=True))
+    stored = await registry.update(Write(pods, target.namespace, name, assign, "binding", write, is_internal=True))
+    if validate_labels(sent.get("labels") or {}, "") or validate_annotations(sent.get("annotations") or {}, ""):
+        stored.is_checked = False  # as in Kubernetes, they are stored, and the next update of the pod is rejected
     return created_response(request)
 
 

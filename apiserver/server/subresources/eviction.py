@@ -31,6 +31,7 @@ from apiserver.server.registry import (
     Write,
     WriteOptions,
     as_change,
+    check_delete_options,
     check_preconditions,
     parse_delete_options,
 )
@@ -69,7 +70,8 @@ async def post_eviction(registry: Registry, request: Request, target: RequestTar
 
 async def _evict(registry: Registry, target: RequestTarget, eviction: Object, write: WriteOptions) -> None:
     """Evicts a pod. Raises NotFound, Conflict, TooManyRequests, Forbidden or Invalid."""
-    options = parse_delete_options(eviction.get("deleteOptions") or {})._replace(is_admitted=False)
+    sent = eviction.get("deleteOptions") or {}
+    options = parse_delete_options(sent)._replace(is_admitted=False)
     options = options._replace(dry_run=options.dry_run or write.dry_run)
     for _ in range(EVICTION_RETRIES):
         stored = await registry.get(target.resource, target.namespace, target.name)
@@ -80,7 +82,7 @@ async def _evict(registry: Registry, target: RequestTarget, eviction: Object, wr
         if (pod.get("status") or {}).get("phase") == "Pending" and not pod["metadata"].get("deletionTimestamp"):
             guarded = _with_version_precondition(options, pod)
         try:
-            await _delete(registry, target, guarded)
+            await _delete(registry, target, sent, guarded)
             return
         except StatusError as error:
             if error.reason != "Conflict" or options.resource_version is not None:
@@ -90,18 +92,18 @@ async def _evict(registry: Registry, target: RequestTarget, eviction: Object, wr
         raise last
     pdb = await _find_pdb(registry, pod)
     if pdb is None:
-        await _delete(registry, target, options)
+        await _delete(registry, target, sent, options)
         return
     if _may_evict_unhealthy(pod, pdb):
         try:
-            await _delete(registry, target, _with_version_precondition(options, pod))
+            await _delete(registry, target, sent, _with_version_precondition(options, pod))
             return
         except StatusError as error:
             if error.reason == "Conflict" and options.resource_version is None:
                 raise _pdb_not_synced_error(pdb["metadata"]["name"]) from None
             raise
     await _count_disruption(registry, target, pdb["metadata"]["name"], dry_run=options.dry_run)
-    await _delete(registry, target, options)
+    await _delete(registry, target, sent, options)
 
 
 def _propagate_dry_run(eviction: Object, write: WriteOptions) -> None:
@@ -125,15 +127,17 @@ def _with_version_precondition(options: DeleteOptions, pod: Object) -> DeleteOpt
     return options._replace(resource_version=pod["metadata"]["resourceVersion"])
 
 
-async def _delete(registry: Registry, target: RequestTarget, options: DeleteOptions) -> None:
+async def _delete(registry: Registry, target: RequestTarget, sent: Object, options: DeleteOptions) -> None:
+    """Adds the condition and deletes the pod. As in Kubernetes, the options that were `sent` are validated in between."""
     if not options.dry_run:
         now = format_time(registry.clock.now_s())
 
         def add_disruption_condition(pod: Object) -> None:
             check_preconditions(target.resource, pod, options)
-            set_condition_true(
-                pod, "DisruptionTarget", now, reason="EvictionByEvictionAPI", message="Eviction API: evicting"
-            )
+            fields = {"reason": "EvictionByEvictionAPI", "message": "Eviction API: evicting"}
+            if (pod.get("status") or {}).get("observedGeneration"):
+                fields["observedGeneration"] = pod["metadata"].get("generation", 0)
+            set_condition_true(pod, "DisruptionTarget", now, **fields)
 
         write = WriteOptions(is_admitted=False)
         stored = await registry.update(
@@ -149,6 +153,7 @@ async def _delete(registry: Registry, target: RequestTarget, options: DeleteOpti
         )
         if options.resource_version is not None:
             options = options._replace(resource_version=stored.obj["metadata"]["resourceVersion"])
+    check_delete_options(sent)
     await registry.delete(target.resource, target.namespace, target.name, options)
 
 

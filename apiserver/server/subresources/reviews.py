@@ -21,7 +21,7 @@ from typing import Any
 
 from apiserver.errors import Cause, bad_request, invalid
 from apiserver.features import is_enabled
-from apiserver.objects.kinds.authorization import unusable_selectors, validate_selectors
+from apiserver.objects.kinds.authorization import selector_errors, validate_selectors
 from apiserver.objects.meta import Object, child, format_time
 from apiserver.objects.meta import invalid as invalid_field
 from apiserver.server.auth import AuthorizationRequest, User
@@ -169,7 +169,7 @@ async def _review(
     spec: Object = obj["spec"]
     decision = request.auth.authorizer.decide(_authorization_request(get_user(spec), spec))
     status = {"allowed": decision.allowed, **({"reason": decision.reason} if decision.reason else {})}
-    if ignored := [f"spec.{_ATTRIBUTES}.{name} ignored due to parse error" for name in unusable_selectors(spec)]:
+    if ignored := [*selector_errors(spec)]:
         status["evaluationError"] = "; ".join(ignored)
     return _respond(request, target, {**obj, "status": status})
 

@@ -256,11 +256,10 @@ def _to_workload_entries(resource: Resource, parents: Managed, scales: Managed) 
     """Returns the workload's managedFields entries, with the ownership of the replicas taken from the Scale's entries.
 
     As in Kubernetes, the replicas that an Update manager keeps become a second entry, and new entries have no time: both
-    follow from the apiVersion, which is part of such a manager's identity.
+    follow from the apiVersion, which is part of such a manager's identity. A manager keeps the replicas as long as it
+    owns any field of the Scale.
     """
-    remaining = {
-        manager: owned for manager, owned in scales.items() if has_field(owned.fields, ("f:spec", "f:replicas"))
-    }
+    remaining = dict(scales)
     managed: Managed = {}
     for manager, owned in parents.items():
         if resource.is_custom and owned.api_version not in resource.versions:
@@ -275,7 +274,9 @@ def _to_workload_entries(resource: Resource, parents: Managed, scales: Managed) 
             del remaining[manager]
         managed[manager] = owned
     api_version = resource.api_version
-    for manager in remaining:
+    for manager, owned in remaining.items():
+        if not has_field(owned.fields, ("f:spec", "f:replicas")):
+            continue
         time = parents[manager].time if manager in parents else ""
         managed[manager] = Owned(set_of_path(_replicas_path(resource, api_version)), time, api_version)
     return managed

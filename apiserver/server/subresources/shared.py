@@ -8,9 +8,9 @@ from apiserver.objects.meta import (
     Object,
     WriteContext,
     create_entries,
+    find_condition,
     format_time,
     join_api_version,
-    set_condition,
     shape_of,
 )
 from apiserver.server.admission import body_type, request_kind
@@ -57,21 +57,16 @@ def _track_fields(target: RequestTarget, body: Object, manager: str, now: str) -
         body["metadata"]["managedFields"] = entries
 
 
-def set_condition_true(pod: Object, condition_type: str, now: str, *, reason: str = "", message: str = "") -> None:
-    """Sets a condition of the pod's status to True."""
+def set_condition_true(pod: Object, condition_type: str, now: str, **fields: object) -> None:
+    """Replaces or adds a condition of the pod's status, which is True and has the given other fields."""
     status = pod.setdefault("status", {})
-    condition: Object = {"type": condition_type, "status": "True", "lastProbeTime": None}
-    if reason:
-        condition |= {"reason": reason, "message": message}
-    if status.get("observedGeneration"):
-        condition["observedGeneration"] = pod["metadata"].get("generation", 0)
-    if not set_condition(status, condition, now) and not reason:  # an old reason and message must not stay
-        status["conditions"] = [
-            {**condition, "lastTransitionTime": old.get("lastTransitionTime")}
-            if old.get("type") == condition_type
-            else old
-            for old in status["conditions"]
-        ]
+    condition: Object = {"type": condition_type, "status": "True", "lastProbeTime": None, **fields}
+    old = find_condition(pod, condition_type)
+    condition["lastTransitionTime"] = old.get("lastTransitionTime") if old and old.get("status") == "True" else now
+    conditions = status.get("conditions") or []
+    status["conditions"] = (
+        [condition if other is old else other for other in conditions] if old else [*conditions, condition]
+    )
 
 
 async def admit_connection(registry: Registry, request: Request, target: RequestTarget, fields: Object) -> Object:

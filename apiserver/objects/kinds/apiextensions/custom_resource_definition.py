@@ -29,6 +29,7 @@ from apiserver.objects.kinds.apiextensions.crd_status import (
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.metadata import check_path_segment, validate_metadata, validate_metadata_update
 from apiserver.objects.kinds.schemas import find_type, types_of
+from apiserver.objects.kinds.strategy import spec_changed
 from apiserver.objects.kinds.tables import CREATED_AT, NAME, column, table_of
 from apiserver.objects.meta import (
     DecodeError,
@@ -136,6 +137,12 @@ def _drop_empty_webhook(crd: Object) -> None:
     conversion = crd["spec"].get("conversion") or {}
     if "webhook" in conversion and not any(conversion["webhook"].values()):
         crd["spec"] = {**crd["spec"], "conversion": {"strategy": conversion["strategy"]}}
+
+
+def _generation_changed(crd: Object, old: Object) -> bool:
+    stored = dict(crd)
+    _drop_empty_webhook(stored)
+    return spec_changed(stored, old)
 
 
 def _prepare_create(crd: Object) -> None:
@@ -302,4 +309,10 @@ _declared = declare(
     warn=_warn,
 )
 # Replaces the rules that `declare` adds for metadata, because the name depends on the spec.
-RESOURCE = replace(_declared, validate=_validate, default_stored=_drop_empty_webhook)
+RESOURCE = replace(
+    _declared,
+    validate=_validate,
+    default_stored=_drop_empty_webhook,
+    generation_changed=_generation_changed,
+    is_stored_as_json=True,
+)

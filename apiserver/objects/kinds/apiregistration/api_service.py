@@ -51,12 +51,6 @@ def _validate_names(api_service: Object) -> Causes:
             yield invalid(f"metadata.{field}", name, f'must be `spec.version+"."+spec.group`: "{expected}"')
 
 
-def _validate_update(api_service: Object, old: Object) -> Causes:
-    """Validates name and generateName in an update that leaves the spec unchanged, which skips `_validate`."""
-    if api_service.get("spec") == old.get("spec"):
-        yield from _validate_names(api_service)
-
-
 def _validate(api_service: Object) -> Causes:
     spec = api_service.get("spec") or {}
     group, version, service = spec.get("group", ""), spec.get("version", ""), spec.get("service")
@@ -124,7 +118,7 @@ RESOURCE = declare(
     prepare_status_update=_prepare_status_update,
     set_timestamps=_set_timestamps,
     validate=_validate,
-    validate_update=_validate_update,
+    validates_annotations=True,
     status_reset_fields={"f:spec": {}, "f:metadata": {}},
     validate_status=_validate_status,
 )

@@ -156,6 +156,17 @@ def _selector_name(source_field: str) -> str:
     return "metricSelector" if source_field == "external" else "selector"
 
 
+def _in_field_order(selector: Object) -> Object:
+    """Returns a label selector with its fields in Go's order, which is part of the annotation's text."""
+    ordered: Object = {name: selector[name] for name in ("matchLabels", "matchExpressions") if name in selector}
+    if ordered.get("matchExpressions"):
+        ordered["matchExpressions"] = [
+            {name: term[name] for name in ("key", "operator", "values") if name in term}
+            for term in ordered["matchExpressions"]
+        ]
+    return ordered
+
+
 def _metric_to_v1(metric: Object, side: str) -> Object:
     """Converts a v2 metric to its annotation form. `side` is "target" or "current"."""
     old: Object = {"type": metric.get("type", "")}
@@ -169,7 +180,7 @@ def _metric_to_v1(metric: Object, side: str) -> Object:
         if "metric" in new:
             converted["metricName"] = new["metric"].get("name", "")
             if "selector" in new["metric"]:
-                converted[_selector_name(source_field)] = new["metric"]["selector"]
+                converted[_selector_name(source_field)] = _in_field_order(new["metric"]["selector"])
         _copy(new.get(side) or {}, converted, [(here, there.format(side)) for here, there in value_fields])
         if source_field in _ALWAYS_SET[side]:
             converted.setdefault(_ALWAYS_SET[side][source_field], "0")

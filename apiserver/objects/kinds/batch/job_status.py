@@ -63,7 +63,8 @@ class _StatusUpdate:
 
 
 def _conditions(job: Object) -> set[str]:
-    true_types = {name for name in _TYPES if is_condition_true(job, name)}
+    conditions = (job.get("status") or {}).get("conditions") or ()  # a type may occur several times
+    true_types = {condition.get("type") for condition in conditions if condition.get("status") == "True"} & {*_TYPES}
     return true_types | {"finished"} if true_types & {"Complete", "Failed"} else true_types
 
 

@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.errors import StatusError
+from apiserver.objects.kinds import find_type
 from apiserver.objects.meta import Types, merge_patch, strategic_merge
 
 MERGED = {"s": "merge", "k": "name"}
@@ -184,3 +185,9 @@ def test_a_new_list_may_have_items_with_equal_keys():
     first, second = {"name": "a", "value": "1"}, {"name": "a", "value": "2"}
     assert merge({}, {"items": [first, second]}) == {"items": [first, second]}
     assert merge({"items": [first, second]}, {"items": [first, second]}) == {"items": [second, second]}
+
+
+def test_a_list_in_a_map_cannot_be_patched():
+    request = {"spec": {"extra": {"a": ["b"]}}}
+    with pytest.raises(StatusError, match="data type is not struct"):
+        strategic_merge(request, request, find_type("certificates.v1.CertificateSigningRequest"))

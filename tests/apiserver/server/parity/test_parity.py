@@ -25,11 +25,6 @@ OTHER_ROUTES = {
     "example.com/* *PLURAL/NAME POST": "We create a custom resource only on the path of its collection",
 }
 """The reasons for requests that we route differently, by patterns of "RESOURCE PATH METHOD"."""
-OTHER_OUTCOMES = {
-    "pods binding metadata.labels:invalid": "We do not store invalid labels",
-    "apiservices status metadata.generateName": "We compare generateName with the spec in an update of the status too",
-}
-"""The reasons for changes that have another outcome here, by patterns of "SAMPLE SUBRESOURCE CHANGE"."""
 _NEWER = "Kubernetes has changed since the recorded version"
 NEWER_ROUTES = {"storage.k8s.io/v1/csinodes PLURAL/NAME/status *": _NEWER}
 NEWER_OUTCOMES = {
@@ -88,7 +83,7 @@ async def test_every_subresource_changes_the_same_fields_as_in_kubernetes(api: A
                 expected = subresources.expected(recorded[subresource], change)
                 if expected not in (found, subresources.UNKNOWN):
                     differences[f"{sample} {subresource} {change}"] = f"{found}, not {expected}"
-    assert_explained(differences, OTHER_OUTCOMES | newer)
+    assert_explained(differences, newer)
 
 
 def test_every_recorded_kind_with_a_status_has_a_sample():

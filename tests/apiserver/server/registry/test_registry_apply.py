@@ -238,6 +238,16 @@ async def test_scale_changes_the_owner_of_the_replicas(api):
     assert obj["spec"]["replicas"] == 4
 
 
+async def test_a_manager_keeps_the_replicas_while_it_owns_another_field_of_the_scale(api):
+    await api.apply(f"{DEPLOYMENTS}/d", applied_deployment())
+    scale = {"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": {"name": "d", "labels": {"a": "b"}}}
+    for spec in ({"replicas": 3}, {}):
+        await api.apply(f"{DEPLOYMENTS}/d/scale", {**scale, "spec": spec}, "scaler", "&force=true")
+    assert owners(await api.ok("GET", f"{DEPLOYMENTS}/d"))[("scaler", "Apply", "scale")] == {
+        "f:spec": {"f:replicas": {}}
+    }
+
+
 async def test_an_apply_to_scale_cuts_the_replicas_to_32_bits(api):
     await api.apply(f"{DEPLOYMENTS}/d", applied_deployment())
     scale = {

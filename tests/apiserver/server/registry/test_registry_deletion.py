@@ -117,6 +117,14 @@ async def test_no_object_meets_an_empty_precondition(api):
         assert (await api.call("DELETE", f"{CONFIGMAPS}/c", {"preconditions": {field: ""}}))[0] == 409
 
 
+async def test_a_delete_that_ends_the_last_finalizer_fails_its_version_precondition(api):
+    made = await api.ok("POST", CONFIGMAPS, {"metadata": {"name": "c", "finalizers": ["orphan"]}})
+    options = {"propagationPolicy": "Background"}
+    preconditions = {"resourceVersion": made["metadata"]["resourceVersion"]}
+    assert (await api.call("DELETE", f"{CONFIGMAPS}/c", {**options, "preconditions": preconditions}))[0] == 409
+    assert (await api.ok("DELETE", f"{CONFIGMAPS}/c", options))["status"] == "Success"
+
+
 async def test_preconditions(api):
     made = await api.ok("POST", CONFIGMAPS, config_map())
     status, error = await api.call("DELETE", f"{CONFIGMAPS}/c", {"preconditions": {"resourceVersion": "1"}})

@@ -56,6 +56,14 @@ async def test_evictions_delete_the_pod_and_give_the_reason(api):
     assert condition["observedGeneration"] == 1
 
 
+async def test_an_eviction_with_invalid_options_adds_the_condition_but_does_not_delete(api):
+    await running_pod(api)
+    assert (await evict(api, propagationPolicy="x"))[0] == 422
+    pod = await api.ok("GET", f"{PODS}/p")
+    assert pod["status"]["conditions"][-1]["type"] == "DisruptionTarget"
+    assert "deletionTimestamp" not in pod["metadata"]
+
+
 async def test_evictions_reduce_the_allowed_disruptions(api):
     await running_pod(api)
     await running_pod(api, "q")

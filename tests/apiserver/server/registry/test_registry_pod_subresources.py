@@ -43,14 +43,27 @@ async def test_bindings_can_name_the_pod_in_the_body_only(api, pod):
         (binding(uid="other"), 409),
         (binding(resourceVersion="1"), 409),
         (binding(name="q"), 400),
-        (binding(node="No_name"), 422),
-        (binding(labels={"a": "no value"}), 422),
         ({"metadata": {"name": "p"}, "target": {"kind": "Node"}}, 500),
         ({"metadata": {"name": "p"}, "target": {"kind": "Pod", "name": "n"}}, 500),
     ],
 )
 async def test_invalid_bindings_are_rejected(api, pod, body, status):
     assert (await api.call("POST", f"{PODS}/p/binding", body))[0] == status
+
+
+async def test_a_binding_stores_invalid_values_and_the_next_update_is_rejected(api, pod):
+    await api.ok("POST", f"{PODS}/p/binding", binding(node="No_name", labels={"a": "no value"}))
+    bound = await api.ok("GET", f"{PODS}/p")
+    assert (bound["spec"]["nodeName"], bound["metadata"]["labels"]) == ("No_name", {"a": "no value"})
+    assert (await api.call("PUT", f"{PODS}/p", bound))[0] == 422
+
+
+async def test_a_binding_replaces_a_true_condition_except_for_its_transition_time(api, pod):
+    condition = {"type": "PodScheduled", "status": "True", "lastProbeTime": None, "lastTransitionTime": None}
+    status = {"observedGeneration": 1, "conditions": [{**condition, "lastProbeTime": "2024-01-01T00:00:00Z"}]}
+    await api.ok("PATCH", f"{PODS}/p/status", {"status": status}, type=MERGE)
+    await api.ok("POST", f"{PODS}/p/binding", binding())
+    assert (await api.ok("GET", f"{PODS}/p"))["status"]["conditions"] == [condition]
 
 
 async def test_dry_runs_do_not_bind_the_pod(api, pod):

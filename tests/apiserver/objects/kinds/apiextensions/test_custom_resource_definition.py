@@ -279,3 +279,15 @@ def test_a_crd_without_a_conversion_webhook_may_have_an_empty_list_of_review_ver
     crd["spec"]["conversion"]["webhook"] = {"conversionReviewVersions": []}
     assert error_messages(CRDS.validate(crd)) == []
     assert CRDS.as_stored(crd)["spec"]["conversion"] == {"strategy": "None"}
+
+
+def test_an_empty_conversion_webhook_does_not_raise_the_generation():
+    crd, old = created(make_crd()), created(make_crd())
+    crd["spec"]["conversion"]["webhook"] = {"conversionReviewVersions": []}
+    assert not CRDS.generation_changed(crd, old)
+
+
+def test_an_empty_list_of_conditions_is_stored_as_it_is():
+    crd = created(make_crd())
+    crd["status"]["conditions"] = []
+    assert CRDS.as_stored(crd)["status"]["conditions"] == []

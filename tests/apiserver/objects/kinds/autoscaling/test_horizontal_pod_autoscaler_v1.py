@@ -176,3 +176,12 @@ def test_the_annotation_of_the_conditions_has_the_field_order_of_kubernetes():
     autoscaler = _autoscaler() | {"status": {"conditions": [{"status": "True", "type": "AbleToScale"}]}}
     annotations = V1.from_hub(autoscaler)["metadata"]["annotations"]
     assert annotations["autoscaling.alpha.kubernetes.io/conditions"] == '[{"type":"AbleToScale","status":"True"}]'
+
+
+def test_the_selector_in_an_annotation_has_the_field_order_of_go():
+    selector = {"matchExpressions": [{"operator": "Exists", "key": "a"}], "matchLabels": {"b": "c"}}
+    external = {"metric": {"name": "m", "selector": selector}, "target": {"type": "Value", "value": "1"}}
+    hpa = {"metadata": {}, "spec": {"metrics": [{"type": "External", "external": external}]}}
+    annotations = find("autoscaling/v1 horizontalpodautoscalers").from_hub(hpa)["metadata"]["annotations"]
+    expected = '{"matchLabels":{"b":"c"},"matchExpressions":[{"key":"a","operator":"Exists"}]}'
+    assert expected in annotations["autoscaling.alpha.kubernetes.io/metrics"]

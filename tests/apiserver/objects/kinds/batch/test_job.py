@@ -258,3 +258,12 @@ def test_status_updates_cannot_undo_progress():
         "status.startTime: Required value: startTime cannot be removed for unsuspended job",
         "status.conditions: Invalid value: cannot disable the SuccessCriteriaMet=True condition",
     ]
+
+
+def test_a_condition_is_true_if_any_of_its_type_is():
+    failed = [{"type": name, "status": "True"} for name in ("FailureTarget", "Failed")]
+    old, new = (
+        {"spec": {}, "status": {"startTime": "2024-01-01T00:00:00Z", "conditions": conditions}}
+        for conditions in (failed, [{"type": "Failed", "status": "Unknown"}, *failed])
+    )
+    assert find("batch/v1 jobs").validate_status(new, old) == []

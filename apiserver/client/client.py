@@ -162,7 +162,8 @@ class Client:
             **{"continue": continue_token},
         )
         accept = (("Accept", f"{_PARTIAL_LIST},application/json"),) if metadata_only else ()
-        return await self._call("GET", path_of(resource, namespace), query, headers=accept)
+        page = await self._call("GET", path_of(resource, namespace), query, headers=accept)
+        return page | {"items": []} if metadata_only and page.get("items") is None else page  # servers send null
 
     @checked
     async def list_all(

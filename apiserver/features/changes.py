@@ -25,6 +25,10 @@ CHANGES: dict[str, int] = {
     "DriverCaseWarning": 35,  # about capital letters in the driver of a ResourceSlice; only known to be newer than 1.34
     "DeviceTaintEffectNone": 35,  # device taints accept the effect None
     "ZeroValuesOnlyRequired": 36,  # a missing maxReplicas, handler or attacher is Required, not Invalid
+    "ConditionStatusRequired": 37,  # a missing status of a condition is Required, not Unsupported
+    # Tables.
+    "SecretsColumnRemoved": 35,  # from the table of ServiceAccounts; only known to be newer than 1.34
+    "DefinitionColumns": 37,  # the table of CRDs has their group, scope and versions
     # Writes.
     "CreateByUpdateWipesMetadata": 37,  # an object that a PUT or an apply creates loses its deletionTimestamp
     # Custom resources.

@@ -323,7 +323,8 @@ def conditions(items: Iterable[Object] | None, path: str) -> list[Cause]:
     for index, condition in enumerate(items or ()):
         where, condition_type, reason = f"{path}[{index}]", condition.get("type", ""), condition.get("reason", "")
         causes += unique(condition_type, f"{where}.type", seen) + label_name(condition_type, f"{where}.type")
-        causes += choice(condition.get("status", ""), f"{where}.status", ("False", "True", "Unknown"))
+        status, is_required = condition.get("status", ""), is_enabled("ConditionStatusRequired")
+        causes += choice(status, f"{where}.status", ("False", "True", "Unknown"), nullable=not is_required)
         causes += not_negative(condition.get("observedGeneration"), f"{where}.observedGeneration")
         if not condition.get("lastTransitionTime"):
             causes.append(missing(f"{where}.lastTransitionTime", "must be set"))

@@ -52,9 +52,10 @@ from typing import Any, NamedTuple
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import DEFAULT_VERSION
+from apiserver.features.changes import CHANGES
 from apiserver.objects.kinds import strategy
 from apiserver.objects.kinds.schemas import types_of
-from apiserver.objects.kinds.tables import ONLY_NAME
+from apiserver.objects.kinds.tables import ONLY_NAME, Table
 from apiserver.objects.meta import (
     Column,
     FieldNode,
@@ -196,6 +197,7 @@ class Resource:
     validate_status: Callable[[Object, Object], Causes] = strategy.no_update_causes
     generation_changed: Callable[[Object, Object], bool] = strategy.spec_changed
     row: Callable[[Object, float], list[Any]] = ONLY_NAME.row
+    earlier_table: tuple[str, Table] | None = None  # a name in features/changes.py, and the table before that change
     field_labels: Mapping[str, Callable[[Object], str]] = field(default_factory=dict)
     default_status: Callable[[Object], Object] | None = None
     validate_change: Callable[[Object, Object], Causes] | None = None
@@ -299,6 +301,15 @@ class Resource:
     @property
     def list_kind(self) -> str:
         return self.custom_list_kind or f"{self.kind}List"
+
+    @property
+    def table(self) -> Table:
+        """The table of `kubectl get` in `kubernetes_version`."""
+        if self.earlier_table is not None:
+            change, earlier = self.earlier_table
+            if int(self.kubernetes_version.partition(".")[2]) < CHANGES[change]:
+                return earlier
+        return Table(self.columns, self.row)
 
     def find_subresource(self, name: str) -> Subresource | None:
         return next((subresource for subresource in self.subresources if subresource.name == name), None)

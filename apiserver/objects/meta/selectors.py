@@ -328,7 +328,8 @@ def parse_field_selector(text: str) -> FieldSelector:
         if match is None:
             raise bad_request(f"invalid selector: '{text}'; can't understand '{segment}'")
         field, operator, value = match.groups()
-        terms.append(FieldTerm(field.strip(), operator == "!=", _unescape(value)))
+        if field or value:  # upstream drops the terms "=" and "!="
+            terms.append(FieldTerm(field.strip(), operator == "!=", _unescape(value)))
         if len(terms) > MAX_REQUIREMENTS:
             raise bad_request(f"a field selector may have at most {MAX_REQUIREMENTS} terms")
     return FieldSelector(tuple(terms))

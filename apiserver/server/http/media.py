@@ -13,6 +13,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from apiserver.errors import StatusError, not_acceptable
+from apiserver.objects.meta import Object
 from apiserver.objects.protobuf import MEDIA_TYPE as PROTOBUF
 
 JSON = "application/json"
@@ -20,6 +21,7 @@ YAML = "application/yaml"
 MEDIA_TYPES = (JSON, YAML, PROTOBUF)
 STREAM_TYPES = (f"{JSON};stream=watch", f"{PROTOBUF};stream=watch")
 
+META_VERSION = "meta.k8s.io/v1"
 OBJECT = ""
 TABLE = "Table"
 PARTIAL = "PartialObjectMetadata"
@@ -29,6 +31,15 @@ RESOURCE_FORMS = (OBJECT, TABLE, PARTIAL, PARTIAL_LIST)
 """The forms that an endpoint of a resource negotiates. One that does not fit the result fails after the request has run."""
 UNSTORED_FORMS = (OBJECT, PARTIAL, PARTIAL_LIST)
 """The forms of what can only be created, such as a review or a token."""
+WITHOUT_TABLE = frozenset((
+    ("pods", "ephemeralcontainers"),
+    ("pods", "resize"),
+    ("certificatesigningrequests.certificates.k8s.io", "approval"),
+    ("apiservices.apiregistration.k8s.io", "status"),
+    ("customresourcedefinitions.apiextensions.k8s.io", "status"),
+    ("resourceclaims.resource.k8s.io", "status"),
+))  # fmt: skip
+"""The subresources that can be read, but have only UNSTORED_FORMS."""
 MAX_ACCEPT_CHARS = 4096
 """The rest of a longer Accept header is ignored. The headers of kubectl and client-go have a few hundred characters."""
 MAX_ACCEPT_CLAUSES = 64
@@ -138,6 +149,20 @@ def _supports(media: str, parameters: dict[str, str], forms: tuple[str, ...], *,
     if media == PROTOBUF:
         return form != TABLE and not (is_custom and form == OBJECT)
     return True
+
+
+def in_requested_version(format: ResponseFormat, obj: Object) -> Object:
+    """Returns a Table or metadata, which is built in v1, in the version that the client has asked for."""
+    if format.version != "v1beta1" or format.media == PROTOBUF or obj.get("apiVersion") != META_VERSION:
+        return obj  # protobuf numbers the fields of a list in v1beta1 differently
+    obj = {**obj, "apiVersion": "meta.k8s.io/v1beta1"}
+    if obj.get("items"):
+        obj["items"] = [in_requested_version(format, item) for item in obj["items"]]
+    if obj.get("rows"):
+        obj["rows"] = [
+            row | {"object": row["object"] and in_requested_version(format, row["object"])} for row in obj["rows"]
+        ]
+    return obj
 
 
 def watch_content_type(format: ResponseFormat) -> str:

@@ -113,8 +113,9 @@ def _page_request(target: RequestTarget, selection: SelectionPredicate, query: M
 async def watch(registry: Registry, request: Request, target: RequestTarget) -> Response:
     query, resource = request.query, target.resource
     check_list_options(query)
-    responder = Responder(registry, request, resource, is_watch=True)
+    Responder(registry, request, resource)  # as upstream, only the check for a stream comes after the selectors
     selection = parse_selection(resource, target.namespace, target.name, query)
+    responder = Responder(registry, request, resource, is_watch=True)
     if resource.conversion is not None:
         return await open_converted_watch(registry, resource, selection, query, responder.format)
     return await open_watch(

@@ -17,7 +17,7 @@ import orjson
 
 from apiserver.errors import StatusError, bad_request, internal_error, not_acceptable, service_unavailable, timeout
 from apiserver.objects.kinds import Resource
-from apiserver.objects.kinds.tables import Table
+from apiserver.objects.kinds.tables import ONLY_NAME, Table
 from apiserver.objects.meta import (
     INCLUDE_METADATA,
     INCLUDE_NONE,
@@ -47,6 +47,7 @@ from apiserver.objects.protobuf import (
 from apiserver.server.http.chunked_lists import CHUNKED_LIST_BYTES, ChunkedList, CompressedList, Encoding
 from apiserver.server.http.media import (
     JSON,
+    META_VERSION,
     OBJECT,
     PARTIAL,
     PARTIAL_LIST,
@@ -54,9 +55,11 @@ from apiserver.server.http.media import (
     RESOURCE_FORMS,
     TABLE,
     UNSTORED_FORMS,
+    WITHOUT_TABLE,
     YAML,
     ResponseFormat,
     accepts_gzip,
+    in_requested_version,
     negotiate,
 )
 from apiserver.server.http.requests import Request
@@ -91,7 +94,7 @@ A larger batch delays them longer; a smaller one needs more turns of the event l
 """
 SHARED_CHUNK_BYTES, CHUNK_BYTES, SLOW_CHUNK_BYTES = 4 * CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES // 8
 """The chunk sizes of a long list: for stored JSON with shared chunks, for stored JSON, and for slower encodings."""
-META_VERSION, PARTIAL_MESSAGE = "meta.k8s.io/v1", "meta.v1.PartialObjectMetadata"
+PARTIAL_MESSAGE = "meta.v1.PartialObjectMetadata"
 
 
 class StreamSink(Protocol):
@@ -221,9 +224,10 @@ class Responder:
         *,
         is_watch: bool = False,
     ) -> None:
-        self.format = negotiate(
-            request.headers.get("accept", ""), RESOURCE_FORMS, is_custom=resource.is_custom, is_watch=is_watch
-        )
+        accept = request.headers.get("accept", "")
+        self.format = negotiate(accept, RESOURCE_FORMS, is_custom=resource.is_custom, is_watch=is_watch)
+        if self.format.form == TABLE and (resource.full_name, request.info.subresource) in WITHOUT_TABLE:
+            self.format = negotiate(accept, UNSTORED_FORMS)
         self._request = request
         self._resource = resource
         self._clock = registry.clock
@@ -232,7 +236,7 @@ class Responder:
     def object(self, stored: Stored, status: int = 200) -> Response:
         resource, (form, media, _) = self._resource, self.format
         if form == TABLE:
-            metadata = {"resourceVersion": stored.obj["metadata"].get("resourceVersion", "")}
+            metadata = _version_of(stored.obj)
             body = encode_form(self.format, self._table([stored], metadata))
         elif form != OBJECT:
             body = encode_form(self.format, as_partial_object(form, stored.obj))
@@ -249,11 +253,9 @@ class Responder:
         return Response(200, self._headers, encode_as(self.format.media, obj))
 
     def _table(self, items: Sequence[Stored], metadata: Object) -> Object:
-        resource, objects = self._resource, [stored.obj for stored in items]
         return build_table(
-            objects,
-            resource.columns,
-            resource.row,
+            [stored.obj for stored in items],
+            *self._resource.table,
             self._clock.now_s(),
             metadata=metadata,
             include_object=parse_include_object(self._request.query),
@@ -262,6 +264,17 @@ class Responder:
     def list(self, items: Sequence[Stored], metadata: Object) -> Response:
         """Responds with a list of objects. `metadata` is the ListMeta."""
         self._check_list_form()
+        form = self.format.form
+        if items or form == OBJECT or (form == TABLE and self._resource.table != ONLY_NAME):
+            return self._list(items, metadata)
+        # Kubernetes appends to a nil slice here, which stays null.
+        if form == TABLE:
+            empty = self._table((), metadata) | {"rows": None}
+        else:
+            empty = partial_object_list((), metadata) | {"items": None}
+        return Response(200, self._headers, encode_form(self.format, empty))
+
+    def _list(self, items: Sequence[Stored], metadata: Object) -> Response:
         resource, (form, media, _) = self._resource, self.format
         if form == TABLE:
             body = encode_form(self.format, self._table(items, metadata))
@@ -340,7 +353,7 @@ class Responder:
         form, media, _ = self.format
 
         def write(items: Sequence[Stored]) -> bytes:
-            body = self.list(items, metadata).body
+            body = self._list(items, metadata).body
             return indent(body) if is_indented else body
 
         async def encode_batch(items: Sequence[Stored]) -> bytes:
@@ -386,6 +399,12 @@ class Responder:
         )
         head, tail = frame_list(api_version, kind, metadata, size)
         return Encoding(head, encode_batch, b"", tail, SLOW_CHUNK_BYTES)
+
+
+def _version_of(obj: Object) -> Object:
+    """Returns the ListMeta for the Table of one object. The result of a dry run may have no resourceVersion."""
+    version = obj["metadata"].get("resourceVersion")
+    return {"resourceVersion": version} if version else {}
 
 
 def _list_head(resource: Resource, metadata: Object) -> Object:
@@ -454,10 +473,7 @@ def object_or_table_response(request: Request, obj: Object, table: Table, now_s:
     """Responds with an unstored object, or with its Table or its metadata if the client asks for that."""
     format = negotiate(request.headers.get("accept", ""), RESOURCE_FORMS)
     if format.form == TABLE:
-        metadata, include = (
-            {"resourceVersion": obj["metadata"].get("resourceVersion", "")},
-            parse_include_object(request.query),
-        )
+        metadata, include = _version_of(obj), parse_include_object(request.query)
         obj = build_table([obj], table.columns, table.row, now_s, metadata=metadata, include_object=include)
     elif format.form != OBJECT:
         obj = as_partial_object(format.form, obj)
@@ -474,19 +490,6 @@ def as_partial_object(form: str, obj: Object) -> Object:
 def encode_form(format: ResponseFormat, obj: Object) -> bytes:
     """Encodes an object, a Table or metadata. The last two are built in v1, which differs from v1beta1 only in its name."""
     return encode_as(format.media, in_requested_version(format, obj))
-
-
-def in_requested_version(format: ResponseFormat, obj: Object) -> Object:
-    if format.version != "v1beta1" or format.media == PROTOBUF or obj.get("apiVersion") != META_VERSION:
-        return obj  # protobuf numbers the fields of a list in v1beta1 differently
-    obj = {**obj, "apiVersion": "meta.k8s.io/v1beta1"}
-    if "items" in obj:
-        obj["items"] = [in_requested_version(format, item) for item in obj["items"]]
-    if "rows" in obj:
-        obj["rows"] = [
-            row | {"object": row["object"] and in_requested_version(format, row["object"])} for row in obj["rows"]
-        ]
-    return obj
 
 
 def parse_include_object(query: Mapping[str, str]) -> str:

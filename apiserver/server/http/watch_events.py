@@ -13,8 +13,8 @@ from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object, build_table, encode, partial_object, with_zero_values
 from apiserver.objects.protobuf import encode_message, watch_frame, wrap
-from apiserver.server.http.media import OBJECT, PROTOBUF, TABLE, ResponseFormat
-from apiserver.server.http.responses import encode_as, in_requested_version, parse_include_object, protobuf_message
+from apiserver.server.http.media import OBJECT, PROTOBUF, TABLE, ResponseFormat, in_requested_version
+from apiserver.server.http.responses import encode_as, parse_include_object, protobuf_message
 from apiserver.server.registry import as_served
 from apiserver.server.storage import BOOKMARK, JsonRender, Render, Stored
 from kvcluster.timing.clock import Clock
@@ -61,7 +61,7 @@ class _TableRenderer:
     def __call__(self, type: str, stored: Stored, first: bool) -> bytes:
         resource, obj = self._resource, stored.obj
         table = build_table(
-            [obj], resource.columns, resource.row, self._clock.now_s(),
+            [obj], *resource.table, self._clock.now_s(),
             metadata={"resourceVersion": obj["metadata"].get("resourceVersion", "")},
             include_object=self._include, with_columns=first,
         )  # fmt: skip
@@ -109,7 +109,7 @@ def encode_bookmark(resource: Resource, revision: int, format: ResponseFormat, *
         metadata["annotations"] = {INITIAL_EVENTS_END: "true"}
     obj: Object = {"kind": resource.kind, "apiVersion": resource.api_version, "metadata": metadata}
     if format.form == TABLE:
-        rows = [{"cells": [None] * len(resource.columns), "object": partial_object(obj)}]
+        rows = [{"cells": [None] * len(resource.table.columns), "object": partial_object(obj)}]
         obj = {
             "kind": "Table",
             "apiVersion": "meta.k8s.io/v1",

@@ -47,7 +47,7 @@ async def validate_object(attributes: Attributes, find_causes: FindCauses) -> No
         raise invalid(resource.stored.group, resource.kind, obj["metadata"].get("name", ""), errors)
     if resource.canonicalize is not None:
         resource.canonicalize(obj)
-    if resource.warn is not None and not attributes.subresource:
+    if resource.warn is not None and attributes.subresource in ("", "scale"):
         for warning in resource.warn(obj, attributes.old):
             warn(warning)
     elif resource.warn_status is not None and attributes.subresource == "status":

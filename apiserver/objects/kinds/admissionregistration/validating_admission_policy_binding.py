@@ -11,8 +11,16 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, optional, required_string, unique
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.selectors import label_selector
-from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, format_selector, nested, table_of
-from apiserver.objects.meta import Object, check_dns1123_subdomain, forbidden, invalid, missing, not_supported
+from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, nested, table_of
+from apiserver.objects.meta import (
+    Object,
+    check_dns1123_subdomain,
+    forbidden,
+    format_label_selector,
+    invalid,
+    missing,
+    not_supported,
+)
 
 _ACTIONS = ("Audit", "Deny", "Warn")
 _EXCLUSIVE = "name and selector are mutually exclusive"
@@ -65,7 +73,7 @@ def _validate(binding: Object) -> Causes:
 def _format_param_ref(reference: Object) -> str:
     if reference.get("name"):
         return f"{reference.get('namespace') or '*'}/{reference['name']}"
-    return UNSET if reference.get("selector") is None else format_selector(reference["selector"])
+    return UNSET if reference.get("selector") is None else format_label_selector(reference["selector"])
 
 
 TABLE = table_of(

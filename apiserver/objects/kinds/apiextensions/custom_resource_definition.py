@@ -30,7 +30,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.metadata import check_path_segment, validate_metadata, validate_metadata_update
 from apiserver.objects.kinds.schemas import find_type, types_of
 from apiserver.objects.kinds.strategy import spec_changed
-from apiserver.objects.kinds.tables import CREATED_AT, NAME, column, table_of
+from apiserver.objects.kinds.tables import CREATED_AT, NAME, ONLY_NAME, column, table_of
 from apiserver.objects.meta import (
     DecodeError,
     Object,
@@ -294,6 +294,7 @@ _declared = declare(
         ),
         CREATED_AT,
     ),
+    earlier_table=("DefinitionColumns", ONLY_NAME),
     own_type=_crd_type,
     tracks_generation=True,
     shares_fields=True,  # `_default` and `_canonicalize` change nothing in fields that have been stored

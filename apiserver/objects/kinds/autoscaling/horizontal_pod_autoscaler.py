@@ -13,6 +13,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import POSITIVE, check_each, dns_label, required_string
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.resource_lists import container_resource_name
+from apiserver.objects.kinds.schemas import types_of
 from apiserver.objects.kinds.strategy import empty_status, spec_changed
 from apiserver.objects.kinds.tables import (
     AGE,
@@ -27,7 +28,7 @@ from apiserver.objects.kinds.tables import (
     truncated_list,
 )
 from apiserver.objects.kinds.workloads import status_counts_validator
-from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported, parse_quantity
+from apiserver.objects.meta import Object, Type, forbidden, invalid, missing, not_supported, parse_quantity
 
 _METRICS = {
     "Object": "object",
@@ -232,6 +233,12 @@ def _format_quantity(quantity: Any) -> str:
     return UNKNOWN if quantity is None else str(quantity)
 
 
+def _hpa_type(version: str) -> Type:
+    """Returns the type of schemas.json. Decoding keeps empty `policies`, which get no default, and so are invalid."""
+    types_of(version).get("autoscaling.v2.HPAScalingRules").keeps_empty = True
+    return types_of(version).get("autoscaling.v2.HorizontalPodAutoscaler")
+
+
 RESOURCE = declare(
     "autoscaling/v2 horizontalpodautoscalers",
     tracks_generation=True,
@@ -244,6 +251,7 @@ RESOURCE = declare(
         column("Replicas", "status.currentReplicas", 0),
         AGE,
     ),
+    own_type=_hpa_type,
     defaults=_default,
     generation_gate="HPAGeneration",
     prepare_create=empty_status,

@@ -14,6 +14,7 @@ from apiserver.objects.kinds.batch.job_spec import INDEXED, default_job_spec, va
 from apiserver.objects.kinds.batch.job_status import validate_job_status
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import unchanged
+from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.selectors import parse_selector
 from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, nested, table_of, workload_columns
@@ -76,7 +77,8 @@ def _prepare_create(job: Object) -> None:
 
 def _validate(job: Object) -> list[Cause]:
     spec, name = job.get("spec") or {}, job["metadata"].get("name", "")
-    causes = [*_validate_generated_selector(job, spec), *validate_job_spec(spec, "spec")]
+    causes = _validate_generated_selector(job, spec, needs_prefixed=True) if is_new(job) else []
+    causes += validate_job_spec(spec, "spec")
     given = spec.get("selector")
     if given is None:
         causes.append(missing("spec.selector"))
@@ -91,12 +93,14 @@ def _validate(job: Object) -> list[Cause]:
     return causes
 
 
-def _validate_generated_selector(job: Object, spec: Object) -> list[Cause]:
+def _validate_generated_selector(job: Object, spec: Object, *, needs_prefixed: bool) -> list[Cause]:
     """Checks that the template has the generated labels and that the selector matches them, unless manualSelector is set."""
     uid, name, given = job["metadata"].get("uid", ""), job["metadata"].get("name", ""), spec.get("selector")
     if spec.get("manualSelector") or given is None or not uid:
         return []
-    expected = {_LEGACY_UID_LABEL: uid, _LEGACY_NAME_LABEL: name, _UID_LABEL: uid, _NAME_LABEL: name}
+    expected = {_LEGACY_UID_LABEL: uid, _LEGACY_NAME_LABEL: name}
+    if needs_prefixed:
+        expected |= {_UID_LABEL: uid, _NAME_LABEL: name}
     labels, causes = template_labels(spec["template"]), []
     for label, value in expected.items():
         path, why = f"spec.template.metadata.labels[{label}]", f"must be '{value}'"
@@ -115,6 +119,9 @@ _SCHEDULING_DIRECTIVES = ("nodeSelector", "tolerations", "schedulingGates")
 def _validate_update(job: Object, old: Object) -> Causes:
     """Validates an update. The pod template of a Job is immutable. Parallelism and suspension can change."""
     spec, before = job["spec"], old["spec"]
+    if spec != before:
+        had_prefixed = template_labels(nested(before, "template")).keys() >= {_UID_LABEL, _NAME_LABEL}
+        yield from _validate_generated_selector(job, spec, needs_prefixed=had_prefixed)
     yield from _validate_completions(spec, before)
     yield from unchanged(spec.get("selector"), "spec.selector", before.get("selector"))
     yield from _validate_template_update(nested(spec, "template"), old)
@@ -139,10 +146,10 @@ def _validate_template_update(template: Object, old: Object) -> list[Cause]:
     before, status = nested(old["spec"], "template"), old.get("status") or {}
     if template == before:
         return []
-    is_suspended, is_new = bool(old["spec"].get("suspend")), status.get("startTime") is None
-    is_stopped = is_suspended and (is_new or is_condition_true(old, "Suspended")) and not status.get("active")
+    is_suspended, is_unstarted = bool(old["spec"].get("suspend")), status.get("startTime") is None
+    is_stopped = is_suspended and (is_unstarted or is_condition_true(old, "Suspended")) and not status.get("active")
     may_change_scheduling = (
-        is_stopped if is_enabled("MutableSchedulingDirectivesForSuspendedJobs") else is_suspended and is_new
+        is_stopped if is_enabled("MutableSchedulingDirectivesForSuspendedJobs") else is_suspended and is_unstarted
     )
     may_resize = is_stopped and is_enabled("MutablePodResourcesForSuspendedJobs")
     if _immutable_fields(template, may_change_scheduling, may_resize) == _immutable_fields(

@@ -65,7 +65,7 @@ def _validate_status(namespace: Object, old: Object) -> list[Cause]:
 RESOURCE = declare(
     "v1 namespaces",
     table=table_of(NAME, column("Status", "status.phase", description="The status of the namespace"), AGE),
-    field_labels={"status.phase": field_reader("status", "phase"), "name": field_reader("metadata", "name")},
+    field_labels={"status.phase": field_reader("status", "phase")},
     check_name=check_dns1123_label,
     has_spec_finalizers=True,
     defaults=_default,

@@ -88,12 +88,10 @@ def _validate(volume: Object) -> Causes:
     elif spec.get("nodeAffinity") is not None:
         yield missing("spec.nodeAffinity.required", "must specify required node constraints")
     yield from validate_volume_source(spec, "spec", PERSISTENT_SOURCES)
-    first = next((kind for kind in PERSISTENT_SOURCES if spec.get(kind) is not None), "")
-    if first == "iscsi":
+    if _first_source(spec) == "iscsi":
         name, portal = volume["metadata"].get("name", ""), spec["iscsi"].get("targetPortal", "")
         yield from validate_iscsi_length(spec, name, "spec.iscsi.targetportal", portal)
-    if first == "local" and spec.get("nodeAffinity") is None:
-        yield missing("spec.nodeAffinity", "Local volume requires node affinity")
+    yield from _validate_local_affinity(spec, "spec")
     host = spec.get("hostPath")
     if host and policy == "Recycle" and normpath(host.get("path", "")) in ("/", "//"):
         yield forbidden("spec.persistentVolumeReclaimPolicy", "may not be 'recycle' for a hostPath mount of '/'")
@@ -110,6 +108,15 @@ def _validate(volume: Object) -> Causes:
         yield missing("spec.csi", "has to be specified when using volumeAttributesClassName")
 
 
+def _first_source(spec: Object) -> str:
+    return next((kind for kind in PERSISTENT_SOURCES if spec.get(kind) is not None), "")
+
+
+def _validate_local_affinity(spec: Object, path: str) -> Causes:
+    if _first_source(spec) == "local" and spec.get("nodeAffinity") is None:
+        yield missing(f"{path}.nodeAffinity", "Local volume requires node affinity")
+
+
 def validate_inline_volume(spec: Object, path: str) -> list[Cause]:
     """Validates an inline volume spec, which has no PersistentVolume. Its source must be CSI."""
     not_inline = "may not be specified in the context of inline volumes"
@@ -124,6 +131,7 @@ def validate_inline_volume(spec: Object, path: str) -> list[Cause]:
     if spec.get("nodeAffinity") is not None:
         causes.append(forbidden(f"{path}.nodeAffinity", not_inline))
     causes += validate_volume_source(spec, path, PERSISTENT_SOURCES)
+    causes += _validate_local_affinity(spec, path)
     if spec.get("storageClassName"):
         causes.append(forbidden(f"{path}.storageClassName", not_inline))
     if spec.get("volumeMode") not in (None, "Filesystem"):

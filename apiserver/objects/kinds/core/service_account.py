@@ -6,7 +6,7 @@ Upstream: pkg/registry/core/serviceaccount.
 from __future__ import annotations
 
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.tables import ONLY_AGE
+from apiserver.objects.kinds.tables import AGE, NAME, ONLY_AGE, column, table_of
 from apiserver.objects.meta import Object
 
 _ENFORCE_SECRETS = "kubernetes.io/enforce-mountable-secrets"
@@ -27,9 +27,12 @@ def _warn(account: Object, old: Object | None) -> list[str]:
     return [f"metadata.annotations[{_ENFORCE_SECRETS}]: {message}"]
 
 
+_WITH_SECRETS = table_of(NAME, column("Secrets", "secrets", (), show=len), AGE)
+
 RESOURCE = declare(
     "v1 serviceaccounts",
     table=ONLY_AGE,
+    earlier_table=("SecretsColumnRemoved", _WITH_SECRETS),
     returns_deleted=True,
     prepare_create=_keep_only_secret_names,
     prepare_update=lambda account, old: _keep_only_secret_names(account),

@@ -9,7 +9,7 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import check_all, immutable_fields, optional, required_string
 from apiserver.objects.kinds.metadata import check_path_segment
-from apiserver.objects.kinds.tables import NAME, NONE, column, nested, table_of
+from apiserver.objects.kinds.tables import NAME, NONE, Table, column, nested, object_age, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, ip_error, missing
 
 
@@ -36,18 +36,21 @@ def _format_parent_ref(parent: Object | None) -> str:
     return "/".join(segment for segment in segments if segment)
 
 
+_TABLE = table_of(
+    NAME,
+    column(
+        "ParentRef",
+        "spec.parentRef",
+        None,
+        show=_format_parent_ref,
+        description="MatchResources is a reference to the parent of the address",
+    ),
+)
+"""The cells that have a column. As in Kubernetes, a row also has the age, which kubectl does not show."""
+
 RESOURCE = declare(
     "networking.k8s.io/v1 ipaddresses",
-    table=table_of(
-        NAME,
-        column(
-            "ParentRef",
-            "spec.parentRef",
-            None,
-            show=_format_parent_ref,
-            description="MatchResources is a reference to the parent of the address",
-        ),
-    ),
+    table=Table(_TABLE.columns, lambda address, now: [*_TABLE.row(address, now), object_age(address, now)]),
     check_name=_check_name,
     validate=_validate,
     validate_update=immutable_fields("spec.parentRef"),

@@ -39,8 +39,8 @@ def _validate_cidrs(cidrs: list[str]) -> list[Cause]:
         if problem := cidr_error(value, is_canonical=True):
             causes.append(invalid(f"spec.cidrs[{index}]", value, problem))
     versions = [network and network.version for network in map(parse_network_or_none, cidrs)]
-    if len(cidrs) == 2 and versions not in ([4, 6], [6, 4]):
-        why = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/96"
+    if versions in ([4, 4], [6, 6]):
+        why = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64"
         causes.append(invalid("spec.cidrs", cidrs, why))
     return causes
 
@@ -53,7 +53,7 @@ def _validate_update(service_cidr: Object, old: Object) -> list[Cause]:
     causes = [
         cause for index, was in enumerate(before) for cause in unchanged(cidrs[index], f"spec.cidrs[{index}]", was)
     ]
-    return causes + _validate_cidrs(cidrs)[:1] if is_upgrade else causes
+    return causes + _validate_cidrs(cidrs) if is_upgrade else causes
 
 
 RESOURCE = declare(

@@ -69,9 +69,8 @@ def validate_binding_update(binding: Object, old: Object) -> list[Cause]:
 def _names_of(kind: str) -> Callable[[list[Object]], str]:
     def show(subjects: list[Object]) -> str:
         of_kind = [subject for subject in subjects if subject.get("kind") == kind]
-        return ", ".join(
-            "/".join(filter(None, (subject.get("namespace"), subject.get("name", "")))) for subject in of_kind
-        )
+        fields = ("namespace", "name") if kind == "ServiceAccount" else ("name",)
+        return ", ".join(map(join_with_slashes(*fields), of_kind))
 
     return show
 

@@ -9,6 +9,7 @@ from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice, unchanged
+from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.strategy import default_fields
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, forbidden
@@ -18,6 +19,8 @@ SYSTEM_PRIORITIES = {"system-cluster-critical": 2_000_000_000, "system-node-crit
 
 
 def _validate(priority_class: Object) -> Causes:
+    if not is_new(priority_class):  # these fields are immutable
+        return
     name, value = priority_class["metadata"].get("name", ""), priority_class.get("value", 0)
     if name.startswith("system-"):
         if SYSTEM_PRIORITIES.get(name) != value:

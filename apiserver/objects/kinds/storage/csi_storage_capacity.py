@@ -8,8 +8,7 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import dns_subdomain, immutable_fields, quantity
-from apiserver.objects.kinds.selectors import label_selector
-from apiserver.objects.kinds.tables import NAME, UNSET, column, table_of
+from apiserver.objects.kinds.selectors import deprecated_label_warning, label_selector
 from apiserver.objects.meta import Object
 
 
@@ -20,10 +19,21 @@ def _validate(capacity: Object) -> Causes:
         yield from quantity(capacity["capacity"], "capacity")
 
 
+def _warn(capacity: Object, old: Object | None) -> list[str]:
+    topology, warnings = capacity.get("nodeTopology") or {}, []
+    for index, expression in enumerate(topology.get("matchExpressions") or ()):
+        if why := deprecated_label_warning(expression.get("key", "")):
+            warnings.append(f"nodeTopology.matchExpressions[{index}].key: {expression['key']} is {why}")
+    for label in topology.get("matchLabels") or ():
+        if why := deprecated_label_warning(label):
+            warnings.append(f"nodeTopology.matchLabels.{label}: {why}")
+    return warnings
+
+
 RESOURCE = declare(
     "storage.k8s.io/v1 csistoragecapacities",
-    table=table_of(NAME, column("StorageClassName", "storageClassName"), column("Capacity", "capacity", UNSET)),
     unconditional_update=False,
     validate=_validate,
     validate_update=immutable_fields("nodeTopology", "storageClassName"),
+    warn=_warn,
 )

@@ -10,11 +10,17 @@ from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.persistent_volume import validate_inline_volume
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import ID_RANGE, csi_driver, dns_subdomain, immutable_fields
+from apiserver.objects.kinds.metadata import is_new
+from apiserver.objects.kinds.pod_template.volumes import default_volume_source
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
-from apiserver.objects.meta import Object, forbidden, invalid, missing, too_long
+from apiserver.objects.meta import Object, find_field, forbidden, invalid, missing, too_long
 
 _MAX_METADATA_BYTES, _MAX_MESSAGE_BYTES = 256 * 1024, 1024
+
+
+def _default(attachment: Object) -> None:
+    default_volume_source(find_field(attachment, "spec.source.inlineVolumeSpec") or {})
 
 
 def _validate(attachment: Object) -> list[Cause]:
@@ -33,6 +39,8 @@ def _validate(attachment: Object) -> list[Cause]:
     elif inline is not None:
         causes += validate_inline_volume(inline, "spec.source.inlineVolumeSpec")
     causes += dns_subdomain(spec.get("nodeName", ""), "spec.nodeName")
+    if not is_new(attachment):  # upstream checks the form of these names only on create
+        return causes
     return causes + last + ([] if name is None else dns_subdomain(name, "spec.source.persistentVolumeName"))
 
 
@@ -62,6 +70,7 @@ RESOURCE = declare(
     unconditional_update=False,
     returns_deleted=True,
     status_reset_fields={"f:spec": {}, "f:metadata": {}},
+    defaults=_default,
     prepare_create=empty_status,
     prepare_status_update=replace_only_status,
     validate=_validate,

@@ -59,6 +59,12 @@ EXPLAINED = [
         r"GET \S+ stored (spec\.replicas: real 0|rows\.cells: .*ours None|object\.columnDefinitions: .*ours None).* \| \.events",
     ),
     Explanation(
+        "for a dry run, kube-apiserver takes any of its allocators, also one for the ServiceCIDR of an earlier scenario",
+        "/services/",
+        r".*(The range of valid IPs is (10\.20[01]\.|2001:db8:)"
+        r'|spec\.clusterIPs?(\[\d\])?: real "(10\.20[01]\.0\.0|2001:db8::)")',
+    ),
+    Explanation(
         "admin access to devices is checked only if the claim is otherwise valid",
         "/resourceclaim",
         rf"{_ANY}reported only real has the cause \w+\.adminAccess: Forbidden",

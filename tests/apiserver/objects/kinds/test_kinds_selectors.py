@@ -40,7 +40,7 @@ SELECTABLE: dict[str, set[str]] = {
         "reportingController",
         "type",
     },
-    "v1 namespaces": {"status.phase", "name"},
+    "v1 namespaces": {"status.phase"},
     "v1 secrets": {"type"},
     "v1 services": {"spec.clusterIP", "spec.type"},
     "batch/v1 jobs": {"status.successful"},
@@ -69,7 +69,7 @@ MATCHES: list[tuple[str, str, dict[str, Any]]] = [
     ("replicationcontrollers", "status.replicas=0", {"status": {}}),
     ("services", "spec.clusterIP!=None", {"spec": {"clusterIP": "10.0.0.1"}}),
     ("secrets", "type=Opaque", {"type": "Opaque"}),
-    ("namespaces", "status.phase=Active,name=x", {"metadata": {"name": "x"}, "status": {"phase": "Active"}}),
+    ("namespaces", "status.phase=Active,metadata.name=x", {"metadata": {"name": "x"}, "status": {"phase": "Active"}}),
     ("events", "source=kubelet", {"reportingComponent": "kubelet"}),
 ]
 

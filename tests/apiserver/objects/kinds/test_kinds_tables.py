@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from apiserver.objects.kinds import BUILTIN, Resource
+from apiserver.objects.kinds.builtin import catalog_of
 from apiserver.objects.kinds.tables import ONLY_NAME
 
 COLUMNS = json.loads((Path(__file__).parent / "testdata" / "columns.json").read_text())["columns"]
@@ -22,9 +23,23 @@ def test_columns_equal_those_of_kubernetes(resource: Resource):
     if name == "apiregistration.k8s.io/APIService":
         pytest.skip("columns.json does not have the kinds of Kubernetes' aggregator")
     expected = COLUMNS.get(name)
-    if expected is None:
+    if expected is None or resource.kind == "CSIStorageCapacity":  # its storage does not use its printer
         assert resource.columns == ONLY_NAME.columns
         return
     columns = [[column.name, column.type, column.priority] for column in resource.columns]
     assert columns[: len(expected)] == expected
     assert len(columns) == len(expected) + MISSING_COLUMNS.get(name, 0)
+
+
+@pytest.mark.parametrize(
+    ("version", "group", "plural", "names"),
+    [
+        ("1.34", "", "serviceaccounts", "Name,Secrets,Age"),
+        ("1.37", "", "serviceaccounts", "Name,Age"),
+        ("1.36", "apiextensions.k8s.io", "customresourcedefinitions", "Name,Created At"),
+        ("1.37", "apiextensions.k8s.io", "customresourcedefinitions", "Name,Group,Scope,Versions,Created At"),
+    ],
+)
+def test_a_version_has_its_own_columns(version: str, group: str, plural: str, names: str):
+    table = catalog_of(version).builtin(group, "v1", plural).table
+    assert ",".join(column.name for column in table.columns) == names

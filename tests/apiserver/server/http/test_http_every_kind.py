@@ -64,7 +64,8 @@ async def _check(http: Any, path: str, body: dict[str, Any]) -> None:
 
     status, table, _ = await http.call("GET", path, Accept=TABLE)
     assert (status, table["kind"]) == (200, "Table")
-    assert all(len(row["cells"]) == len(table["columnDefinitions"]) for row in table["rows"])
+    cells = len(table["columnDefinitions"]) + (created["kind"] == "IPAddress")  # its age has no column
+    assert all(len(row["cells"]) == cells for row in table["rows"])
 
     patch = {"metadata": {"labels": {"p": "q"}}}
     status, patched, _ = await http.call("PATCH", one, patch, Content_Type="application/strategic-merge-patch+json")

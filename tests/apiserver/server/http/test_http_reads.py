@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from apiserver.server.storage.pagination import ListPosition, encode_continue
-from tests.apiserver.server.http.conftest import CONFIGMAPS
+from tests.apiserver.server.http.conftest import CONFIGMAPS, TABLE
 
 WATCH_LIST = "sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
 
@@ -183,3 +183,27 @@ async def test_initial_events_without_bookmarks(http, revisions):
 async def test_errors_for_invalid_numbers_equal_those_of_kube_apiserver(http, parameter: str, text: str, reason: str):
     status, error, _ = await http.call("GET", f"{CONFIGMAPS}?{parameter}={text}")
     assert (status, error["message"]) == (400, f'strconv.ParseInt: parsing "{text}": {reason}')
+
+
+async def test_an_empty_term_of_a_field_selector_is_ignored(http, revisions):
+    status, listed, _ = await http.call("GET", f"{CONFIGMAPS}?fieldSelector==,metadata.name!=a,!=")
+    assert (status, names(listed)) == (200, ["b", "c"])
+
+
+async def test_empty_lists_of_metadata_and_empty_default_tables_are_null(http):
+    partial = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1beta1"
+    for path, accept, field, expected in (
+        (CONFIGMAPS, partial, "items", None),
+        ("/apis/storage.k8s.io/v1/csistoragecapacities", TABLE, "rows", None),
+        (CONFIGMAPS, TABLE, "rows", []),
+    ):
+        _, listed, _ = await http.call("GET", f"{path}?labelSelector=absent", Accept=accept)
+        assert listed[field] == expected
+    protobuf = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
+    assert (await http.raw("GET", f"{CONFIGMAPS}?labelSelector=absent", Accept=protobuf))[0] == 200
+
+
+async def test_the_status_of_an_api_service_has_no_table(http):
+    path = "/apis/apiregistration.k8s.io/v1/apiservices/v1.apps/status"
+    assert (await http.call("GET", path, Accept=TABLE))[0] == 406
+    assert (await http.call("GET", path, Accept=f"{TABLE},application/json"))[1]["kind"] == "APIService"

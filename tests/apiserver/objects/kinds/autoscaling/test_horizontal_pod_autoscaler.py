@@ -8,6 +8,10 @@ from tests.apiserver.objects.kinds.cases import accepted, defaults, rows, valida
 
 test_validation = validation("""
 HorizontalPodAutoscaler v2
+spec.behavior = {"scaleDown": {"policies": []}}
+> spec.behavior.scaleDown.policies: Required value: must specify at least one Policy
+
+HorizontalPodAutoscaler v2
 spec.maxReplicas = 0
 spec.minReplicas = 2
 > spec.maxReplicas: Required value: must be set and greater than 0

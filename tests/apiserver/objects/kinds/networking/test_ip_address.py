@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from tests.apiserver.objects.kinds.cases import rows
+from tests.apiserver.objects.kinds.cases import cells
 
-test_rows = rows(
-    "networking.k8s.io/v1 ipaddresses",
-    (
-        {"spec": {"parentRef": {"resource": "services", "namespace": "default", "name": "kubernetes"}}},
-        ["x", "services/default/kubernetes"],
-    ),
-)
+
+def test_a_row_also_has_the_age():
+    address = {"spec": {"parentRef": {"resource": "services", "namespace": "default", "name": "kubernetes"}}}
+    assert cells("networking.k8s.io/v1 ipaddresses", address) == ["x", "services/default/kubernetes", "5m"]

@@ -8,6 +8,10 @@ test_validation = validation("""
 PriorityClass
 then value = 6
 > value: Forbidden: may not be changed in an update.
+
+PriorityClass
+then preemptionPolicy = "x"
+> preemptionPolicy: Invalid value: "x": field is immutable
 """)
 
 

@@ -70,7 +70,8 @@ class Prober:
     async def request(
         self, method: str, path: str, body: Any = None, accept: str = JSON, type: str = JSON, **query: str
     ) -> Response:
-        payload = b"" if body is None else json.dumps(body).encode()
+        # Without spaces, like Go: Kubernetes cannot patch a ControllerRevision whose data has any.
+        payload = b"" if body is None else json.dumps(body, separators=(",", ":")).encode()
         headers = [("Accept", accept), ("User-Agent", "probe/1")]
         if body is not None:
             headers.append(("Content-Type", type))

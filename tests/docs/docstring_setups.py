@@ -71,6 +71,7 @@ SETUPS = {
     "apiserver.objects.kinds.decoding": "from apiserver.objects.kinds.core.pod import RESOURCE as PODS\nbody = b'{}'",
     "apiserver.objects.meta.structural.jsonpath": "obj = {'status': {'conditions': [{'type': 'Ready', 'status': 'True'}]}}",
     "apiserver.objects.meta.typed": POD + "from apiserver.objects.kinds.schemas import find_type",
+    "apiserver.objects.meta.zero_values": "from apiserver.objects.kinds.schemas import find_type",
     "apiserver.objects.protobuf.decoder": "body = b''",
     "apiserver.objects.protobuf.encoder": POD,
     "apiserver.protocols.spdy": """

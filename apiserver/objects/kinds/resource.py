@@ -177,6 +177,8 @@ class Resource:
     has_raw_data: bool = False  # `data` is immutable, and is stored and compared as text (ControllerRevisions)
     is_stored_as_json: bool = False  # in Kubernetes, where an empty list then stays one (CRDs)
     has_spec_finalizers: bool = False  # spec.finalizers also delay the deletion (namespaces)
+    is_deleted_by_uid: bool = False  # a delete checks its preconditions itself, and adds the UID to them
+    subresources_without_table: tuple[str, ...] = ()  # they can be read, but not as a Table
     lifetime_s: int = 0  # the TTL in seconds since the last write (events); 0 for no TTL
     returns_deleted: bool = False  # a delete responds with the object, not with a Status
     is_garbage_collected: bool = True  # propagationPolicy has an effect

@@ -11,7 +11,7 @@ table                                                        tables for `kubectl
 structural/                                                  structural schemas of CRDs
 cel/                                                         the Common Expression Language
 lines, offloading, result_cache                              split streams into lines, run long work in threads, cache results
-deadlines                                                    the deadline of a write
+deadlines, defaults_budget                                   the deadline of a write, and the limit on its defaults
 
 Only `decode_typed`, `decode_changed` and `set_field` change their arguments.
 """
@@ -88,6 +88,7 @@ from apiserver.objects.meta.deadlines import (
     remaining_s,
     without_deadline,
 )
+from apiserver.objects.meta.defaults_budget import DefaultsBudget
 from apiserver.objects.meta.documents import Document, DuplicateKey
 from apiserver.objects.meta.field_set import Node as FieldNode
 from apiserver.objects.meta.field_set import difference, set_of_path

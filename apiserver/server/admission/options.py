@@ -6,6 +6,7 @@ Upstream: CreateOptions, UpdateOptions and DeleteOptions in apimachinery/pkg/api
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from types import MappingProxyType
 from typing import NamedTuple
 
 from apiserver.objects.meta import Object
@@ -46,7 +47,7 @@ class WriteOptions(NamedTuple):
     warn: Callable[[str], None] = ignore_warning
     annotations: dict[str, str] | None = None
     verb: str = ""
-    query: Mapping[str, str] = {}
+    query: Mapping[str, str] = MappingProxyType({})
     is_admitted: bool = True
     content_type: str = ""
     body: bytes = b""

@@ -31,15 +31,6 @@ RESOURCE_FORMS = (OBJECT, TABLE, PARTIAL, PARTIAL_LIST)
 """The forms that an endpoint of a resource negotiates. One that does not fit the result fails after the request has run."""
 UNSTORED_FORMS = (OBJECT, PARTIAL, PARTIAL_LIST)
 """The forms of what can only be created, such as a review or a token."""
-WITHOUT_TABLE = frozenset((
-    ("pods", "ephemeralcontainers"),
-    ("pods", "resize"),
-    ("certificatesigningrequests.certificates.k8s.io", "approval"),
-    ("apiservices.apiregistration.k8s.io", "status"),
-    ("customresourcedefinitions.apiextensions.k8s.io", "status"),
-    ("resourceclaims.resource.k8s.io", "status"),
-))  # fmt: skip
-"""The subresources that can be read, but have only UNSTORED_FORMS."""
 MAX_ACCEPT_CHARS = 4096
 """The rest of a longer Accept header is ignored. The headers of kubectl and client-go have a few hundred characters."""
 MAX_ACCEPT_CLAUSES = 64

@@ -55,7 +55,6 @@ from apiserver.server.http.media import (
     RESOURCE_FORMS,
     TABLE,
     UNSTORED_FORMS,
-    WITHOUT_TABLE,
     YAML,
     ResponseFormat,
     accepts_gzip,
@@ -226,7 +225,7 @@ class Responder:
     ) -> None:
         accept = request.headers.get("accept", "")
         self.format = negotiate(accept, RESOURCE_FORMS, is_custom=resource.is_custom, is_watch=is_watch)
-        if self.format.form == TABLE and (resource.full_name, request.info.subresource) in WITHOUT_TABLE:
+        if self.format.form == TABLE and request.info.subresource in resource.subresources_without_table:
             self.format = negotiate(accept, UNSTORED_FORMS)
         self._request = request
         self._resource = resource

@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from apiserver.errors import bad_request, method_not_allowed, no_such_resource, not_found
 from apiserver.objects.kinds import Resource
-from apiserver.server.http.media import RESOURCE_FORMS, UNSTORED_FORMS, WITHOUT_TABLE, check_route, negotiate
+from apiserver.server.http.media import RESOURCE_FORMS, UNSTORED_FORMS, check_route, negotiate
 from apiserver.server.http.objects import COLLECTION_HANDLERS, OBJECT_HANDLERS, SUBRESOURCE_HANDLERS, Handler, Handlers
 from apiserver.server.http.requests import (
     LONG_RUNNING_SUBRESOURCES,
@@ -107,7 +107,7 @@ def check_accept(resource: Resource, request: Request) -> None:
         check_route(accept, info.verb in _ACROSS_NAMESPACES)
     if info.verb not in _ACROSS_NAMESPACES:  # a list or a watch first checks its options
         is_readable = "get" in (resource.find_subresource(info.subresource) or resource).verbs
-        has_table = is_readable and (resource.full_name, info.subresource) not in WITHOUT_TABLE
+        has_table = is_readable and info.subresource not in resource.subresources_without_table
         forms = RESOURCE_FORMS if has_table else UNSTORED_FORMS
         negotiate(accept, forms, is_custom=resource.is_custom and info.subresource != "scale")
 

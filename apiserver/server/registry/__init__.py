@@ -32,8 +32,6 @@ from apiserver.server.registry.metadata import (
     MAX_MANAGER_BYTES,
     build_write_context,
     check_names,
-    check_namespace,
-    check_uid,
     drop_duplicate_owners,
     ensure_namespace,
     failed_precondition,

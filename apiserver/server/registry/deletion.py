@@ -26,7 +26,6 @@ KEEP = "keep"
 MARK = "mark"
 REMOVE = "remove"
 MARK_FIRST = "mark-first"
-_DELETED_BY_UID = ("namespaces", "customresourcedefinitions.apiextensions.k8s.io")
 MAX_GRACE_S = 1 << 32
 """The cap on grace periods. A longer one would result in an invalid deletionTimestamp."""
 
@@ -76,7 +75,7 @@ def check_preconditions(resource: Resource, obj: Object, options: DeleteOptions)
     ):
         if expected is None or expected == current_value:
             continue
-        if resource.full_name in _DELETED_BY_UID:  # their storage checks the preconditions itself
+        if resource.is_deleted_by_uid:
             message = (
                 f"Precondition failed: {field} in precondition: {expected}, {field} in object meta: {current_value}"
             )
@@ -148,7 +147,7 @@ def begin_deletion(resource: Resource, obj: Object, options: DeleteOptions, now_
 
 def complete_options(resource: Resource, old: Object, marked: Object, options: DeleteOptions) -> DeleteOptions:
     """Returns the options as admission gets them, for example with the grace period that `begin_deletion` has chosen."""
-    if resource.full_name in _DELETED_BY_UID:
+    if resource.is_deleted_by_uid:
         return options._replace(uid=old["metadata"]["uid"])
     if resource.grace_s is not None and not old["metadata"].get("deletionTimestamp"):
         return options._replace(grace_period_s=marked["metadata"]["deletionGracePeriodSeconds"])

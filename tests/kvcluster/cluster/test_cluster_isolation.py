@@ -129,7 +129,8 @@ def call_etcdctl(command: str, etcd: Cluster, stack: ExitStack) -> None:
     binary = find_binary("etcdctl")
     assert binary, "etcdctl is not installed; `make test` installs it"
     flags = [f"--endpoints={etcd.url}", "--command-timeout=0.2s", "--dial-timeout=0.2s"]
-    subprocess.run([binary, *flags, *command.split()], env={"HOME": os.devnull}, capture_output=True, timeout=WAIT_S)
+    with suppress(subprocess.TimeoutExpired):  # `role add` ignores the flags, and waits for a member that is down
+        subprocess.run([binary, *flags, *command.split()], env={"HOME": os.devnull}, capture_output=True, timeout=2)
 
 
 def list_steps() -> list[st.SearchStrategy[Any]]:

@@ -281,6 +281,8 @@ def _canonicalize(crd: Object) -> None:
 
 _declared = declare(
     "apiextensions.k8s.io/v1 customresourcedefinitions",
+    subresources_without_table=("status",),
+    is_deleted_by_uid=True,
     table=table_of(
         NAME,
         column("Group", "spec.group", description="API group"),

@@ -99,6 +99,7 @@ def _availability(api_service: Object) -> str:
 
 RESOURCE = declare(
     "apiregistration.k8s.io/v1 apiservices",
+    subresources_without_table=("status",),
     table=table_of(
         NAME,
         column(

@@ -170,6 +170,7 @@ def _format_conditions(request: Object) -> str:
 
 RESOURCE = declare(
     "certificates.k8s.io/v1 certificatesigningrequests",
+    subresources_without_table=("approval",),
     table=table_of(
         NAME,
         AGE,

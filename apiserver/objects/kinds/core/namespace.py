@@ -64,6 +64,7 @@ def _validate_status(namespace: Object, old: Object) -> list[Cause]:
 
 RESOURCE = declare(
     "v1 namespaces",
+    is_deleted_by_uid=True,
     table=table_of(NAME, column("Status", "status.phase", description="The status of the namespace"), AGE),
     field_labels={"status.phase": field_reader("status", "phase")},
     check_name=check_dns1123_label,

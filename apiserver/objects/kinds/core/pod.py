@@ -186,6 +186,7 @@ def _addresses(pod: Object) -> str:
 
 RESOURCE = declare(
     "v1 pods",
+    subresources_without_table=("ephemeralcontainers", "resize"),
     table=TABLE,
     tracks_generation=True,
     returns_deleted=True,

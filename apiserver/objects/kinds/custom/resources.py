@@ -38,6 +38,7 @@ from apiserver.objects.kinds.resource import ALL_VERBS, HubConversion, Resource,
 from apiserver.objects.kinds.strategy import keep_status, restore
 from apiserver.objects.meta import (
     LARGE_BYTES,
+    DefaultsBudget,
     Object,
     Type,
     check_dns1123_subdomain,
@@ -49,7 +50,6 @@ from apiserver.objects.meta import (
     join_api_version,
 )
 from apiserver.objects.meta.structural import (
-    DefaultsBudget,
     Schema,
     build_type,
     deep_equal,

@@ -201,6 +201,7 @@ def _state(claim: Object) -> str:
 
 RESOURCE = declare(
     "resource.k8s.io/v1 resourceclaims",
+    subresources_without_table=("status",),
     table=table_of(NAME, column("State", _state), AGE),
     defaults=_default,
     prepare_create=empty_status,

@@ -18,7 +18,7 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema.
 from __future__ import annotations
 
 from apiserver.objects.meta.structural.correlation import deep_equal, is_unchanged, old_items
-from apiserver.objects.meta.structural.defaulting import DefaultsBudget, drop_nulls, set_defaults
+from apiserver.objects.meta.structural.defaulting import drop_nulls, set_defaults
 from apiserver.objects.meta.structural.field_paths import resolve_field_path
 from apiserver.objects.meta.structural.formats import is_known_format
 from apiserver.objects.meta.structural.jsonpath import PathError, compile_path

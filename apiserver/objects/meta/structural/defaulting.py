@@ -17,30 +17,9 @@ from typing import Any
 
 import orjson
 
-from apiserver.errors import too_large
-from apiserver.objects.meta.codec import MAX_BODY_BYTES, deep_copy
+from apiserver.objects.meta.codec import deep_copy
+from apiserver.objects.meta.defaults_budget import DefaultsBudget
 from apiserver.objects.meta.structural.schema import Schema
-
-
-class DefaultsBudget:
-    """Limits how much defaults add to one object.
-
-    A default is copied into every item of a list, so a small request could otherwise expand to gigabytes.
-
-    Args:
-        max_bytes: The limit, in bytes of JSON. The default is the limit of a request, and twice that of the store.
-    """
-
-    __slots__ = ("_left_bytes", "_max_bytes")
-
-    def __init__(self, max_bytes: int = MAX_BODY_BYTES) -> None:
-        self._left_bytes = self._max_bytes = max_bytes
-
-    def spend(self, size_bytes: int) -> None:
-        """Charges a value before it is added. Raises RequestEntityTooLarge if the budget is exceeded."""
-        self._left_bytes -= size_bytes
-        if self._left_bytes < 0:
-            raise too_large(f"Request entity too large: defaults add more than {self._max_bytes} bytes")
 
 
 def set_defaults(value: Any, schema: Schema, budget: DefaultsBudget) -> None:

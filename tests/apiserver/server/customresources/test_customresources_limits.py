@@ -11,11 +11,11 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.client import Object
 from apiserver.errors import StatusError
-from apiserver.objects.meta import LARGE_BYTES, offload
+from apiserver.objects.meta import LARGE_BYTES, DefaultsBudget, offload
 from apiserver.objects.meta.cel import Budget, CostError, compile_expression
 from apiserver.objects.meta.cel.types import DYN
 from apiserver.objects.meta.offloading import AbandonedError
-from apiserver.objects.meta.structural import DefaultsBudget, Schema, set_defaults
+from apiserver.objects.meta.structural import Schema, set_defaults
 from tests.builders import container, pod
 from tests.waiting import WAIT_S
 

@@ -10,9 +10,9 @@ import pytest
 
 from apiserver.objects.kinds.custom import expressions, resources
 from apiserver.objects.kinds.custom.expressions import QUICK_COST, compile_rules
-from apiserver.objects.meta import SizedCache, deep_copy, encode, fits_shape, reencode
+from apiserver.objects.meta import DefaultsBudget, SizedCache, deep_copy, encode, fits_shape, reencode
 from apiserver.objects.meta.result_cache import MAX_CACHE_BYTES
-from apiserver.objects.meta.structural import DefaultsBudget, Schema, find_causes, find_duplicates
+from apiserver.objects.meta.structural import Schema, find_causes, find_duplicates
 from apiserver.objects.meta.structural.screening import MAX_INLINED
 from tests.apiserver.server.customresources.conftest import MERGE, WIDGETS, Api, make_crd, version, widget
 

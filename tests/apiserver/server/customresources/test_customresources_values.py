@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
+from apiserver.objects.meta import DefaultsBudget
 from apiserver.objects.meta.structural import (
-    DefaultsBudget,
     Schema,
     drop_nulls,
     find_causes,

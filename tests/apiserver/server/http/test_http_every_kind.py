@@ -10,6 +10,8 @@ import json
 from pathlib import Path
 from typing import Any
 
+import orjson
+
 from tests.apiserver.server.http.conftest import TABLE
 
 DATA = Path(__file__).parents[2] / "objects/kinds" / "testdata" / "golden_defaults.json"
@@ -38,7 +40,8 @@ async def test_all_operations_with_every_kind(http):
 
 
 async def _check(http: Any, path: str, body: dict[str, Any]) -> None:
-    status, created, _ = await http.call("POST", path, body)
+    # Without spaces, like Go: Kubernetes cannot patch a ControllerRevision whose data has any.
+    status, created, _ = await http.call("POST", path, orjson.dumps(body))
     assert status == 201, created
     name = created["metadata"]["name"]
     one = f"{path}/{name}"
@@ -49,7 +52,7 @@ async def _check(http: Any, path: str, body: dict[str, Any]) -> None:
         return
     assert read == created
 
-    status, written, _ = await http.call("PUT", one, read)
+    status, written, _ = await http.call("PUT", one, orjson.dumps(read))
     assert (status, written) == (200, created), f"a PUT of the object that was read has changed it: {path}"
 
     _, message, headers = await http.raw("GET", one, Accept=PROTOBUF)

@@ -204,7 +204,11 @@ async def _as_object(prober: Prober, item: str, path: str, verb: str) -> bool:
     if verb == "get":
         return (await prober.request("GET", path)).is_ok
     if verb == "update":
-        return (await prober.request("PUT", path, current.body)).is_ok
+        updated = await prober.request("PUT", path, current.body)
+        # The server itself writes the status of a new CRD, maybe between the read and the update.
+        if updated.status == 409 and (await prober.request("GET", path)).body != current.body:
+            return await _as_object(prober, item, path, verb)
+        return updated.is_ok
     patch = {"metadata": {"annotations": {"sub": "yes"}}}
     return (await prober.request("PATCH", path, patch, type="application/merge-patch+json")).is_ok
 

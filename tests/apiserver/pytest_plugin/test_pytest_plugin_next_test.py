@@ -75,7 +75,7 @@ def test_observe_and_use({fixture}, seed):
 @pytest.mark.parametrize("tests", [12, pytest.param(2000, marks=SLOW)])
 def test_many_tests_in_a_row_keep_no_memory_thread_or_file(tmp_path: Path, fixture: str, tests: int):
     suite = f"""
-import gc, os, sys, threading
+import asyncio, gc, os, sys, threading
 from pathlib import Path
 from apiserver.cluster.control_plane import ControlPlane
 from kvcluster.member import Member
@@ -84,7 +84,15 @@ TESTS = {tests}
 BLOCKS_PER_TEST = 500  # twice the growth that was measured, which includes pytest's reports
 levels = []
 
+async def run_some_iterations():
+    for _ in range(20):
+        await asyncio.sleep(0)
+
 def measure():
+    gc.collect()
+    # A collection does not free an unfinished async generator and its server, but asks its event loop to close it.
+    for loop in [obj for obj in gc.get_objects() if issubclass(type(obj), asyncio.BaseEventLoop) and obj.is_running()]:
+        asyncio.run_coroutine_threadsafe(run_some_iterations(), loop).result()
     gc.collect()
     servers = sum(type(obj) in (ControlPlane, Member) for obj in gc.get_objects())
     resident_mb = int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE") >> 20

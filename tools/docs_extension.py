@@ -46,6 +46,8 @@ INTERNAL = (
     "apiserver.scheduler.scheduler.Scheduler.schedule_one",
     "apiserver.server.fault_injection.request_log.LoggedRequest.__init__",
     "apiserver.server.fault_injection.request_log.LoggedRequest.summary",
+    "apiserver.server.fault_injection.request_log.RequestLog.find_number",
+    "kvcluster.timing.virtual_clock.VirtualClock.set_rate",
     "kvcluster.client.remote.RemoteClient.__init__",
     "kvcluster.client.sync.SyncClient.__init__",
     "kvcluster.cluster.aio.AsyncCluster.explaining_timeouts",

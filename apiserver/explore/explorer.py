@@ -12,13 +12,11 @@ from time import monotonic
 from apiserver.explore.cluster_copy import ClusterCopy
 from apiserver.explore.comparison import ExpectedState, ReferencesDisagreeError
 from apiserver.explore.masks import Masks
-from apiserver.explore.plan import is_write, order_for_execution, plan_faults, select_faults
 from apiserver.explore.pool import ClusterPool
 from apiserver.explore.progress import Progress, show_progress
 from apiserver.explore.report import format_report
 from apiserver.explore.results import (
     FAILURES,
-    FAULT_KINDS,
     Exploration,
     ExplorationError,
     FaultKind,
@@ -26,7 +24,9 @@ from apiserver.explore.results import (
     Run,
 )
 from apiserver.explore.runs import BaseRun, FaultRun, OperatorProfile, Reference, ReferenceRun, Subject
+from apiserver.explore.selection import Selection, order_for_execution
 from apiserver.explore.supervisor import PortConflictError
+from apiserver.explore.tracker import is_write
 from kvcluster.security.pki import make_kubeconfig_key
 
 REFERENCES = 3
@@ -61,7 +61,7 @@ def explore(
     __tracebackhide__ = True  # pytest shows the report without this source
     began_s = monotonic()
     subject = _check_subject(operator, env or {}, patience)
-    kinds, ids, checked_masks = _check_kinds(faults), _check_ids(only), Masks(masks)
+    selection, checked_masks = Selection(faults=faults, only=only), Masks(masks)
     if not isinstance(jobs, int) or jobs < 1:
         raise ValueError(f"jobs {jobs!r}: it must be a whole number, at least 1")
     # All arguments are checked by now: the reference runs take seconds, and a typo should not cost them.
@@ -71,9 +71,7 @@ def explore(
             expected = ExpectedState([reference.state for reference in references], checked_masks)
         except ReferencesDisagreeError as error:
             raise ExplorationError(str(error)) from None
-        # An id may name a fault of any kind, so `only` selects from the whole plan.
-        plan = plan_faults([reference.trace for reference in references], FAULT_KINDS if ids else kinds)
-        plan = select_faults(plan, ids) if ids else plan
+        plan = selection.choose([reference.trace for reference in references]).faults
         profile = OperatorProfile.merge([reference.profile for reference in references])
         schedule = _Schedule(pool, lambda fault: FaultRun(pool.find_cluster(), subject, fault, expected, profile), jobs)
         runs = schedule.run(plan, on_progress)
@@ -81,10 +79,6 @@ def explore(
     if check and exploration.alarms:
         raise AssertionError(f"the operator fails under faults\n\n{format_report(exploration)}")
     return exploration
-
-
-def _as_list(values: str | Collection[str]) -> list[str]:
-    return list(dict.fromkeys(filter(None, [values] if isinstance(values, str) else values)))
 
 
 def _check_subject(operator: Sequence[str | os.PathLike[str]], env: Mapping[str, str], patience: float) -> Subject:
@@ -96,25 +90,6 @@ def _check_subject(operator: Sequence[str | os.PathLike[str]], env: Mapping[str,
         raise ValueError(f"patience {patience!r}: it must be a number of seconds above 0")
     variables = {name: str(value) for name, value in env.items()}
     return Subject([*map(str, operator)], variables, patience, make_kubeconfig_key())
-
-
-def _check_kinds(faults: Collection[FaultKind] | None) -> list[str]:
-    kinds = _as_list(FAULT_KINDS if faults is None else faults)
-    unknown = [kind for kind in kinds if kind not in FAULT_KINDS]
-    if unknown or not kinds:
-        given = unknown[0] if unknown else faults
-        raise ValueError(f"faults {given!r}: expected one or more of {', '.join(map(repr, FAULT_KINDS))}")
-    return kinds
-
-
-def _check_ids(only: str | Sequence[str]) -> list[str]:
-    """Rejects malformed run ids. The others can be validated only after the reference runs."""
-    ids = _as_list(only)
-    for run_id in ids:
-        kind, _, place = run_id.partition(":")
-        if kind not in FAULT_KINDS or not place:
-            raise ValueError(f"only {run_id!r}: expected the id of a run, such as kill:create:secrets:blog:1")
-    return ids
 
 
 def _run_references(pool: ClusterPool, subject: Subject) -> list[Reference]:

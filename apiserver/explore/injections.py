@@ -6,11 +6,13 @@ the scenario has finished or waits for something that the fault prevents.
 
 from __future__ import annotations
 
-from fnmatch import fnmatchcase
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from apiserver.explore.results import PlannedFault, Point, Step
 from apiserver.explore.supervisor import Supervisor
+from apiserver.explore.tracker import PointTracker, in_any_group
 from apiserver.server.fault_injection import ApiFaults, FaultMatch
 from kvcluster.faults.rules import FaultRule
 
@@ -48,12 +50,17 @@ class Injection:
 class _AtRequest(Injection):
     """A fault that is injected into one request by a server-side rule."""
 
-    def __init__(self, faults: ApiFaults, operator: Supervisor, rule: FaultRule[Any]) -> None:
-        super().__init__(faults, operator)
-        self._rule = rule
+    _rule: FaultRule[Any] | None = None
+
+    def arm(self, tracker: PointTracker, point: Point, add_rule: Callable[[FaultMatch], FaultRule[Any]]) -> Injection:
+        def on_point(match: FaultMatch) -> None:
+            self._rule = add_rule(match)
+
+        tracker.on_point(point, on_point)
+        return self
 
     async def poll(self) -> None:
-        if not self.is_reached and self._rule.hits:
+        if not self.is_reached and self._rule and self._rule.hits:
             self.is_reached = True
             await self._on_hit()
 
@@ -64,6 +71,7 @@ class _AtRequest(Injection):
 class _Kill(_AtRequest):
     async def _on_hit(self) -> None:
         await self._operator.kill()
+        assert self._rule is not None
         self._rule.end()
         self._operator.start()
 
@@ -74,6 +82,7 @@ class _StaleCache(_AtRequest):
 
     async def end(self) -> None:
         await super().end()
+        assert self._rule is not None
         self._rule.end()
 
 
@@ -102,6 +111,11 @@ class _OperatorDown(_AtStep):
         self._operator.start()
 
 
+class _Early(Injection):
+    async def before_step(self, number: int) -> None:
+        self.is_reached = True
+
+
 class _WatchExpired(_AtStep):
     async def _begin(self) -> None:
         self._held = self._faults.hold_events(user=self._operator.users)
@@ -113,29 +127,22 @@ class _WatchExpired(_AtStep):
 
 
 class _StaleRestart(Injection):
-    def __init__(self, faults: ApiFaults, operator: Supervisor, point: Point) -> None:
+    def __init__(self, faults: ApiFaults, operator: Supervisor, tracker: PointTracker, point: Point) -> None:
         super().__init__(faults, operator)
-        self._point = point
+        self._version = 0
+        tracker.on_point(point, self._note_version)
         self._lag: FaultRule[Any] | None = None
 
     async def after_scenario(self) -> None:
-        if version := self._find_version():
+        if version := self._version:
             await self._operator.kill()
             self._lag = self._faults.lag(version, user=self._operator.users)
             self._operator.start()
             self.is_in_effect = True
 
-    def _find_version(self) -> int:
-        """Returns the resourceVersion of the state before the point; 0 if the run has not reached it."""
-        verb, resource, name, remaining = self._point
-        version = 0
-        for request in self._operator.requests:
-            is_same = (request.verb, request.resource_path) == (verb, resource) and fnmatchcase(request.name, name)
-            remaining -= is_same and self._operator.is_operator(request)
-            if not remaining:
-                return version
-            version = max(version, int(request.written.get("resourceVersion") or 0))
-        return 0
+    def _note_version(self, _: FaultMatch) -> None:
+        versions = (int(request.written.get("resourceVersion") or 0) for request in self._operator.requests)
+        self._version = max(versions, default=0)
 
     async def end(self) -> None:
         await super().end()
@@ -144,40 +151,25 @@ class _StaleRestart(Injection):
         self._lag.end()
 
 
-def match_point(point: Point) -> FaultMatch:
-    """Returns the arguments with which a fault selects a point, apart from its client."""
-    plural, _, subresource = point.resource.partition("/")
-    return {
-        "verb": point.verb,  # type: ignore[typeddict-item]
-        "resource": _in_any_group(plural),
-        "subresource": subresource,
-        "name": point.name,
-        "nth": point.occurrence,
-    }
-
-
-def _in_any_group(plural: str) -> str:
-    """Returns a pattern for a resource. Unlike a plain name, it is valid before the scenario has created the CRD."""
-    return f"{plural}.*"
-
-
-def inject(fault: PlannedFault | None, faults: ApiFaults, operator: Supervisor) -> Injection:
+def inject(fault: PlannedFault | None, faults: ApiFaults, operator: Supervisor, tracker: PointTracker) -> Injection:
     """Prepares a fault. Call it before the operator starts, whose first writes are points too."""
     if fault is None:
+        tracker.record()
         return Injection(faults, operator)
+    if fault.kind == "early":
+        return _Early(faults, operator)
     if isinstance(fault.at, Step):
         return (_OperatorDown if fault.kind == "down" else _WatchExpired)(faults, operator, fault.at)
-    request: FaultMatch = {**match_point(fault.at), "user": operator.users}
     match fault.kind:
         case "kill":
-            return _Kill(faults, operator, faults.fence(**request))
+            return _Kill(faults, operator).arm(tracker, fault.at, lambda match: faults.fence(**match))
         case "stale-cache":
-            held = faults.hold_events(after=request, resource=_in_any_group(fault.held), user=operator.users)
-            return _StaleCache(faults, operator, held)
+            hold = partial(faults.hold_events, resource=in_any_group(fault.held), user=operator.users)
+            return _StaleCache(faults, operator).arm(tracker, fault.at, lambda match: hold(after=match))
         case "stale-restart":
-            return _StaleRestart(faults, operator, fault.at)
+            return _StaleRestart(faults, operator, tracker, fault.at)
         case "lost-response":
-            return _AtRequest(faults, operator, faults.lose_response(**request))
+            return _AtRequest(faults, operator).arm(tracker, fault.at, lambda match: faults.lose_response(**match))
         case status:
-            retry_after = RETRY_AFTER_S if status == "429" else None
-            return _AtRequest(faults, operator, faults.fail(int(status), retry_after=retry_after, **request))
+            fail = partial(faults.fail, int(status), retry_after=RETRY_AFTER_S if status == "429" else None)
+            return _AtRequest(faults, operator).arm(tracker, fault.at, lambda match: fail(**match))

@@ -1,26 +1,27 @@
-"""The operator as a subprocess. It and its children are in a `ProcessGroup`, so they never outlive this process."""
+"""The operator as a subprocess. It runs under a guard, so neither it nor a descendant outlives the run."""
 
 from __future__ import annotations
 
-import json
 import os
 import re
+import shutil
 import subprocess
+import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
-from apiserver.cluster.kubeconfig import IN_CLUSTER_VARIABLES
+from apiserver.explore.environment import build_environment
+from apiserver.explore.faster_clock import LEFTOVERS, FasterClock
 from apiserver.explore.results import ExplorationError
-from kvcluster.process.child import ProcessGroup
+from kvcluster.process import guard
 from kvcluster.process.listening import listen_tcp
-from kvcluster.process.private_dir import write_private_file
 
 LOG_BYTES = 16 * 1024
 """The number of bytes that are read from the end of the operator's output.
 
-It holds a long traceback. An earlier message about a port in use is missed.
+It holds a long traceback.
 """
 
 
@@ -31,55 +32,68 @@ class OperatorProcess:
         command: The executable and its arguments. `{kubeconfig}` becomes the kubeconfig's path, and each `{port}` a free port.
         env: Additional environment variables, with the same placeholders.
         kubeconfig: The credentials of this process.
-        directory: A private directory for the kubeconfig and for temporary files.
+        directory: A private directory for temporary files, and for the HOME of each process.
         log: The file to which the output is appended.
+        clock: A faster clock for the process, or None.
+        now_s: The time at which that clock starts, in seconds since the epoch.
 
     Raises:
         ExplorationError: The executable cannot be started.
     """
 
     def __init__(
-        self, command: Sequence[str], env: Mapping[str, str], kubeconfig: dict[str, Any], directory: Path, log: Path
+        self,
+        command: Sequence[str],
+        env: Mapping[str, str],
+        kubeconfig: dict[str, Any],
+        directory: Path,
+        log: Path,
+        *,
+        clock: FasterClock | None = None,
+        now_s: float = 0.0,
     ) -> None:
-        path = directory / "kubeconfig"
-        write_private_file(path, json.dumps(kubeconfig))
+        variables = build_environment(Path(tempfile.mkdtemp(prefix="home-", dir=directory)), kubeconfig)
+        variables["TMPDIR"] = str(directory)  # a killed process does not remove its temporary files
+        kubeconfig_path = variables["KUBECONFIG"]
+        self._ports: list[int] = []
         with ExitStack() as reserved:  # the ports stay reserved until all are chosen, so that they differ
 
             def choose_port(_: object) -> str:
-                return str(reserved.enter_context(listen_tcp("127.0.0.1", 0)).getsockname()[1])
+                self._ports.append(reserved.enter_context(listen_tcp("127.0.0.1", 0)).getsockname()[1])
+                return str(self._ports[-1])
 
             def fill(value: str) -> str:
-                return re.sub(r"\{port\}", choose_port, value).replace("{kubeconfig}", str(path))
+                return re.sub(r"\{port\}", choose_port, value).replace("{kubeconfig}", kubeconfig_path)
 
             arguments = [fill(argument) for argument in command]
-            variables = {
-                **{name: value for name, value in os.environ.items() if name not in IN_CLUSTER_VARIABLES},
-                "KUBECONFIG": str(path),
-                "KUBECACHEDIR": str(directory / "cache"),
-                "TMPDIR": str(directory),  # a killed process does not remove its temporary files
-                "PYTHONUNBUFFERED": "1",
-                **{name: fill(value) for name, value in env.items()},
-            }
+            variables |= {name: fill(value) for name, value in env.items()}
+        if clock is not None:
+            variables |= clock.build_variables(variables, now_s)
+        if (executable := shutil.which(arguments[0], path=variables.get("PATH"))) is None:
+            raise ExplorationError(f"the operator cannot be started: there is no executable {arguments[0]!r}")
         self._cpu_wait_s = 0.0
-        self._group = ProcessGroup()
-        try:
-            with log.open("ab") as output:
-                self._process = subprocess.Popen(
-                    arguments,
-                    env=variables,
-                    stdin=subprocess.DEVNULL,
-                    stdout=output,
-                    stderr=output,
-                    process_group=self._group.id,
-                )
-        except (OSError, ValueError) as error:
-            self._group.kill()
-            raise ExplorationError(f"the operator cannot be started: {error}") from None
+        with log.open("ab") as output:
+            self._process = subprocess.Popen(
+                guard.COMMAND, bufsize=0, stdin=subprocess.PIPE, stdout=output, stderr=output, process_group=0
+            )
+        assert self._process.stdin is not None
+        with suppress(BrokenPipeError):  # `exit_code` reports it
+            self._process.stdin.write(guard.encode_order(executable, arguments, variables, LEFTOVERS if clock else ()))
 
     @property
     def exit_code(self) -> int | None:
-        """The exit code; None while the process is running."""
+        """The exit code, which is 128 + N after signal N; None while the process is running."""
         return self._process.poll()
+
+    @property
+    def has_lost_port(self) -> bool:
+        """After an exit: whether another process holds one of the ports that were chosen for `{port}`."""
+        try:
+            for port in self._ports:
+                listen_tcp("127.0.0.1", port).close()
+        except OSError:
+            return True
+        return False
 
     @property
     def is_computing(self) -> bool:
@@ -94,9 +108,10 @@ class OperatorProcess:
         return self._cpu_wait_s
 
     def kill(self) -> None:
-        """Kills the process and its children with SIGKILL, and waits for it. This method is idempotent."""
-        self._group.kill()
-        self._process.kill()  # it may have left the group
+        """Kills the process and its descendants with SIGKILL, and waits for them. This method is idempotent."""
+        assert self._process.stdin is not None
+        self._process.stdin.close()
+        self._process.terminate()  # a fork of this process may hold the pipe too
         self._process.wait()
 
 

@@ -1,46 +1,20 @@
-"""Finds the injection points in the reference runs, and plans one run for each fault that can happen at each point."""
+"""Plans one run for each fault that can happen at each point and step, and finds the runs that repeat another."""
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from difflib import get_close_matches
-from fnmatch import fnmatchcase
-from typing import Any, NamedTuple
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from typing import Any
 
-from apiserver.explore.results import ExplorationError, FaultKind, PlannedFault, Point, Step
+from apiserver.explore.points import Trace, find_points
+from apiserver.explore.results import FaultKind, PlannedFault, Point
+from apiserver.explore.tracker import NO_EFFECT, READS, UPDATES, is_write
 from apiserver.server.fault_injection import LoggedRequest
-from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from apiserver.server.fault_injection.matching import is_builtin_component
 
-WRITES = ("create", "update", "patch", "delete", "deletecollection")
-REVIEW_GROUPS = ("authentication.k8s.io", "authorization.k8s.io")
-"""The API groups of TokenReviews and access reviews, whose create requests persist nothing."""
-REQUEST_ERRORS: tuple[FaultKind, ...] = ("lost-response", "500", "429", "409")
-"""The kinds of faults after which a correct operator may wait for a retry timer."""
+COMMANDS_CLIENT = "test"
+"""The client of the scenario's commands. It has the user agent of a built-in component, so that faults spare it."""
 
-
-class Trace(NamedTuple):
-    """The requests and steps of one reference run.
-
-    Attributes:
-        requests: The requests of all clients and components, oldest first.
-        is_operator: Returns whether the operator sent a request.
-        steps: The steps of the scenario.
-    """
-
-    requests: Sequence[LoggedRequest]
-    is_operator: Callable[[LoggedRequest], bool]
-    steps: Sequence[Step] = ()
-
-
-def is_write(request: LoggedRequest) -> bool:
-    """Returns whether a request tries to change an object that is part of the end state."""
-    return (
-        request.verb in WRITES
-        and request.resource not in ("", *ROUTINE_RESOURCES)
-        and request.group not in REVIEW_GROUPS
-        and "dryRun" not in request.query
-    )
+Points = Mapping[LoggedRequest, Point]
 
 
 class ChangeFilter:
@@ -58,100 +32,57 @@ class ChangeFilter:
         return is_new
 
 
-def plan_faults(traces: Sequence[Trace], kinds: Collection[str]) -> list[PlannedFault]:
-    """Returns the faults of these kinds at the points and steps of all traces, each once."""
-    points = find_points(traces)
-    faults = [fault for trace in traces for fault in (*_plan_writes(trace, points), *_plan_steps(trace))]
-    return list({fault.id: fault for fault in faults if fault.kind in kinds}.values())
+def plan_faults(traces: Sequence[Trace]) -> dict[PlannedFault, Hashable]:
+    """Returns the faults at the points and steps of all traces, each with its class. Those of a class test the same."""
+    all_points = find_points(traces)
+    certain = set.intersection(*(set(points.values()) for points in all_points))
+    plan: dict[PlannedFault, Hashable] = {}
+    for trace, points in zip(traces, all_points, strict=True):
+        classes = _classify(trace, points)
+        for fault in (*_plan_requests(trace, points, certain), *_plan_steps(trace)):
+            plan.setdefault(fault, (fault.kind, fault.held, classes.get(fault.at, fault.at)))
+    return plan
 
 
-def select_faults(faults: Sequence[PlannedFault], ids: Iterable[str]) -> list[PlannedFault]:
-    """Returns the faults with these ids. Raises ExplorationError for an id that cannot belong to this scenario.
-
-    The occurrence of a point need not be in the plan, since other reference runs may have had more requests.
-    """
-    planned = {fault.id: fault for fault in faults}
-    selected = []
-    for wanted in ids:
-        variants = (variant for fault in faults for variant in _occurrence_variants(fault, wanted))
-        chosen = planned.get(wanted) or next((variant for variant in variants if variant.id == wanted), None)
-        if chosen is None:
-            hint = "".join(f"; did you mean {similar}?" for similar in get_close_matches(wanted, planned, n=1))
-            raise ExplorationError(f"this scenario has no run with the id {wanted}{hint}")
-        selected.append(chosen)
-    return selected
-
-
-def order_for_execution(faults: Iterable[PlannedFault]) -> list[PlannedFault]:
-    """Returns the faults with REQUEST_ERRORS first, so that their retry timers expire during the other runs."""
-    return sorted(faults, key=lambda fault: fault.kind not in REQUEST_ERRORS)
-
-
-def _occurrence_variants(fault: PlannedFault, wanted: str) -> Iterator[PlannedFault]:
-    """Yields the faults at other occurrences of the same write that an id could name."""
-    fields = wanted.split(":")
-    if isinstance(fault.at, Point):
-        for occurrence in (int(field) for field in fields[-2:] if field.isdecimal() and int(field)):
-            at = fault.at._replace(occurrence=occurrence)
-            yield fault._replace(at=at, held=fields[-1] if fault.held else "")
-
-
-def _generalize_names(traces: Sequence[Trace]) -> Callable[[LoggedRequest], str]:
-    """Returns a function that names the object of a request by a pattern that also holds in other runs."""
-    prefixes = {
-        request.name: prefix
-        for trace in traces
-        for request in trace.requests
-        if request.has_generated_name and (prefix := request.written.get("generateName"))
-        if request.name.startswith(prefix)
-    }
-    stable = set.intersection(*({request.name for request in trace.requests} for trace in traces)) - {""}
-
-    def name_of(request: LoggedRequest) -> str:
-        name = request.name
-        if name in prefixes:
-            return f"{prefixes[name]}*"
-        return name if name in stable else "*"
-
-    return name_of
-
-
-def find_points(traces: Sequence[Trace]) -> dict[LoggedRequest, Point]:
-    """Returns the point of each request of the operator, reads included, except those for Events and Leases."""
-    name_of = _generalize_names(traces)
-    points = {}
-    for trace in traces:
-        names: defaultdict[tuple[str, str], Counter[str]] = defaultdict(Counter)
-        for request in filter(trace.is_operator, trace.requests):
-            if request.resource not in ("", *ROUTINE_RESOURCES):
-                so_far, pattern = names[request.verb, request.resource_path], name_of(request)
-                so_far[request.name] += 1
-                occurrence = sum(count for name, count in so_far.items() if fnmatchcase(name, pattern))
-                points[request] = Point(request.verb, request.resource_path, pattern, occurrence)
-    return points
-
-
-def _plan_writes(trace: Trace, points: Mapping[LoggedRequest, Point]) -> Iterator[PlannedFault]:
+def _plan_requests(trace: Trace, points: Points, certain: set[Point]) -> Iterator[PlannedFault]:
+    """Yields the faults at the points of one trace. `certain` are the points that all traces have."""
     own = list(filter(trace.is_operator, trace.requests))
     watched = {request.resource for request in own if request.verb == "watch"}
     accepts_stale_reads = any(request.query.get("resourceVersion") == "0" for request in own)
+    informer_lists = _find_informer_lists(own)
     is_change = ChangeFilter()
-    ineffective: set[tuple[str, str, str]] = set()
     latest = None
     for request in trace.requests:
         has_changed = is_change(request)
-        point = points.get(request)
-        # An operator that polls repeats writes without effect; one of each is enough.
-        if point is not None and is_write(request) and (has_changed or point[:3] not in ineffective):
-            latest = point
+        if (point := points.get(request)) is None:
+            pass
+        elif point.verb in READS:
+            if point in certain and request not in informer_lists:
+                yield PlannedFault("500", point)
+        elif point.effect == NO_EFFECT or request.status >= 300:
+            # Only an error can matter here. An operator that polls repeats such writes; one of each is enough.
+            if point in certain and point.occurrence == 1:
+                yield PlannedFault("500", point)
+        else:
+            latest = point if point in certain else latest
             yield from (PlannedFault(kind, point) for kind in _applicable_fault_kinds(request))
-            if not has_changed:
-                ineffective.add(point[:3])
-            elif accepts_stale_reads:
+            if accepts_stale_reads:
                 yield PlannedFault("stale-restart", point)
         # Holding events back from an earlier point would hold the same events.
         if latest is not None and has_changed and request.resource in watched:
             yield PlannedFault("stale-cache", latest, request.resource)
+
+
+def _find_informer_lists(requests: Sequence[LoggedRequest]) -> set[LoggedRequest]:
+    """Returns the lists that a watch continues. The client library retries these, and no reconcile sees their errors."""
+    lists = set()
+    latest: dict[str, LoggedRequest] = {}
+    for request in requests:
+        if request.verb == "list":
+            latest[request.path] = request
+        elif request.verb == "watch" and request.path in latest:
+            lists.add(latest.pop(request.path))
+    return lists
 
 
 def _applicable_fault_kinds(request: LoggedRequest) -> Iterator[FaultKind]:
@@ -180,3 +111,35 @@ def _plan_steps(trace: Trace) -> Iterator[PlannedFault]:
         yield PlannedFault("down", step)
         if has_watches:
             yield PlannedFault("expired", step)
+        if step.number > 1:
+            yield PlannedFault("early", step)
+
+
+def _classify(trace: Trace, points: Points) -> dict[object, Hashable]:
+    """Returns a key for each point that may equal others.
+
+    Equal writes make the same changes to bystanders: objects that neither the scenario writes, nor the operator creates.
+    The values of annotations may differ, since frameworks store a copy of the object there. Equal reads are repetitions
+    between which the operator has changed nothing.
+    """
+    involved = {
+        (request.resource, request.namespace, request.name)
+        for request in filter(is_write, trace.requests)
+        if (request.status == 201 if trace.is_operator(request) else _is_from_scenario(request))
+    }
+    classes: dict[object, Hashable] = {}
+    writes = 0
+    for request, point in points.items():
+        changes = trace.observations[request.number].changes
+        if point.verb in READS:
+            classes[point] = point._replace(occurrence=0), writes
+        elif point.effect != NO_EFFECT:
+            writes += 1
+        if point.verb in UPDATES and changes and (request.resource, request.namespace, request.name) not in involved:
+            fields = {change.path if change.path.startswith("metadata.annotations.") else change for change in changes}
+            classes[point] = point.verb, point.resource, point.step, point.occurrence, frozenset(fields)
+    return classes
+
+
+def _is_from_scenario(request: LoggedRequest) -> bool:
+    return request.client == COMMANDS_CLIENT or not is_builtin_component(request.user_agent)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from fnmatch import fnmatchcase
 
 from apiserver.explore.results import FAILURES, Alarm, Exploration, Point, Run, Verdict
 from apiserver.server.fault_injection import LoggedRequest
@@ -86,13 +85,8 @@ def _find_focus(run: Run) -> LoggedRequest | None:
     fault = run.fault
     if fault is None or not isinstance(fault.at, Point) or fault.kind == "stale-restart" or run.verdict == "never idle":
         return None
-    verb, resource, name, occurrence = fault.at
-    matching = [
-        request
-        for request in run.requests
-        if request.verb == verb and request.resource_path == resource and fnmatchcase(request.name, name)
-    ]
-    return matching[occurrence - 1] if len(matching) >= occurrence else None
+    target = fault.at.verb, fault.at.resource
+    return next((hit for hit in run.requests if hit.faults and (hit.verb, hit.resource_path) == target), None)
 
 
 def _is_informative(request: LoggedRequest) -> bool:

@@ -7,7 +7,9 @@ from typing import Literal, NamedTuple, get_args
 
 from apiserver.server.fault_injection import LoggedRequest
 
-FaultKind = Literal["kill", "lost-response", "500", "429", "409", "stale-cache", "down", "expired", "stale-restart"]
+FaultKind = Literal[
+    "kill", "lost-response", "500", "429", "409", "stale-cache", "down", "expired", "early", "stale-restart"
+]
 FAULT_KINDS: tuple[FaultKind, ...] = get_args(FaultKind)
 
 Verdict = Literal[
@@ -22,6 +24,8 @@ Verdict = Literal[
 ]
 FAILURES: tuple[Verdict, ...] = ("wrong end state", "extra creates or deletes", "never idle", "scenario failed")
 
+Omission = Literal["interrupted", "over budget", "other shard", "skipped", "not selected", "equal write"]
+
 _SENTENCES: dict[FaultKind, str] = {
     "kill": "killed after: {at}",
     "lost-response": "response lost: {at}",
@@ -31,30 +35,53 @@ _SENTENCES: dict[FaultKind, str] = {
     "stale-cache": "events of {held} held back from: {at}",
     "down": "down during {at}",
     "expired": "watches expired during {at}",
+    "early": "started early: {at}",
     "stale-restart": "restarted at the end, and first saw the state before: {at}",
 }
 
 
 class Point(NamedTuple):
-    """One write of the operator, which can be recognized in another run.
+    """One request of the operator, named by what it does, so that it can be recognized in another run.
 
     Attributes:
         verb: The verb, as in RBAC rules.
         resource: The resource's plural, with its subresource, such as "pods" or "sites/status".
         name: The object's name. `*` stands for a generated part.
-        occurrence: Its position among the operator's requests with this verb, resource and name; 1 is the first.
+        occurrence: Its position among the operator's requests that agree in all other fields; 1 is the first.
+        namespace: The namespace; "" for `default`, and if there is none.
+        effect: For an update or patch, one of its changes, such as "status.phase=Ready". For a get, "exists" or
+            "missing". For a write that changes nothing, "no-effect". Otherwise "".
+        step: The number of the scenario's latest step, if `has_step`; 0 before the first.
     """
 
     verb: str
     resource: str
     name: str
     occurrence: int = 1
+    namespace: str = ""
+    effect: str = ""
+    step: int = 0
+
+    @property
+    def has_step(self) -> bool:
+        """Whether the step is part of the point. It is not for a create or delete, which the operator rarely repeats."""
+        return bool(self.effect) or self.verb == "list"
+
+    @property
+    def id(self) -> str:
+        """The point's part of the id of a run, such as "patch:sites/status:blog:status.phase=Ready@1:1"."""
+        name = f"{self.namespace}/{self.name}".removeprefix("/").replace("*", "%")
+        effect = [f"{self.effect}@{self.step}"] if self.has_step else []
+        return ":".join((self.verb, self.resource, name, *effect, str(self.occurrence)))
 
     def __str__(self) -> str:
-        """Describes the write, such as "delete pods/shop-1" or "patch sites/blog/status (#2)"."""
+        """Describes the request, such as "delete pods/shop-1" or "patch sites/blog/status (status.phase=Ready, step 1)"."""
         plural, _, subresource = self.resource.partition("/")
         path = "/".join(filter(None, (plural, self.name, subresource)))
-        return f"{self.verb} {path}" + (f" (#{self.occurrence})" if self.occurrence > 1 else "")
+        step = (f"step {self.step}" if self.step else "at the start") if self.has_step else ""
+        details = ", ".join(filter(None, (self.effect, step, f"#{self.occurrence}" if self.occurrence > 1 else "")))
+        namespace = f" -n {self.namespace}" if self.namespace else ""
+        return f"{self.verb} {path}{namespace}" + (f" ({details})" if details else "")
 
 
 class Step(NamedTuple):
@@ -78,7 +105,7 @@ class PlannedFault(NamedTuple):
 
     Attributes:
         kind: The kind of fault.
-        at: The operator's write, or for "down" and "expired" the scenario's step.
+        at: The operator's request, or for "down", "expired" and "early" the scenario's step.
         held: For "stale-cache", the resource whose events are held back.
     """
 
@@ -89,8 +116,8 @@ class PlannedFault(NamedTuple):
     @property
     def id(self) -> str:
         """The id that replays this run, such as "kill:delete:pods:shop-1:1". It needs no quotes in a shell."""
-        at = ("step", self.at.number) if isinstance(self.at, Step) else self.at
-        return ":".join(map(str, (self.kind, *at, *filter(None, [self.held])))).replace("*", "%")
+        at = f"step:{self.at.number}" if isinstance(self.at, Step) else self.at.id
+        return ":".join(filter(None, (self.kind, at, self.held)))
 
     def __str__(self) -> str:
         """Describes the fault in one sentence, such as "killed after: delete pods/shop-1"."""
@@ -129,6 +156,18 @@ class Alarm(NamedTuple):
     verdict: Verdict
     differences: Sequence[str]
     runs: Sequence[Run]
+
+
+class LeftOut(NamedTuple):
+    """A fault that could happen in the scenario, but got no run.
+
+    Attributes:
+        fault: The fault.
+        reason: "interrupted", "over budget", "other shard", "skipped", "not selected" or "equal write".
+    """
+
+    fault: PlannedFault
+    reason: Omission
 
 
 class Exploration(NamedTuple):

@@ -23,10 +23,11 @@ from apiserver.explore.cluster_copy import Call, ClusterCopy
 from apiserver.explore.comparison import ExpectedState
 from apiserver.explore.end_state import EndState, StateRecorder
 from apiserver.explore.injections import inject
-from apiserver.explore.plan import Trace
+from apiserver.explore.points import Trace
 from apiserver.explore.results import ExplorationError, PlannedFault, Run, Step, Verdict
 from apiserver.explore.scenario import describe_error, start_scenario
 from apiserver.explore.supervisor import Supervisor
+from apiserver.explore.tracker import PointTracker
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from kvcluster.errors import UnusedFaultError
 from kvcluster.process.loop_thread import Effect
@@ -158,13 +159,15 @@ class BaseRun:
             faults = cluster.fault_injector.faults
             # A run need not reach its fault, and that fault may keep the operator from reaching those of the scenario.
             faults.rules.are_optional = self._fault is not None
+            self._tracker = PointTracker(cluster.fault_injector, self._operator.users)
             try:
-                self._injection = inject(self._fault, faults, self._operator)
+                self._injection = inject(self._fault, faults, self._operator, self._tracker)
                 self._operator.start()
                 yield
             finally:
                 self._is_over = True
                 faults.rules.waive()
+                self._tracker.close()
                 self._operator.close()
                 for call in self._calls:
                     call.cancel()
@@ -202,6 +205,7 @@ class BaseRun:
             return await self._invoke(call)
         number = len(self._steps) + 1
         self._steps.append(Step(number, call.method))
+        self._tracker.step = number
         await self._injection.before_step(number)
         result = await self._invoke(call)
         self._steps[number - 1] = Step(number, call.describe(result))
@@ -248,7 +252,12 @@ class ReferenceRun(BaseRun):
             state = await self._recorder.read()
             run = self._finish(state, "passed")
             profile = OperatorProfile(watched, is_polling, len(run.requests), run.duration_s, pause_s)
-            return Reference(run, Trace(operator.requests, operator.is_operator, self._steps), state, profile)
+            return Reference(
+                run,
+                Trace(operator.requests, operator.is_operator, self._steps, self._tracker.observations),
+                state,
+                profile,
+            )
 
     async def _poll(self) -> None:
         await super()._poll()

@@ -60,12 +60,13 @@ class Bug(NamedTuple):
 
 
 WRONG, EXTRA, FAILED = "wrong end state", "extra creates or deletes", "scenario failed"
+ROUTE = "409:update:configmaps:routes:data.blog=hash-5943@1:1"
 BUGS = [
     Bug("crash", create, "kill:create:secrets:blog:1", WRONG, "configmap/blog is missing"),
     Bug("lost_response", create, "lost-response:create:secrets:blog-database:1", WRONG, "password does not match"),
     Bug("server_error", create_and_delete, "500:delete:configmaps:blog:1", WRONG, "configmap/blog remains"),
     Bug("rate_limit", create, "429:create:configmaps:blog:1", FAILED, "site/blog"),
-    Bug("conflict", create, "409:update:configmaps:routes:1", WRONG, "configmap/routes: data is missing"),
+    Bug("conflict", create, ROUTE, WRONG, "configmap/routes: data is missing"),
     Bug("stale_cache", create, "stale-cache:create:pods:blog-%:1:pods", EXTRA, "created twice instead of once"),
     Bug("downtime", create_and_delete, "down:step:2", WRONG, "service/blog remains"),
     Bug("expired_watch", create, "expired:step:1", FAILED, "site/blog"),

@@ -211,6 +211,7 @@ class VirtualClock(_Timers):
         self._epoch_s = time.time() if start_s is None else start_s
         self._skipped_s = 0.0
         self._began_s = 0.0
+        self._rate = 1.0
         self._sequence = 0
         self._alarm: asyncio.TimerHandle | None = None
         self._followers: list[ClockFollower] = []
@@ -239,7 +240,13 @@ class VirtualClock(_Timers):
         return self._epoch_s + self.monotonic_s()
 
     def monotonic_s(self) -> float:
-        return self._skipped_s + (self.loop.time() - self._began_s if self._follows_real_time else 0.0)
+        return self._skipped_s + ((self.loop.time() - self._began_s) * self._rate if self._follows_real_time else 0.0)
+
+    def set_rate(self, rate: float) -> None:
+        """Makes the clock pass this many times as fast as real time from now on. It has no effect in "manual" mode."""
+        self._skipped_s, self._began_s, self._rate = self.monotonic_s(), self.loop.time(), rate
+        if self._follows_real_time:
+            self._set_alarm()
 
     def read(self) -> ClockReading:
         """Returns the time, for `rewind`."""
@@ -271,7 +278,7 @@ class VirtualClock(_Timers):
             self._alarm.cancel()
             self._alarm = None
         if due_s is not None:
-            self._alarm = self.loop.call_later(max(due_s - self.monotonic_s(), 0.0), self._on_alarm)
+            self._alarm = self.loop.call_later(max(due_s - self.monotonic_s(), 0.0) / self._rate, self._on_alarm)
 
     def _on_alarm(self) -> None:
         self._alarm = None

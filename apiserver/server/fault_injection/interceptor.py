@@ -15,6 +15,12 @@ from kvcluster.faults.rules import FaultRules
 from kvcluster.timing.timers import TimerClock
 
 
+class Inspector(Protocol):
+    """Middleware that can also send requests of its own: `probe` serves them without the request log and the faults."""
+
+    async def __call__(self, request: Request, serve: Serve, probe: Serve) -> Response: ...
+
+
 class InterceptableServer(Protocol):
     """The interface that an ApiFaultInjector needs from an ApiServer."""
 
@@ -38,6 +44,7 @@ class ApiFaultInjector:
     Attributes:
         requests: The request log.
         faults: The methods that inject faults.
+        inspector: Sees each request of a client right before the faults do; or None.
     """
 
     def __init__(
@@ -49,6 +56,7 @@ class ApiFaultInjector:
     ) -> None:
         self.requests = RequestLog(server.registry, clock)
         self.faults = ApiFaults(server.registry, clock, FaultRules(self.requests.buffer, seed))
+        self.inspector: Inspector | None = None
         self._server = server
         self._before_request = before_request
         self._tracked: dict[str, ClientActivity] = {}  # by user
@@ -57,9 +65,11 @@ class ApiFaultInjector:
     async def __call__(self, request: Request, serve: Serve) -> Response:
         if self._before_request is not None:
             await self._before_request(request)
-        serve = partial(self.faults, serve=serve)
+        probe, serve = serve, partial(self.faults, serve=serve)
         if request.is_from_component:
             return await self.requests(request, serve)
+        if self.inspector is not None:
+            serve = partial(self.inspector, serve=serve, probe=probe)
         activity = self._tracked.get((await authenticate_early(request)).name)
         return await self.requests(request, serve if activity is None else partial(activity, serve=serve))
 

@@ -222,6 +222,10 @@ class RequestLog:
         if self.on_request is not None:
             self.on_request(logged)
 
+    def find_number(self, request: Request) -> int:
+        """Returns the number that the entry of a request in flight will have."""
+        return next(number for number, (_, other) in self._in_flight.items() if other is request)
+
     def _find_in_flight(self) -> list[LoggedRequest]:
         return [
             LoggedRequest(number, time_s, 0.0, request, None, self._registry.features)

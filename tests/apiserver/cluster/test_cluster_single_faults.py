@@ -14,8 +14,10 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, nullcontext
+from fnmatch import fnmatchcase
 from itertools import product
 from random import Random
 from typing import Any, NamedTuple
@@ -25,10 +27,11 @@ import pytest
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.explore.comparison import ExpectedState
 from apiserver.explore.end_state import EndState, StateRecorder
-from apiserver.explore.injections import match_point
-from apiserver.explore.plan import Trace, find_points
+from apiserver.explore.points import generalize_names
 from apiserver.explore.results import Point
+from apiserver.explore.tracker import match_target
 from apiserver.server.fault_injection import ApiFaults
+from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from kvcluster.faults.rules import FaultRule
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.apiserver.cluster.outages import OUTAGES
@@ -80,13 +83,22 @@ class Outcome(NamedTuple):
 
 
 def list_points(cluster: AsyncLocalCluster) -> list[Point]:
-    """Returns the points of the components in the last run."""
-    trace = Trace(cluster.fault_injector.requests.filter(user_agent=OWN), lambda request: True)
-    return list(find_points([trace]).values())
+    """Returns the requests of the components in the last run, by their numbers: these runs are deterministic."""
+    requests = cluster.fault_injector.requests.filter(user_agent=OWN)
+    generalize = generalize_names([requests])
+    names: defaultdict[tuple[str, str], Counter[str]] = defaultdict(Counter)
+    points = []
+    for request in requests:
+        if request.resource not in ("", *ROUTINE_RESOURCES):
+            so_far, pattern = names[request.verb, request.resource_path], generalize(request.name)
+            so_far[request.name] += 1
+            occurrence = sum(count for name, count in so_far.items() if fnmatchcase(name, pattern))
+            points.append(Point(request.verb, request.resource_path, pattern, occurrence))
+    return points
 
 
 def inject(faults: ApiFaults, fault: str, point: Point, user_agent: str) -> FaultRule[Any]:
-    match: Any = {**match_point(point), "user_agent": user_agent}
+    match: Any = {**match_target(point), "nth": point.occurrence, "user_agent": user_agent}
     if fault == "rejected":
         return faults.fail(500, **match)
     if fault == "cut":

@@ -130,7 +130,7 @@ def test_slow_starts_neither_hide_a_bug_nor_raise_an_alarm(monkeypatch: pytest.M
         kube.wait("site/blog", lambda site: site["status"]["observedGeneration"] == 2)
         finished.append(kube)
 
-    ids = ["stale-restart:delete:pods:blog:1", "kill:patch:sites/status:blog:2"]
+    ids = ["stale-restart:delete:pods:blog:1", "kill:patch:sites/status:blog:status.observedGeneration=2@2:1"]
     command = [sys.executable, EXAMPLES / "stale_restart.py", "faulty"]
     with LocalCluster(nodes=1, apply=[EXAMPLES / "site-crd.yaml"]) as kube:
         harmful, harmless = kube.explore(upgrade, operator=command, only=ids, check=False).runs

@@ -16,17 +16,18 @@ pytestmark = pytest.mark.process
 
 WITNESS = [sys.executable, "-S", Path(__file__).with_name("witness_operator.py")]
 STALE = "misses its own update"
+DONE = "update:configmaps:blog:data.done=hash-6c76@1:1"
 BEGINNING = ["starts", "lists nothing"]
 LOGS = {
     "kill": ("create:secrets:retry:1", ["has 0 secrets", "starts", "lists new blog", "has 1 secrets"]),
     "lost-response": ("create:secrets:retry:1", ["has 0 secrets", "no response", "has 1 secrets"]),
     "500": ("create:secrets:retry:1", ["has 0 secrets", "status 500", "has 0 secrets"]),
     "429": ("create:secrets:retry:1", ["has 0 secrets", "status 429, retry after 1 s", "has 0 secrets"]),
-    "409": ("update:configmaps:blog:1", ["has 0 secrets", "status 409", "has 7 secrets"]),
-    "stale-cache": ("update:configmaps:blog:1:configmaps", ["has 0 secrets", STALE]),
+    "409": (DONE, ["has 0 secrets", "status 409", "has 7 secrets"]),
+    "stale-cache": (f"{DONE}:configmaps", ["has 0 secrets", STALE]),
     "down": ("step:1", ["starts", "lists new blog", "has 0 secrets"]),
     "expired": ("step:1", ["lists new blog", "has 0 secrets"]),
-    "stale-restart": ("update:configmaps:blog:1", ["has 0 secrets", "starts", "lists new blog"]),
+    "stale-restart": (DONE, ["has 0 secrets", "starts", "lists new blog"]),
 }
 """For each kind of fault: where it is injected, and what the operator logs after BEGINNING."""
 VERDICTS = {
@@ -63,7 +64,7 @@ def find_run(exploration: Exploration, run_id: str) -> Run:
     return next(run for run in exploration.runs if run.fault and run.fault.id == run_id)
 
 
-@pytest.mark.parametrize("kind", FAULT_KINDS)
+@pytest.mark.parametrize("kind", [kind for kind in FAULT_KINDS if kind != "early"])
 def test_the_operator_experiences_each_kind_of_fault(exploration: Exploration, kind: str):
     place, expected = LOGS[kind]
     run = find_run(exploration, f"{kind}:{place}")

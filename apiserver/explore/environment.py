@@ -1,0 +1,53 @@
+"""The operator's environment: that of this process, without anything that leads to another cluster.
+
+Many clients fall back to `~/.kube/config`, so the operator gets a private HOME in which that file is the run's.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from pathlib import Path
+from typing import Any
+
+from kvcluster.process.private_dir import write_private_file
+
+CLUSTER_VARIABLES = re.compile(r"KUBE(?!_FEATURE_|BUILDER_)|K8S_|HELM_KUBE|ETCDCTL_")
+"""The beginnings of the variables that name a cluster or its credentials. KUBE_FEATURE_* are client-go's feature gates."""
+SHARED_PATHS = (
+    # Packages and build caches.
+    ".cache", ".local", ".cargo", ".gradle", ".m2", ".npm", "go", ".config/go",
+    "Library/Caches", "Library/Python", "Library/Application Support/go",
+    # Version managers, whose shims look for the interpreter here.
+    ".asdf", ".tool-versions", ".config/mise", ".conda", ".nvm", ".pyenv", ".rbenv", ".rustup", ".sdkman", ".volta", "sdk",
+    # Where packages come from.
+    ".config/pip", ".config/uv", ".pip", ".npmrc", ".gitconfig",
+)  # fmt: skip
+"""What the private HOME shares with the user's, by symbolic links."""
+CACHE_VARIABLES = {"XDG_CACHE_HOME": ".cache", "GOPATH": "go"}
+"""The variables that lead to a cache that does not exist yet. Otherwise each process would fill one of its own."""
+
+
+def build_environment(home: Path, kubeconfig: dict[str, Any]) -> dict[str, str]:
+    """Fills an empty private directory, and returns an environment in which it is HOME."""
+    path = home / ".kube" / "config"
+    path.parent.mkdir()
+    write_private_file(path, json.dumps(kubeconfig))
+    own_home = Path(os.path.expanduser("~"))
+    for shared in SHARED_PATHS:
+        if os.path.exists(own_home / shared):
+            (home / shared).parent.mkdir(parents=True, exist_ok=True)
+            (home / shared).symlink_to(own_home / shared)
+    is_writable = os.access(own_home, os.W_OK)
+    return {
+        **{
+            name: str(own_home / cache)
+            for name, cache in CACHE_VARIABLES.items()
+            if is_writable and not (home / cache).exists()
+        },
+        **{name: value for name, value in os.environ.items() if not CLUSTER_VARIABLES.match(name)},
+        "HOME": str(home),
+        "KUBECONFIG": str(path),
+        "PYTHONUNBUFFERED": "1",
+    }

@@ -1,0 +1,150 @@
+"""The operator's process: its private HOME, its descendants, its ports and its faster clock."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import socket
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from apiserver.explore.environment import build_environment
+from apiserver.explore.faster_clock import GO_MARKER, LEFTOVERS, find_faster_clock, suggest_faster_clock
+from apiserver.explore.operator_process import OperatorProcess
+from apiserver.explore.results import Run
+from kvcluster.timing.virtual_clock import VirtualClock
+from tests.waiting import WAIT_S
+
+on_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process adopt orphans")
+Start = Callable[..., OperatorProcess]
+
+
+@pytest.fixture
+def start(tmp_path: Path) -> Iterator[Start]:
+    started: list[OperatorProcess] = []
+
+    def start(*command: str, **options: Any) -> OperatorProcess:
+        started.append(OperatorProcess(command, {}, {"of": "the run"}, tmp_path, tmp_path / "log", **options))
+        return started[-1]
+
+    yield start
+    for process in started:
+        process.kill()
+
+
+def wait_for_exit(process: OperatorProcess) -> int | None:
+    process._process.wait(WAIT_S)
+    return process.exit_code
+
+
+def test_home_has_the_kubeconfig_of_the_run_and_the_caches_of_the_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    own, private = tmp_path / "own", tmp_path / "private"
+    for directory in (own / ".kube", own / ".minikube", own / ".local" / "lib", private):
+        directory.mkdir(parents=True)
+    naming_clusters = ["KUBERNETES_SERVICE_HOST", "KUBERNETES_MASTER", "KUBE_CONFIG_PATH", "K8S_AUTH_HOST"]
+    variables = {"HOME": str(own), "KUBE_FEATURE_WatchListClient": "true", **dict.fromkeys(naming_clusters, "own")}
+    monkeypatch.setattr(os, "environ", variables)
+    env = build_environment(private, {"of": "the run"})
+    assert json.loads(Path(env["HOME"], ".kube", "config").read_text()) == {"of": "the run"}
+    assert sorted(os.listdir(env["HOME"])) == [".kube", ".local"]
+    assert Path(env["HOME"], ".local", "lib").samefile(own / ".local" / "lib")
+    assert (env["GOPATH"], env["XDG_CACHE_HOME"]) == (str(own / "go"), str(own / ".cache"))
+    assert [name for name in env if name.startswith("K")] == ["KUBE_FEATURE_WatchListClient", "KUBECONFIG"]
+
+
+@on_linux
+@pytest.mark.process
+@pytest.mark.parametrize("ending", ["killed", "exits"])
+def test_a_daemon_does_not_outlive_the_operator(start: Start, tmp_path: Path, ending: str):
+    """The daemon has another session, no parent and no environment."""
+    os.mkfifo(told := tmp_path / "pid")
+    os.mkfifo(leave := tmp_path / "leave")
+    process = start("sh", "-c", f"(setsid env -i /bin/sh -c 'echo $$ >{told}; exec sleep 600' &); cat {leave}; exit 3")
+    daemon = Path("/proc", told.read_text().strip())
+    assert daemon.exists()
+    if ending == "killed":
+        process.kill()
+    else:
+        leave.write_text("")
+    assert wait_for_exit(process) == {"killed": 137, "exits": 3}[ending]
+    assert not daemon.exists()
+
+
+@pytest.mark.process
+def test_a_lost_port_is_recognized_by_its_holder_and_not_by_the_log(start: Start, tmp_path: Path):
+    process = start("echo", "{port}", "failed to bind: address already in use")
+    wait_for_exit(process)
+    assert not process.has_lost_port
+    with socket.create_server(("127.0.0.1", int((tmp_path / "log").read_text().split()[0]))):
+        assert process.has_lost_port
+
+
+@pytest.mark.process
+def test_the_faster_clock_starts_at_the_time_of_the_cluster_and_leaves_no_files(start: Start, tmp_path: Path):
+    try:
+        clock = find_faster_clock(100, [sys.executable])
+    except ValueError as error:
+        pytest.skip(str(error))
+    script = """if True:
+        import os, time
+        started_s = time.time()
+        open({!r}).read()
+        print(os.getpid(), started_s, time.time() - started_s)
+        os.kill(os.getpid(), 9)"""
+    os.mkfifo(fifo := tmp_path / "fifo")
+    tomorrow_s = time.time() + 86_400
+    process = start(sys.executable, "-S", "-c", script.format(str(fifo)), clock=clock, now_s=tomorrow_s)
+    with fifo.open("w"):
+        began_s = time.monotonic()
+        sum(range(100_000))
+        real_s = time.monotonic() - began_s
+    wait_for_exit(process)
+    pid, started_s, passed_s = (tmp_path / "log").read_text().split()
+    assert float(started_s) > tomorrow_s - 1
+    assert float(passed_s) >= 99 * real_s  # a busy host can only add to it
+    assert not [path for path in LEFTOVERS if os.path.exists(path.format(pid=pid))]
+
+
+def test_the_clock_of_the_cluster_changes_its_rate_without_a_jump(monkeypatch: pytest.MonkeyPatch):
+    async def check() -> None:
+        real_s = clock.loop.time()
+        monkeypatch.setattr(clock.loop, "time", lambda: real_s)
+        began_s, due = clock.monotonic_s(), asyncio.Event()
+        clock.call_later(60, due.set)
+        clock.set_rate(10)
+        real_s += 6.5
+        await due.wait()
+        clock.set_rate(1)
+        real_s += 1
+        assert clock.monotonic_s() - began_s == pytest.approx(66)
+
+    clock = VirtualClock()
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(check())
+
+
+def test_a_faster_clock_is_suggested_after_long_timers_but_never_for_go(tmp_path: Path):
+    manager = tmp_path / "manager"
+    manager.write_bytes(b"\x7fELF" + GO_MARKER)
+    manager.chmod(0o755)
+    quick, late = Run(None, "passed", duration_s=2), Run(None, "recovered late", duration_s=62)
+    assert "--clock-rate 10" in (suggest_faster_clock([quick, late], 70, [sys.executable]) or "")
+    assert suggest_faster_clock([quick] * 35, 70, [sys.executable]) is None
+    assert suggest_faster_clock([quick, late], 70, [str(manager)]) is None
+    with pytest.raises(ValueError, match="is written in Go"):
+        find_faster_clock(10, [str(manager)])
+
+
+@pytest.mark.parametrize(
+    ("rate", "message"), [(0.5, "from 1 to 100"), ("10", "from 1 to 100"), (10, "install faketime")]
+)
+def test_a_rate_that_cannot_work_is_rejected(monkeypatch: pytest.MonkeyPatch, rate: Any, message: str):
+    monkeypatch.setenv("PATH", "")
+    with pytest.raises(ValueError, match=message):
+        find_faster_clock(rate, [sys.executable])

@@ -234,7 +234,6 @@ class AsyncCluster:
         local_member = self._members[member]
         local_member.running.member.log.snapshot_now()
         await self._stop(local_member)
-        local_member.ports.reserve()
 
     async def _stop(self, member: LocalMember) -> None:
         stopped = await self._members.stop(member)

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 from kvcluster.cluster.roles import ROLES, MemberRef, name_of, resolve_roles
 from kvcluster.cluster.status import MemberStatus, describe_state
 from kvcluster.configuration.tls_files import TlsFiles
-from kvcluster.errors import NoLeaderError, RequestTimeoutError, StoppedError, WrongLoopError
+from kvcluster.errors import ConfigError, NoLeaderError, RequestTimeoutError, StoppedError, WrongLoopError
 from kvcluster.member import Member, MemberConfig
 from kvcluster.peer import MemoryNetwork
 from kvcluster.raft import MemoryStorage
@@ -50,10 +50,19 @@ class ClientPorts:
         return url
 
     async def reopen(self, driver: Driver, services: RpcServices | None) -> None:
-        """Opens all ports again, after `close`. Raises ConfigError if another process has taken one."""
+        """Opens all ports again, after `close`. One that was released, and has been taken since, is replaced.
+
+        Raises ConfigError if another process has taken a port in spite of its reservation.
+        """
+        was_released = not self._held
         self.release()
-        for url, tls in self.opened:
-            await self._listen(driver, services, url, tls)
+        for index, (url, tls) in enumerate(self.opened):
+            try:
+                await self._listen(driver, services, url, tls)
+            except ConfigError:
+                if not was_released or not urlsplit(url).hostname:
+                    raise
+                self.opened[index] = await self._listen(driver, services, f"{url.rpartition(':')[0]}:0", tls), tls
 
     async def _listen(self, driver: Driver, services: RpcServices | None, url: str, tls: TlsFiles) -> str:
         from kvcluster.server import ClientListener  # noqa: PLC0415 - HTTP/2 is slow to load, and most members have no port
@@ -64,12 +73,10 @@ class ClientPorts:
         return url
 
     async def close(self) -> None:
+        """Closes the ports, and reserves them until `reopen` or `release`. Meanwhile they refuse connections."""
         listeners, self._listeners = self._listeners, []
         for listener in listeners:
             await listener.stop()
-
-    def reserve(self) -> None:
-        """Reserves the closed ports until `reopen` or `release`. Meanwhile they refuse connections."""
         for url, _ in self.opened:
             address = urlsplit(url)
             if address.hostname:  # not a unix socket

@@ -310,6 +310,18 @@ async def test_the_port_of_a_removed_member_is_free():
             other.bind(("127.0.0.1", port))
 
 
+async def test_a_removed_member_comes_back_on_another_port_if_its_own_is_taken():
+    async with AsyncCluster(members=3) as cluster:
+        follower = (await cluster.wait_leader() + 1) % 3
+        old_url = await cluster.listen(follower)
+        await cluster.remove_member(follower)
+        with socket.create_server(("127.0.0.1", urlsplit(old_url).port)):
+            await cluster.snapshots.reset()
+        assert cluster.urls[follower] != old_url
+        async with await connect(cluster.urls[follower]) as client:
+            await client.put(b"k", b"")
+
+
 async def test_a_reset_opens_the_ports_of_stopped_members_again():
     async with AsyncCluster() as cluster:
         url = await cluster.listen()

@@ -103,10 +103,11 @@ async def serve(
     config: ApiServerConfig = ApiServerConfig(),
     clock: TimerClock | None = None,
     connect: Callable[[Any], Any] = lambda kv: kv,
+    **store_options: Any,
 ) -> AsyncIterator[Http]:
     """Runs a server. `connect` may wrap the store client that the server uses."""
     async with (
-        AsyncCluster(members=1) as store,
+        AsyncCluster(members=1, **store_options) as store,
         running(ApiServer(config, connect(store.client()), clock)) as server,
         aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=WAIT_S)) as session,
     ):

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests import builders
-from tests.apiserver.server.http.conftest import HEADERS, open_wire, until
+from tests.apiserver.server.http.conftest import HEADERS, open_wire, serve, until
 from tests.call_counter import CountedCalls
 
 pytestmark = pytest.mark.pure
@@ -25,6 +25,13 @@ BIND_CALLS = 380
 REQUESTS = 30
 DELIVERY_CALLS = 2
 """For each event and watcher."""
+
+
+@pytest.fixture
+async def http():
+    """On a busy host, each request would coincide with one of the store's usual ticks, and count its calls too."""
+    async with serve(tick_ms=1000) as http:
+        yield http
 
 
 def numbered_pod(number: int) -> dict[str, Any]:

@@ -28,6 +28,7 @@ INTERNAL = (
     "apiserver.cluster.in_process.InProcessCluster.nodes",
     "apiserver.cluster.in_process.InProcessCluster.prepare_fault",
     "apiserver.cluster.in_process.InProcessCluster.real_nodes",
+    "apiserver.cluster.in_process.InProcessCluster.registry",
     "apiserver.cluster.snapshots.ClusterSnapshot.clock",
     "apiserver.cluster.snapshots.ClusterSnapshot.down_nodes",
     "apiserver.cluster.snapshots.ClusterSnapshot.faults",

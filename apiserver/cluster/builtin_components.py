@@ -309,6 +309,7 @@ class BuiltinComponents:
             self.settings.nodes,
             clock=self.clock,
             seed=self.settings.seed or 0,
+            variant=self.server.registry.identities.variant,
             devices=self.settings.devices,
             socket=self.kubelet_socket,
             node_specs=self._state.node_specs,

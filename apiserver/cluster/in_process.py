@@ -46,6 +46,7 @@ if TYPE_CHECKING:  # a cluster loads its components when it starts
     from apiserver.dashboard import DashboardServer
     from apiserver.nodes.simulated import Fleet
     from apiserver.server import ApiServer
+    from apiserver.server.registry import Registry
     from kvcluster import AsyncCluster
     from kvcluster.cluster import MemberStatus
     from kvcluster.security.pki import PrivateKey
@@ -107,6 +108,11 @@ class InProcessCluster:
     @property
     def _api_server(self) -> ApiServer:
         return self._started_plane.server
+
+    @property
+    def registry(self) -> Registry:
+        """The registry of the API server, with its catalog of kinds and its clock. A restore replaces it."""
+        return self._api_server.registry
 
     @property
     def _listener(self) -> Listener:

@@ -17,11 +17,19 @@ supervisor        restarts the operator, and detects whether it is idle
 operator_process  the operator as a subprocess that is never orphaned
 environment       its private HOME, and its variables
 faster_clock      speeds up its timers with libfaketime, and the cluster's in step
-end_state         records the objects at the end of a run, and how often each was created and deleted
-masks             excludes times, UIDs, addresses and user-defined fields from the comparison
+variation         gives each run other resourceVersions, UIDs, generated names and addresses
+end_state         records the objects of a run, and their creates and deletes
+pod_inputs        the versions of ConfigMaps and Secrets that containers have started with
+differences       what a comparison returns: differences, and what was not compared
+masks             the fields that built-in rules or the user exclude from the comparison
+times             reads times, and decides whether one moves with the start of its run
 names             names without their random parts
-fields            flattens objects into fields that can be compared
+tokens            the words of a value, and the objects that they stand for
+fields            turns objects into trees that can be compared
+values            what the references have in common in one string or number
+expectations      what they have in common in maps and lists
 copies            the fields that repeat a random value, such as a password
+lifetimes         tells an object that was made again from a surplus one that is gone
 comparison        derives the expected state from the reference runs, and compares a run with it
 progress          the progress bar
 report            the alarms as text

@@ -1,229 +1,258 @@
-"""Compares the end state of a run with those of the reference runs, and describes the differences in words.
+"""Compares a state with the states that the reference runs had at the same step.
 
-A difference reads like "persistentvolumeclaim/shop-1 remains", or "pod/shop-1 was deleted twice instead of once".
+    expected = ExpectedState([reference_1, reference_2, reference_3])
+    expected.compare(state).differences     # such as "persistentvolumeclaim/shop-1 remains"
+    expected.not_compared()                 # such as "secret/login: data.password: the value differs between …"
 
-Only values common to all references are expected. A field whose value varies between them, such as a random password, must
-still exist, and must still match its copies.
+The references start with different incidental values (variation.py). So what is incidental differs between them by
+itself, and what they agree on is compared. This module reads no clock and no cluster.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
-from functools import reduce
-from operator import and_
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
 from typing import NamedTuple
 
-from apiserver.diagnosis.differences import truncate
-from apiserver.explore.copies import find_copies
-from apiserver.explore.end_state import EndState, ObjectName, is_secret
-from apiserver.explore.fields import OUTDATED, Field, FlatState
+from apiserver.explore.copies import Copy, Strings, collect_strings, find_copies
+from apiserver.explore.differences import (
+    COUNT_VARIES,
+    DERIVED_KINDS,
+    WRITES_VARY,
+    Difference,
+    DifferenceKind,
+    NotCompared,
+    ObjectName,
+)
+from apiserver.explore.end_state import EndState
+from apiserver.explore.expectations import ExpectedItems
+from apiserver.explore.fields import StableState
+from apiserver.explore.lifetimes import (
+    Lifetimes,
+    agree,
+    describe_extra_writes,
+    format_count,
+    is_transient,
+    read_lifetimes,
+)
 from apiserver.explore.masks import Masks
 from apiserver.explore.names import learn_patterns
+from apiserver.objects.kinds import Resource
 
 DELETION = "metadata.deletionTimestamp"
-DERIVED_KINDS = ("ReplicaSet", "Pod", "Endpoints", "EndpointSlice", "IPAddress")
-"""The kinds whose differences are listed last, because they are often just consequences of others."""
+NO_RESTART = "the references do not restart the pod when this object changes"
 
 
 class ReferencesDisagreeError(ValueError):
     """The reference runs end with different objects, so there is no state to expect."""
 
 
-class _Values(NamedTuple):
-    """The expected values at one path.
+class Comparison(NamedTuple):
+    """The result of a comparison.
 
     Attributes:
-        fixed: The values that all references have.
-        varying: The number of further values; None if that varies too.
+        differences: What is wrong in the state. It may still become right.
+        recreated: The objects that are right, but were created or deleted more often than in the references.
+        transient: The surplus objects that are gone again.
     """
 
-    fixed: Counter[str]
-    varying: int | None
-
-    def accepts(self, actual: Counter[str]) -> bool:
-        return actual >= self.fixed and self.varying in (None, actual.total() - self.fixed.total())
+    differences: list[Difference]
+    recreated: list[Difference]
+    transient: list[Difference]
 
 
-class _Group(NamedTuple):
-    """The expected fields of the objects with one stable name.
+class _Finding(NamedTuple):
+    """A difference whose sentence lacks the name of its object: `predicate` follows it."""
 
-    Attributes:
-        values: The values by path.
-        open_paths: The paths of the maps and lists whose keys vary between the references. They may have any other keys.
-    """
-
-    values: dict[str, _Values]
-    open_paths: set[str]
+    kind: DifferenceKind
+    name: ObjectName
+    path: str
+    predicate: str
 
 
 class ExpectedState:
-    """The expected end state: the objects and fields that all reference runs have in common.
+    """The objects and fields that all reference runs have in common.
+
+    Objects that neither a reference nor the run has written are taken as equal. Several threads may use one instance.
 
     Args:
-        references: The end states of one or more runs without a fault.
+        references: The states of runs without a fault at one step. With only one, a value such as a password or a cluster
+            IP cannot be recognized as random.
         masks: The user's exclusions from the comparison.
-
-    Raises:
-        ReferencesDisagreeError: An object exists at the end of only some of the references.
     """
 
     def __init__(self, references: Sequence[EndState], masks: Masks | None = None) -> None:
         self._masks = masks or Masks()
         self._patterns = learn_patterns(references)
-        self._references = [FlatState(state, self._patterns, self._masks) for state in references]
-        self._written: set[ObjectName] = set().union(*(reference.written for reference in self._references))
-        self._groups: dict[ObjectName, _Group] = {}
-        for name in sorted(self._written):
-            counts = [len(reference.groups.get(name, ())) for reference in self._references]
-            if len(set(counts)) > 1:
+        self._references = [StableState(state, self._patterns, self._masks) for state in references]
+        self._lifetimes = [*map(read_lifetimes, self._references)]
+        self._written = {name for reference in self._references for name in reference.written}
+        self._resources = {kind: resource for state in references for kind, resource in state.resources.items()}
+        self._expected: dict[ObjectName, ExpectedItems] = {}
+
+    def check_agreement(self) -> None:
+        """Raises ReferencesDisagreeError if an object exists in only some of the references."""
+        for name in _sort(self._written):
+            if len(set(counts := self._count(name))) > 1:
                 raise ReferencesDisagreeError(
                     f"the reference runs disagree: they end with {', '.join(map(str, counts))} of {name}; "
                     f'let the scenario wait for its outcome, or add the mask "{name.kind.lower()}/{name.name}"'
                 )
-        self._copies = find_copies(self._references, self._written)
 
-    def differences(self, state: EndState) -> list[str]:
-        """Returns a sentence for each way in which a state is wrong. None contains the value of a Secret."""
-        run = FlatState(state, self._patterns, self._masks)
-        lines = [str(copy) for copy in self._copies if copy.is_broken(run)]
-        for name in sorted(self._written | run.written, key=_sort_key):
-            expected, actual = (len(flat_state.groups.get(name, ())) for flat_state in (self._references[0], run))
-            if expected != actual:
-                lines.append(self._describe_count(name, run, expected, actual))
-            elif actual:
-                lines += self._compare_fields(name, run)
-        return lines
-
-    def extra_writes(self, state: EndState) -> list[str]:
-        """Returns a sentence for each object that was created or deleted more often than in the references.
-
-        Fewer writes are correct: an operator that was down acts only on the newest state. A number that varies between
-        the references is not compared.
-        """
-        run = FlatState(state, self._patterns, self._masks)
-        lines = []
-        for name in sorted(run.written, key=_sort_key):
-            for verb, actual, usual in (
-                ("deleted", run.deletes[name], {reference.deletes[name] for reference in self._references}),
-                ("created", run.creates[name], {reference.creates[name] for reference in self._references}),
-            ):
-                if len(usual) == 1 and actual > (expected := usual.pop()):
-                    how = (
-                        f" {_format_count(actual)} instead of {_format_count(expected)}"
-                        if expected
-                        else ", but should not have been"
-                    )
-                    lines.append(f"{name} was {verb}{how}")
-        return lines
-
-    def _describe_count(self, name: ObjectName, run: FlatState, expected: int, actual: int) -> str:
-        if not actual:
-            return f"{name} is missing"
-        if expected:
-            return f"{name} exists {_format_count(actual)} instead of {_format_count(expected)}"
-        metadata = run.groups[name][0]["metadata"]
-        if "deletionTimestamp" in metadata and metadata.get("finalizers"):
-            return f"{name} remains: its deletion waits for the finalizer {', '.join(metadata['finalizers'])}"
-        return f"{name} remains" if self._references[0].deletes[name] else f"{name} exists, but should not"
-
-    def _expected_group(self, name: ObjectName) -> _Group:
-        """Returns the fields common to all references. They are computed on demand, because most objects are never written."""
-        if name not in self._groups:
-            runs = [reference.fields(name) for reference in self._references]
-            paths = {path for run in runs for path in run}
-            values = {path: self._expect_values([run.get(path, []) for run in runs]) for path in paths}
-            self._groups[name] = _Group(values, _find_open_paths(runs))
-        return self._groups[name]
-
-    def _expect_values(self, runs: Sequence[Sequence[Field]]) -> _Values:
-        fixed = reduce(and_, map(_count_values, runs))
-        del fixed[OUTDATED]  # the operator does not maintain this observedGeneration
-        for field in runs[0]:
-            if all(field.original in reference.state.versions for reference in self._references):
-                del fixed[field.value]  # a copy of a resourceVersion, on which the references agree by chance
-        varying = {len(fields) - fixed.total() for fields in runs}
-        return _Values(fixed, varying.pop() if len(varying) == 1 else None)
-
-    def _compare_fields(self, name: ObjectName, run: FlatState) -> list[str]:
-        group, fields = self._expected_group(name), run.fields(name)
-        usual = {path for path, values in group.values.items() if values.fixed or values.varying}
-        lines = []
-        for path in sorted({*group.values, *fields}):
-            actual = _count_values(fields.get(path, ()))
-            is_open = not group.open_paths.isdisjoint(_prefixes(path))
-            expected = group.values.get(path, _Values(Counter(), None if is_open else 0))
-            if expected.accepts(actual):
+    def compare(self, state: EndState) -> Comparison:
+        """Returns how a state differs from the references."""
+        run = StableState(state, self._patterns, self._masks)
+        lifetimes = read_lifetimes(run)
+        findings = list(self._compare_copies(run))
+        for name in _sort(self._written | run.written):
+            expected, *others = set(self._count(name))
+            if others:
                 continue
-            if path == DELETION:
-                lines.append(f"{name} is {'still' if actual else 'not'} being deleted")
-            elif not actual:
-                lines.append(f"{name}: {_outermost_absent(path, fields)} is missing")
-            elif path not in usual and (added := _outermost_absent(path, usual)) != path and added.endswith("]"):
-                lines.append(f"{name}: {added} is set, but should not be")
-            elif self._is_secret(name, path, run):
-                lines.append(f"{name}: {path} {'has another value' if path in usual else 'is set, but should not be'}")
+            if run.count(name) != expected:
+                findings.append(self._describe_count(name, run, expected))
             else:
-                lines.append(f"{name}: {path.removesuffix('[]')} {_describe_values(expected, actual)}")
-        return list(dict.fromkeys(lines))
+                findings += [*self._compare_fields(name, run), *self._compare_lifetimes(name, lifetimes[name])]
+        findings += self._compare_inputs(run)
+        comparison = Comparison([], [], [])
+        lists = {"recreated": comparison.recreated, "transient": comparison.transient}
+        for finding in dict.fromkeys(findings):
+            lists.get(finding.kind, comparison.differences).append(self._complete(finding, run))
+        return comparison
 
-    def _is_secret(self, name: ObjectName, path: str, run: FlatState) -> bool:
-        """Returns whether a field holds Secret data, or a copy of such data in any run."""
-        if is_secret(run.groups[name][0]) and path.startswith(("data", "metadata.annotations")):
-            return True
-        values = [
-            (flat_state, str(field.original))
-            for flat_state in (run, *self._references)
-            for field in flat_state.fields(name).get(path, ())
-        ]
-        return any(flat_state.state.redact(value) != value for flat_state, value in values)
+    def not_compared(self) -> list[NotCompared]:
+        """Returns what `compare` leaves out of the objects that the references have written."""
+        gaps = [(name, "", reason) for reference in self._references for name, reason in reference.left_out]
+        for name in self._written:
+            if len(set(self._count(name))) > 1:
+                gaps.append((name, "", COUNT_VARIES))
+                continue
+            items = self._expect(name, self._resources.get(name.group_kind)).items
+            gaps += [(name, path, reason) for item in items for path, reason in item.find_gaps("")]
+            if not agree(self._usual_lifetimes(name)):
+                gaps.append((name, "", WRITES_VARY))
+        for reference in self._references:
+            for pod, source, is_refreshed in reference.outdated_inputs:
+                if source in self._written and not self._must_be_current(pod, source, is_refreshed):
+                    gaps.append((pod, f"its version of {source}", NO_RESTART))
+        return sorted({NotCompared(name, self._redact(path), reason) for name, path, reason in gaps})
+
+    # ---- objects and fields ----
+
+    def _count(self, name: ObjectName) -> list[int]:
+        return [reference.count(name) for reference in self._references]
+
+    def _describe_count(self, name: ObjectName, run: StableState, expected: int) -> _Finding:
+        actual = run.count(name)
+        metadata = run.groups[name][0]["metadata"] if actual else {}
+        if not actual:
+            predicate = "is missing"
+        elif expected:
+            predicate = f"exists {format_count(actual)} instead of {format_count(expected)}"
+        elif "deletionTimestamp" in metadata and metadata.get("finalizers"):
+            predicate = f"remains: its deletion waits for the finalizer {', '.join(metadata['finalizers'])}"
+        else:
+            predicate = "remains" if self._usual_lifetimes(name)[0].deletes else "exists, but should not"
+        return _Finding("missing" if actual < expected else "surplus", name, "", f" {predicate}")
+
+    def _find_resource(self, name: ObjectName, run: StableState) -> Resource | None:
+        return self._resources.get(name.group_kind) or run.state.resources.get(name.group_kind)
+
+    def _expect(self, name: ObjectName, resource: Resource | None) -> ExpectedItems:
+        """Learns the objects of a group on demand, because most objects are never written."""
+        if name not in self._expected:
+            self._expected[name] = ExpectedItems([reference.trees(name, resource) for reference in self._references])
+        return self._expected[name]
+
+    def _compare_fields(self, name: ObjectName, run: StableState) -> Iterator[_Finding]:
+        resource = self._find_resource(name, run)
+        for path, predicate, is_of_order in self._expect(name, resource).find_mismatches(run.trees(name, resource), ""):
+            if path == DELETION:
+                yield _Finding(
+                    "field", name, path, f" is {'not' if predicate == 'is missing' else 'still'} being deleted"
+                )
+            else:
+                shown = path.removesuffix("[]")
+                predicate = f"has {predicate[3:]}" if shown != path and predicate.startswith("is ") else predicate
+                yield _Finding("order" if is_of_order else "field", name, shown, f": {shown} {predicate}")
+
+    # ---- copies of random values ----
+
+    @cached_property
+    def _copies(self) -> list[Copy]:
+        return find_copies([self._read_strings(reference, self._written) for reference in self._references])
+
+    def _read_strings(self, run: StableState, names: Iterable[ObjectName]) -> Strings:
+        return collect_strings((name, run.trees(name, self._find_resource(name, run))) for name in names)
+
+    def _compare_copies(self, run: StableState) -> Iterator[_Finding]:
+        strings = self._read_strings(run, {location.name for copy in self._copies for location in copy})
+        for copy in self._copies:
+            if copy.is_broken(strings):
+                source, target = copy
+                predicate = f": {target.path} does not match {source.path} of {source.name}"
+                yield _Finding("field", target.name, target.path, predicate)
+
+    # ---- how the state came about ----
+
+    def _usual_lifetimes(self, name: ObjectName) -> list[Lifetimes]:
+        return [lifetimes.get(name) or Lifetimes() for lifetimes in self._lifetimes]
+
+    def _compare_lifetimes(self, name: ObjectName, run: Lifetimes) -> Iterator[_Finding]:
+        references = self._usual_lifetimes(name)
+        if not agree(references):
+            return
+        if is_transient(name, run, references):
+            surplus = format_count(len(run.creates) - len(references[0].creates))
+            yield _Finding("transient", name, "", f" was created {surplus} too often, and is gone again")
+        elif predicates := list(describe_extra_writes(run, references[0])):
+            yield _Finding("recreated", name, "", f" {', and '.join(predicates)}")
+
+    def _must_be_current(self, pod: ObjectName, source: ObjectName, is_refreshed: bool) -> bool:
+        """Returns whether the references show that a pod must have started with the newest version of an object.
+
+        A pod may follow the changes of a volume without a restart. Then it is up to chance which version it starts with.
+        """
+        key = pod, source, is_refreshed
+        if any(
+            key not in reference.outdated_inputs or reference.outdated_inputs[key] for reference in self._references
+        ):
+            return False
+        return not is_refreshed or all(
+            lifetimes.deletes or _has_restarted(reference, pod)
+            for lifetimes, reference in zip(self._usual_lifetimes(pod), self._references, strict=True)
+        )
+
+    def _compare_inputs(self, run: StableState) -> Iterator[_Finding]:
+        for (pod, source, is_refreshed), count in sorted(run.outdated_inputs.items()):
+            if count and self._must_be_current(pod, source, is_refreshed):
+                predicate = f" has started with an earlier version of {source}, and was not restarted"
+                yield _Finding("stale pod", pod, f"its version of {source}", predicate)
+
+    # ---- sentences ----
+
+    def _complete(self, finding: _Finding, run: StableState) -> Difference:
+        name = finding.name
+        namesakes = Counter(kind for _, kind in {*self._kinds, *(other.group_kind for other in run.names)})
+        text = name.describe(with_group=namesakes[name.kind] > 1) + finding.predicate
+        path, text = (run.state.redact(self._redact(part)) for part in (finding.path, text))
+        resource = self._find_resource(name, run)
+        return Difference(finding.kind, name, path, text, resource.plural if resource else "")
+
+    @cached_property
+    def _kinds(self) -> set[tuple[str, str]]:
+        return {name.group_kind for reference in self._references for name in reference.names}
+
+    def _redact(self, text: str) -> str:
+        for reference in self._references:
+            text = reference.state.redact(text)
+        return text
 
 
-def _sort_key(name: ObjectName) -> tuple[bool, ObjectName]:
-    return name.kind in DERIVED_KINDS, name
+def _has_restarted(run: StableState, pod: ObjectName) -> bool:
+    starts = (run.state.starts[obj["metadata"]["uid"]] for obj in run.groups[pod])
+    return any(start.restarts for containers in starts for start in containers.values())
 
 
-def _count_values(fields: Iterable[Field]) -> Counter[str]:
-    return Counter(field.value for field in fields)
-
-
-def _prefixes(path: str) -> list[str]:
-    """Returns the paths of the containers of a field, outermost first, and then its own path."""
-    ends = [
-        position
-        for position, char in enumerate(path)
-        if position and char in ".[" and path.count("[", 0, position) == path.count("]", 0, position)
-    ]
-    return [*(path[:end] for end in ends), path]
-
-
-def _outermost_absent(path: str, paths: Iterable[str]) -> str:
-    """Returns the shortest prefix of a path under which none of `paths` lies."""
-    present = {prefix for other_path in paths for prefix in _prefixes(other_path)}
-    return next((prefix for prefix in _prefixes(path) if prefix not in present), path)
-
-
-def _find_open_paths(runs: Sequence[Collection[str]]) -> set[str]:
-    """Returns the maps and lists in which each reference has a key that the others lack."""
-    open_paths = []
-    for run in runs:
-        others = {prefix for other in runs if other is not run for path in other for prefix in _prefixes(path)}
-        shared = ([prefix for prefix in _prefixes(path) if prefix in others] for path in run if path not in others)
-        open_paths.append({prefixes[-1] for prefixes in shared if prefixes})
-    return set.intersection(*open_paths)
-
-
-def _describe_values(expected: _Values, actual: Counter[str]) -> str:
-    """Describes how the values at a path are wrong, such as "is 2 instead of 3"."""
-    missing, extra = (
-        truncate(", ".join(sorted(values))) for values in (expected.fixed - actual, actual - expected.fixed)
-    )
-    if missing:
-        return f"is {extra} instead of {missing}" if extra else f"lacks {missing}"
-    if expected.varying:
-        return f"has {actual.total()} values instead of {expected.fixed.total() + expected.varying}"
-    return f"also has {extra}" if expected.fixed else f"is {extra}, but should not be set"
-
-
-def _format_count(count: int) -> str:
-    return {1: "once", 2: "twice"}.get(count, f"{count} times")
+def _sort(names: Iterable[ObjectName]) -> list[ObjectName]:
+    return sorted(names, key=lambda name: (name.group_kind in DERIVED_KINDS, name))

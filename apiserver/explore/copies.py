@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import base64
 import hashlib
-from collections.abc import Iterable, Sequence
-from itertools import permutations
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from apiserver.explore.end_state import ObjectName
-from apiserver.explore.fields import FlatState
-from apiserver.explore.masks import ADDRESS, mask_times
+from apiserver.explore.differences import ObjectName
+from apiserver.explore.end_state import SECRET
+from apiserver.explore.fields import Branch, Value, walk_values
 
 MIN_RANDOM_CHARS = 8
 """Shorter strings may be equal by chance. A checksum may be shortened to this length."""
@@ -22,16 +22,14 @@ CHECKSUMS = ("md5", "sha1", "sha256", "sha512")
 
 
 class Location(NamedTuple):
-    """A field of an object."""
+    """A field of the objects with one stable name."""
 
     name: ObjectName
     path: str
 
-    def read(self, run: FlatState) -> str:
-        """Returns the field's value if it may be a random string; otherwise ""."""
-        fields = run.fields(self.name).get(self.path, ())
-        value = fields[0].original if len(fields) == 1 else None
-        return value if isinstance(value, str) and len(value) >= MIN_RANDOM_CHARS else ""
+
+Strings = Mapping[Location, Sequence[Value]]
+"""The strings of one state that are long enough to be random."""
 
 
 class Copy(NamedTuple):
@@ -40,36 +38,54 @@ class Copy(NamedTuple):
     source: Location
     target: Location
 
-    def is_broken(self, run: FlatState) -> bool:
+    def is_broken(self, strings: Strings) -> bool:
         """Returns whether both fields exist in a run, but no longer match."""
-        value, copy = self.source.read(run), self.target.read(run)
-        return bool(value and copy) and not _contains(copy, value)
-
-    def __str__(self) -> str:
-        return f"{self.target.name}: {self.target.path} does not match {self.source.path} of {self.source.name}"
+        sources, targets = strings.get(self.source), strings.get(self.target)
+        return bool(sources and targets and not _all_contain(targets, _list_forms(sources)))
 
 
-def find_copies(references: Sequence[FlatState], names: Iterable[ObjectName]) -> list[Copy]:
-    """Returns the copies among the fields of these objects. Each field has at most one source; Secrets are preferred."""
+def collect_strings(groups: Iterable[tuple[ObjectName, Sequence[Branch]]]) -> Strings:
+    """Returns the strings in the trees of these objects."""
+    strings = defaultdict(list)
+    for name, trees in groups:
+        for path, value in (entry for tree in trees for entry in walk_values(tree)):
+            if value.is_string and len(value.text) >= MIN_RANDOM_CHARS:
+                strings[Location(name, path)].append(value)
+    return dict(strings)
+
+
+def find_copies(references: Sequence[Strings]) -> list[Copy]:
+    """Returns the copies among the strings of the references. Each has one source; Secrets are preferred."""
     random = {}
-    for name in sorted(names, key=lambda candidate: (candidate.kind != "Secret", candidate)):
-        for path in references[0].fields(name):
-            values = [Location(name, path).read(reference) for reference in references]
-            if all(values) and len(set(values)) == len(values) > 1:
-                random[Location(name, path)] = values
+    for location in sorted(references[0], key=lambda place: (place.name.group_kind != SECRET, place)):
+        runs = [reference.get(location, ()) for reference in references]
+        # Times, addresses and generated names are compared by what they stand for, and can be equal by chance.
+        contents = {frozenset(map(_read_random_part, values)) for values in runs}
+        if all(runs) and len(contents) == len(runs) > 1:
+            random[location] = runs
     copies: dict[Location, Copy] = {}
-    for source, target in permutations(random, 2):
-        first = random[source][0]
-        is_free = source not in copies and target not in copies
-        is_original = mask_times(first) == first and not ADDRESS.fullmatch(first)  # times can be equal by chance
-        if is_free and is_original and all(map(_contains, random[target], random[source])):
-            copies[target] = Copy(source, target)
+    for source, runs in random.items():
+        if source not in copies and all(len(values) == 1 for values in runs):
+            forms = [*map(_list_forms, runs)]
+            for target in random:
+                if target != source and target not in copies and all(map(_all_contain, random[target], forms)):
+                    copies[target] = Copy(source, target)
     return list(copies.values())
 
 
-def _contains(copy: str, value: str) -> bool:
-    data = value.encode(errors="replace")
-    checksums = (
-        hashlib.new(algorithm, data, usedforsecurity=False).hexdigest()[:MIN_RANDOM_CHARS] for algorithm in CHECKSUMS
-    )
-    return any(form in copy for form in (value, base64.b64encode(data).decode(), *checksums))
+def _read_random_part(value: Value) -> str:
+    return "".join(token.text for token in value.tokens if not token.meaning and token.time_s is None)
+
+
+def _list_forms(values: Iterable[Value]) -> list[str]:
+    """Returns the forms in which other fields may have these values."""
+    forms = []
+    for value in values:
+        data = value.text.encode(errors="replace")
+        forms += [value.text, base64.b64encode(data).decode()]
+        forms += [hashlib.new(name, data, usedforsecurity=False).hexdigest()[:MIN_RANDOM_CHARS] for name in CHECKSUMS]
+    return forms
+
+
+def _all_contain(copies: Iterable[Value], forms: Sequence[str]) -> bool:
+    return all(any(form in copy.text for form in forms) for copy in copies)

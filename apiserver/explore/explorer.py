@@ -69,6 +69,7 @@ def explore(
         references = _run_references(pool, subject)
         try:
             expected = ExpectedState([reference.state for reference in references], checked_masks)
+            expected.check_agreement()
         except ReferencesDisagreeError as error:
             raise ExplorationError(str(error)) from None
         plan = selection.choose([reference.trace for reference in references]).faults

@@ -1,26 +1,32 @@
 """Stable names: the names of objects with `*` for the parts that differ from run to run, such as "web-*-*".
 
-These parts are the suffix of a generated name, the hash of a pod template, a UID, a time or an address. If the operator
-chooses random names itself, the reference runs show which parts of them vary.
+These parts are the suffix of a generated name, the hash of a pod template, the UID of an object, or a time of the run.
+If the operator chooses random names itself, the reference runs show which parts of them vary.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import permutations
 from typing import NamedTuple
 
 from apiserver.client import Object
-from apiserver.explore.end_state import EndState, ObjectName
-from apiserver.explore.masks import ADDRESS, UID, mask_times
+from apiserver.explore.differences import ObjectName
+from apiserver.explore.end_state import POD, EndState
+from apiserver.explore.times import TIME, is_near, parse_time
 from apiserver.objects.meta import NAME_ALPHABET
 from apiserver.objects.meta.names import MAX_GENERATED_BASE, RANDOM_CHARS
 
 HASH_LABELS = ("pod-template-hash", "controller-revision-hash", "controller.kubernetes.io/hash")
 """The labels with the hash of a pod template. The templates are compared, so their hashes need not be."""
+UID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+_NAMESPACE, _IP_ADDRESS = ("", "Namespace"), ("networking.k8s.io", "IPAddress")
 _SUFFIX = re.compile(f"[{NAME_ALPHABET}]{{{RANDOM_CHARS}}}")
+_TOKEN_VOLUME = re.compile(f"kube-api-access-({_SUFFIX.pattern})")
 _SEPARATOR = re.compile(r"([-.:])")
+
+GroupKind = tuple[str, str]
 
 
 class NamePatterns(NamedTuple):
@@ -31,10 +37,10 @@ class NamePatterns(NamedTuple):
         patterns: The kinds and stable names of the others.
     """
 
-    fixed: frozenset[tuple[str, str]] = frozenset()
-    patterns: Sequence[tuple[str, str]] = ()
+    fixed: frozenset[tuple[GroupKind, str]] = frozenset()
+    patterns: Sequence[tuple[GroupKind, str]] = ()
 
-    def find(self, kind: str, name: str) -> str | None:
+    def find(self, kind: GroupKind, name: str) -> str | None:
         """Returns the pattern that a random name matches; None if the name is not random."""
         if (kind, name) in self.fixed:
             return None
@@ -48,7 +54,7 @@ def learn_patterns(references: Sequence[EndState]) -> NamePatterns:
     runs = []
     for state in references:
         names = StableNames(state, NamePatterns())
-        runs.append({(name.kind, names.translate(name).name) for name, _ in state.all_objects()})
+        runs.append({(name.group_kind, names.translate(name).name) for name, _ in state.all_objects()})
     fixed = frozenset(set.intersection(*runs))
     patterns = set()
     for one, other in permutations(runs, 2):
@@ -76,38 +82,51 @@ def _matches(pattern: str, name: str) -> bool:
     return _merge(pattern, name) == pattern
 
 
+def any_of(choices: Iterable[str]) -> str:
+    """Returns a pattern that matches the longest of these strings, and nothing if there are none."""
+    return "(?:{})".format("|".join(map(re.escape, sorted(choices, key=len, reverse=True))) or "(?!)")
+
+
 class StableNames:
-    """Translates the names in one run to stable names."""
+    """Translates the names in one run to stable names.
+
+    Attributes:
+        random_parts: A pattern for the suffixes of generated names, and for the hashes of pod templates.
+        chosen: The stable name for each name that the operator has chosen at random.
+    """
 
     def __init__(self, state: EndState, patterns: NamePatterns) -> None:
-        self._random_parts = _Replacer({part: "*" for _, obj in state.all_objects() for part in _random_parts(obj)})
+        self.random_parts = any_of({part for name, obj in state.all_objects() for part in _random_parts(name, obj)})
+        self._incidental = re.compile(f"(?P<uid>{UID})|(?P<part>{self.random_parts})|{TIME}")
+        self._uids = {obj["metadata"].get("uid") for _, obj in state.all_objects()}
+        self._periods = state.periods
         self._patterns = patterns
-        chosen = {
-            plain: pattern
+        self.chosen = {
+            name.name: pattern
             for name, _ in (state.all_objects() if patterns.patterns else ())
-            if (pattern := patterns.find(name.kind, plain := self._apply_rules(name.name)))
+            if (pattern := patterns.find(name.group_kind, self._apply_rules(name.name)))
         }
-        self._chosen_names = _Replacer(chosen, whole_words=True)
 
     def translate(self, name: ObjectName) -> ObjectName:
         """Returns the stable name of an object."""
-        return ObjectName(
-            name.kind, self._stable_name("Namespace", name.namespace), self._stable_name(name.kind, name.name)
-        )
+        stable = "*" if name.group_kind == _IP_ADDRESS else self._stable_name(name.group_kind, name.name)
+        return name._replace(namespace=self._stable_name(_NAMESPACE, name.namespace), name=stable)
 
-    def replace_in(self, text: str) -> str:
-        """Replaces the names in a string, such as the value of a label, by stable names."""
-        return self._chosen_names(self._random_parts(text))
-
-    def _stable_name(self, kind: str, name: str) -> str:
+    def _stable_name(self, kind: GroupKind, name: str) -> str:
         plain = self._apply_rules(name)
         return plain and (self._patterns.find(kind, plain) or plain)
 
     def _apply_rules(self, name: str) -> str:
-        return self._random_parts(mask_times(ADDRESS.sub("*", UID.sub("*", name)), "*"))
+        return self._incidental.sub(lambda match: "*" if self._is_incidental(match) else match[0], name)
+
+    def _is_incidental(self, match: re.Match[str]) -> bool:
+        if match.lastgroup is not None:
+            return match.lastgroup == "part" or match[0] in self._uids
+        time_s = parse_time(match[0], self._periods)
+        return time_s is not None and is_near(time_s, self._periods)
 
 
-def _random_parts(obj: Object) -> Iterator[str]:
+def _random_parts(name: ObjectName, obj: Object) -> Iterator[str]:
     metadata = obj["metadata"]
     if base := metadata.get("generateName", "")[:MAX_GENERATED_BASE]:
         suffix = metadata["name"].removeprefix(base)
@@ -117,15 +136,6 @@ def _random_parts(obj: Object) -> Iterator[str]:
         value = (metadata.get("labels") or {}).get(label, "").rpartition("-")[2]
         if len(value) >= RANDOM_CHARS:
             yield value
-
-
-class _Replacer:
-    """Replaces several substrings in one pass, the longest first."""
-
-    def __init__(self, replacements: Mapping[str, str], *, whole_words: bool = False) -> None:
-        self._replacements = replacements
-        choices = "|".join(map(re.escape, sorted(replacements, key=len, reverse=True)))
-        self._pattern = re.compile(rf"(?<![a-z0-9])(?:{choices})(?![a-z0-9])" if whole_words else choices)
-
-    def __call__(self, text: str) -> str:
-        return self._pattern.sub(lambda match: self._replacements[match[0]], text) if self._replacements else text
+    for volume in obj.get("spec", {}).get("volumes") or () if name.group_kind == POD else ():
+        if match := _TOKEN_VOLUME.fullmatch(volume.get("name", "")):
+            yield match[1]

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import itertools
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -28,6 +29,7 @@ from apiserver.explore.results import ExplorationError, PlannedFault, Run, Step,
 from apiserver.explore.scenario import describe_error, start_scenario
 from apiserver.explore.supervisor import Supervisor
 from apiserver.explore.tracker import PointTracker
+from apiserver.explore.variation import reset_varied
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from kvcluster.errors import UnusedFaultError
 from kvcluster.process.loop_thread import Effect
@@ -81,6 +83,8 @@ HOT_REQUESTS = 500
 
 Restarts and retries with a backoff stay far below it, and a loop without one reaches it within seconds.
 """
+
+_variants = itertools.count()
 
 
 class Subject(NamedTuple):
@@ -153,7 +157,7 @@ class BaseRun:
     async def _running(self) -> AsyncIterator[None]:
         cluster = self.kube.backend
         self._began_s = monotonic()
-        await cluster.reset()
+        await reset_varied(cluster, next(_variants))
         async with StateRecorder(cluster) as self._recorder:
             self._operator = Supervisor(cluster, self._subject.operator, self._subject.env, self._subject.key)
             faults = cluster.fault_injector.faults
@@ -205,6 +209,7 @@ class BaseRun:
             return await self._invoke(call)
         number = len(self._steps) + 1
         self._steps.append(Step(number, call.method))
+        self._recorder.mark_step()
         self._tracker.step = number
         await self._injection.before_step(number)
         result = await self._invoke(call)
@@ -424,7 +429,9 @@ class FaultRun(BaseRun):
                 continue
             compared_s = self._operator.changed_s
             state = await self._recorder.read()
-            differences, extra = self._expected.differences(state), self._expected.extra_writes(state)
+            comparison = self._expected.compare(state)
+            differences = [*map(str, comparison.differences)]
+            extra = [*map(str, comparison.recreated + comparison.transient)]
             is_looping = is_final and not self._profile.is_polling and self._operator.is_looping
             if is_hot or is_looping or not is_done:
                 return self._judge(state, "never idle", [self._describe_activity(), *differences])

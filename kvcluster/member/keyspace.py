@@ -23,11 +23,13 @@ class Keyspace(NamedTuple):
         revision: The revision of the store.
         records: The newest version of each key.
         ttls_s: The TTL of each lease, by ID.
+        first_revision: If it is not 0, a restore gives every key a new revision, which is at least this one.
     """
 
     revision: int
     records: Mapping[bytes, KeyValue]
     ttls_s: Mapping[int, int]
+    first_revision: int = 0
 
 
 def read_keyspace(member: Member) -> Keyspace:
@@ -44,9 +46,9 @@ def replace_keyspace(snapshot: Iterable[bytes], wanted: Keyspace, current: Keysp
     store, lessor = Store(), Lessor()
     state = State(store, lessor, WatchHub(store))
     load_state(state, snapshot)
-    revision, versions = max(wanted.revision, current.revision), []
+    revision, versions = max(wanted.revision, current.revision, wanted.first_revision - 1), []
     for kv in sorted(wanted.records.values(), key=lambda kv: kv.mod_revision):
-        seen = current.records.get(kv.key)
+        seen = None if wanted.first_revision else current.records.get(kv.key)
         if seen is not None and (seen is kv or (seen.value, seen.lease) == (kv.value, kv.lease)):
             versions.append(seen)
         else:

@@ -11,6 +11,8 @@ from ipaddress import IPv4Address, IPv4Network, ip_network
 POD_NETWORK = IPv4Network("10.128.0.0/9")
 NODE_NETWORK = IPv4Network("172.16.0.0/12")
 MAX_NODES = 2 ** (24 - POD_NETWORK.prefixlen)
+VARIANT_STRIDE = 84
+"""How far apart the first pod addresses of two successive variants are: a third of the 253 addresses of a node."""
 
 
 class AddressesExhaustedError(Exception):
@@ -29,14 +31,14 @@ def node_address(index: int) -> str:
 
 
 class PodAddresses:
-    """The IP allocator for the pods of one node, keyed by pod UID."""
+    """The IP allocator for the pods of one node, keyed by pod UID. `variant` selects the address to start at."""
 
-    def __init__(self, cidr: str) -> None:
+    def __init__(self, cidr: str, variant: int = 0) -> None:
         network = ip_network(cidr)
         # Skip the network address, the bridge's address (the first one) and the broadcast address.
         self._first = int(network.network_address) + 2
         self._count = max(network.num_addresses - 3, 0)
-        self._next = 0
+        self._next = variant * VARIANT_STRIDE % max(self._count, 1)
         self._by_uid: dict[str, str] = {}
         self._by_address: dict[str, str] = {}
 

@@ -74,6 +74,7 @@ class Fleet:
         first: The index of the first node.
         capacity: Resource quantities that override the default capacity of each node.
         seed: The seed for random delays.
+        variant: Selects the address at which each node starts to allocate pod IPs.
         devices: The devices of every node, or None for no devices.
         socket: The socket of the kubelet API, which the caller closes. With None, the fleet opens one and closes it
             when `run` exits.
@@ -96,6 +97,7 @@ class Fleet:
         first: int = 0,
         capacity: Mapping[str, str] = {},
         seed: int = 0,
+        variant: int = 0,
         devices: DeviceSource | None = None,
         socket: KubeletSocket | None = None,
         node_specs: Sequence[NodeSpec] | None = None,
@@ -113,7 +115,7 @@ class Fleet:
         nodes = self._informers.informer(NODES)
         self._nodes = SimulatedNodes(
             client, self._clock, self._informers, range(first, first + count), capacity, seed,
-            devices or DeviceSource(), renew_leases, self._features,
+            devices or DeviceSource(), renew_leases, self._features, variant,
         )  # fmt: skip
         if node_specs is not None:
             self._nodes.replace(node_specs)

@@ -92,7 +92,7 @@ class SimulatedNode:
         "published", "registration", "uid",
     )  # fmt: skip
 
-    def __init__(self, spec: NodeSpec, registration: NodeRegistration) -> None:
+    def __init__(self, spec: NodeSpec, registration: NodeRegistration, variant: int) -> None:
         self.name = spec.name
         self.index = spec.index
         self.devices = spec.devices
@@ -100,7 +100,7 @@ class SimulatedNode:
         self.registration = registration
         self.published = ""
         self.address = node_address(self.index)
-        self.pods = PodAddresses(pod_network(self.index))
+        self.pods = PodAddresses(pod_network(self.index), variant)
         self.present = False
         self.failed = False
         self.group = 0
@@ -123,13 +123,16 @@ class SimulatedNodes:
         devices: The devices of every node.
         renew: Renews the leases of many nodes at once.
         features: The version and the features that the nodes report.
+        variant: Selects the address at which each node starts to allocate pod IPs.
     """
 
     def __init__(
         self, client: Client, clock: TimerClock, informers: InformerFactory, indexes: Iterable[int],
         capacity: Mapping[str, str], seed: int, devices: DeviceSource, renew: RenewLeases, features: FeatureSet,
+        variant: int,
     ) -> None:  # fmt: skip
         self._client = client
+        self._variant = variant
         self._clock = clock
         self._informer = informers.informer(NODES)
         self._capacity = capacity
@@ -158,7 +161,7 @@ class SimulatedNodes:
         return NodeSpec(name, index, labels, capacity, self._devices.for_node(name, index))
 
     def _add(self, spec: NodeSpec) -> SimulatedNode:
-        node = SimulatedNode(spec, NodeRegistration(self._client, self._clock, spec.name))
+        node = SimulatedNode(spec, NodeRegistration(self._client, self._clock, spec.name), self._variant)
         self._nodes[node.name] = node
         return node
 

@@ -130,8 +130,9 @@ class ClusterIpAllocator:
             return str(networks[0].network_address)
         cache = await self._registry.cache(self._resource("ipaddresses"))
         key = service_key(service)
+        seed = zlib.crc32(self._registry.identities.vary("/".join(key)).encode())
         for network in networks:
-            for offset in islice(_probe_order(network, zlib.crc32("/".join(key).encode())), MAX_PROBES):
+            for offset in islice(_probe_order(network, seed), MAX_PROBES):
                 ip = str(network[offset])
                 if cache.find("", ip) is None and await self._create(key, ip):
                     return ip

@@ -214,7 +214,8 @@ class ServiceAllocator:
                 if reservation.dry_run:
                     numbers = await self._ports.simulate(wanted)
                 else:
-                    numbers = await self._ports.allocate(wanted, "/".join(service_key(service)))
+                    seed = self._registry.identities.vary("/".join(service_key(service)))
+                    numbers = await self._ports.allocate(wanted, seed)
             except PortTakenError as error:
                 raise _port_error(service, requests[error.position], str(error)) from None
             reservation.allocated_ports = numbers

@@ -87,12 +87,14 @@ class SavedServer(NamedTuple):
         uid_series: Which sequence of seeded UIDs that is.
         token_keys: The generated keys that have signed ServiceAccount tokens.
         routes: The URLs that override the addresses of Services, by "NAMESPACE/NAME".
+        variant: Selects other UIDs, generated names, cluster IPs, node ports and pod IPs for the same seed.
     """
 
     identities: Mapping[str, int]
     uid_series: int
     token_keys: tuple[PublicKey, ...]
     routes: Mapping[str, str]
+    variant: int = 0
 
 
 class ApiServer:
@@ -266,12 +268,14 @@ class ApiServer:
         """Returns the state for `load` of another server. That server rejects the tokens that are issued from now on."""
         keys = self._access.auth.accounts.keys.rotate()
         identities = self.registry.identities
-        return SavedServer(identities.save(), identities.uid_series, keys, dict(self.service_addresses.overrides))
+        routes = dict(self.service_addresses.overrides)
+        return SavedServer(identities.save(), identities.uid_series, keys, routes, identities.variant)
 
     def load(self, saved: SavedServer) -> None:
         """Continues with the state of another server. Call it before `start`."""
         self.registry.identities.restore(saved.identities)
         self.registry.identities.uid_series = saved.uid_series
+        self.registry.identities.variant = saved.variant
         self._access.auth.accounts.keys.trust(saved.token_keys)
         self.service_addresses.overrides.update(saved.routes)
 

@@ -61,10 +61,12 @@ class IdentityGenerator:
 
     Attributes:
         uid_series: Selects another sequence of seeded UIDs. The names stay the same.
+        variant: Selects other seeded UIDs and names, and through `vary` also other cluster IPs and node ports.
     """
 
     def __init__(self, seed: int | None = None) -> None:
         self.uid_series = 0
+        self.variant = 0
         self._seed = seed
         self._random = Random()
         self._created: Counter[str] = Counter()
@@ -82,6 +84,10 @@ class IdentityGenerator:
             return generate_name(base, self._random.choice)
         return generate_name(base, Random(self._next_seed(f"{resource.storage_prefix}{namespace}/{base}")).choice)
 
+    def vary(self, seed: str) -> str:
+        """Returns the seed of a choice in this variant."""
+        return f"{seed} variant {self.variant}" if self.variant else seed
+
     def save(self) -> dict[str, int]:
         """Returns the position in the sequence of UIDs and names, for `restore`."""
         return dict(self._created)
@@ -94,7 +100,7 @@ class IdentityGenerator:
         if len(self._created) >= MAX_KEYS:
             self._created.clear()
         self._created[key] += 1
-        return f"{self._seed} {key} {self._created[key]}"
+        return self.vary(f"{self._seed} {key} {self._created[key]}")
 
 
 def _build_uid(random: Random) -> str:

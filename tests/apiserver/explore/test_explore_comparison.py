@@ -1,85 +1,44 @@
-"""End states are compared without false alarms, and their differences are described in words."""
+"""Recorded states are compared without false alarms, and their differences are described in words."""
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
-import time
-import uuid
-from collections.abc import Callable, Iterator
+import json
+from collections.abc import Iterator
 from dataclasses import replace
-from typing import Any
 
 import pytest
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import Object
-from apiserver.explore.comparison import ExpectedState, ReferencesDisagreeError
-from apiserver.explore.end_state import EndState, ObjectName, StateRecorder
+from apiserver.explore.comparison import Comparison, ExpectedState, ReferencesDisagreeError
+from apiserver.explore.differences import ObjectName
+from apiserver.explore.end_state import EndState
 from apiserver.explore.masks import Masks
-from kvcluster.timing.virtual_clock import VirtualClock
-from tests.builders import config_map, deployment, job, node, pod, service
+from tests.apiserver.explore.recorded_states import (
+    Action,
+    Play,
+    manifest,
+    network_policy,
+    player,
+    random_word,
+    role,
+    secret,
+    site,
+)
+from tests.builders import config_map, container, deployment, job, pod, service
 
-Action = Object | str
-"""An object to apply, or the name of one to delete."""
-Play = Callable[..., EndState]
-
-CRD = """
-apiVersion: apiextensions.k8s.io/v1
-kind: CustomResourceDefinition
-metadata: {name: sites.example.com}
-spec:
-  group: example.com
-  scope: Namespaced
-  names: {plural: sites, kind: Site}
-  versions:
-  - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
-"""
+EQUAL = Comparison([], [], [])
+BACKUP = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "backup-"}}
 
 
 @pytest.fixture(scope="module")
 def play() -> Iterator[Play]:
-    """Runs actions on a cluster without a seed, and returns the end state. A function gets the previous object."""
-    clock = VirtualClock("manual")
-    cluster = AsyncLocalCluster(nodes=2, time=clock, apply=CRD)
-
-    async def start() -> None:
-        await cluster.start()
-        await cluster.wait_ready()
-        await cluster.set_baseline()
-
-    async def run(actions: tuple[Action | Callable[[Object], Object], ...]) -> EndState:
-        await cluster.reset()
-        async with StateRecorder(cluster) as recorder:
-            last: Object = {}
-            for action in actions:
-                if isinstance(action, str):
-                    await cluster.objects.delete(action, wait=False)
-                else:
-                    (last,) = await cluster.objects.apply(action(last) if callable(action) else action)
-                await clock.advance(3)
-            return await recorder.read()
-
-    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
-        runner.run(start())
-        yield lambda *actions: runner.run(run(actions))
-        runner.run(cluster.stop())
+    with player() as function:
+        yield function
 
 
-def site(metadata: Object | None = None, **status: Any) -> Object:
-    metadata = {"name": "blog", **(metadata or {})}
-    return {"apiVersion": "example.com/v1", "kind": "Site", "metadata": metadata, "status": status}
-
-
-def state_with(obj: Object) -> EndState:
-    """Builds the state of a run that has written one Site, on a cluster with two nodes. It is faster than `play`."""
-    name = ObjectName("Site", "default", "blog")
-    nodes = {ObjectName("Node", "", each): node(each) for each in ("node-0", "node-1")}
-    return EndState({name: obj | {"metadata": {"name": "blog", "generation": 1}}, **nodes}, written={name})
-
-
-def secret(**data: str) -> Object:
-    return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "login"}, "stringData": data}
+def differences(expected: ExpectedState, state: EndState) -> list[str]:
+    return [*map(str, expected.compare(state).differences)]
 
 
 def web(version: str) -> Object:
@@ -88,97 +47,133 @@ def web(version: str) -> Object:
     return obj
 
 
-def random_word() -> str:
-    return f"x{uuid.uuid4().hex[:12]}"
+# ---- objects ----
 
 
-def test_generated_names_hashes_uids_times_and_addresses_need_no_second_reference(play: Play):
-    def run() -> EndState:
-        return play(web(str(uuid.uuid4())), service("web", selector={"app": "web"}), job())
+def test_each_run_has_other_incidental_values_and_they_are_no_difference(play: Play):
+    def note(exposed: Object) -> Object:
+        spec, metadata = exposed["spec"], exposed["metadata"]
+        url = f"http://{spec['clusterIP']}:{spec['ports'][0]['nodePort']}"
+        return config_map(url=url, seen=metadata["resourceVersion"], id=metadata["uid"][:8])
 
-    expected, state = ExpectedState([run()]), run()
-    assert expected.differences(state) == expected.extra_writes(state) == []
+    *references, state = (
+        play(web("1"), job(), service("web", selector={"app": "web"}, type="NodePort"), note) for _ in range(3)
+    )
+    assert ExpectedState(references).compare(state) == EQUAL
 
+    def incidental_values(state: EndState) -> set[str]:
+        pods = [obj for name, obj in state.objects.items() if name.kind == "Pod"]
+        copied = state.objects[ObjectName("ConfigMap", "default", "c")]["data"]
+        names, addresses = [obj["metadata"]["name"] for obj in pods], [obj["status"]["podIP"] for obj in pods]
+        return {*names, *addresses, copied["seen"], copied["id"], *copied["url"].split(":")[1:]}
 
-@pytest.mark.slow
-def test_a_skipped_rollout_is_correct_but_an_extra_one_is_not(play: Play):
-    one, two = play(web("2")), play(web("1"), web("2"))
-    assert ExpectedState([two]).differences(one) == ExpectedState([two]).extra_writes(one) == []
-    assert "replicaset/web-* was created twice instead of once" in ExpectedState([one]).extra_writes(two)
+    assert incidental_values(references[0]).isdisjoint(incidental_values(references[1]))
 
 
 def test_missing_and_remaining_objects(play: Play):
     expected = ExpectedState([play(config_map("a"), config_map("b"), "configmap/b", site(), "site/blog")])
     state = play(config_map("b"), config_map("c"), site({"finalizers": ["example.com/dns"]}), "site/blog")
-    assert expected.differences(state) == [
+    assert differences(expected, state) == [
         "configmap/a is missing",
         "configmap/b remains",
         "configmap/c exists, but should not",
         "site/blog remains: its deletion waits for the finalizer example.com/dns",
     ]
+    missing = expected.compare(state).differences[0]
+    assert (missing.key, missing.resource) == (("missing", ObjectName("ConfigMap", "default", "a"), ""), "configmaps")
 
 
-def test_objects_with_generated_names_are_counted(play: Play):
-    backup = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "backup-"}}
-    assert ExpectedState([play(backup)]).differences(play(backup, backup)) == [
-        "configmap/backup-* exists twice instead of once"
+def test_kinds_of_one_name_in_two_groups_are_different_objects(play: Play):
+    core = manifest("v1", "Service", spec={"type": "ExternalName", "externalName": "a.test"})
+    custom = manifest("example.com/v1", "Service")
+    reference, only_core = play(core, custom), play(core)
+    assert differences(ExpectedState([reference]), play(custom)) == ["service/blog is missing"]
+    assert differences(ExpectedState([reference]), only_core) == ["service.example.com/blog is missing"]
+    assert differences(ExpectedState([reference], Masks(["service.example.com/blog"])), only_core) == []
+
+
+def test_objects_with_generated_names_are_counted_and_compared_one_by_one(play: Play):
+    def backup(a: str, b: str) -> Object:
+        return BACKUP | {"data": {"a": a, "b": b}}
+
+    expected = ExpectedState([play(backup("1", "1"), backup("2", "2"))])
+    assert differences(expected, play(backup("2", "2"), backup("1", "1"))) == []
+    assert differences(expected, play(backup("1", "1"))) == ["configmap/backup-* exists once instead of twice"]
+    assert len(differences(expected, play(backup("1", "2"), backup("2", "1")))) == 2
+
+
+def test_random_names_and_keys_are_learned_from_the_references(play: Play):
+    def run(*extra: Action, runs: int = 1) -> EndState:
+        name = f"backup-{random_word()}"
+        return play(config_map(name), pod(f"{name}-copy"), site(last=name, runs={random_word(): runs}), *extra)
+
+    expected = ExpectedState([run(), run()])
+    assert expected.compare(run()) == EQUAL
+    assert differences(expected, run(config_map(f"backup-{random_word()}"), runs=2)) == [
+        "configmap/backup-* exists twice instead of once",
+        "site/blog: status.runs.* is 2 instead of 1",
     ]
-
-
-def test_an_object_that_is_replaced_leaves_only_extra_writes(play: Play):
-    expected, state = ExpectedState([play(config_map())]), play(config_map(), "configmap/c", config_map())
-    assert expected.differences(state) == []
-    assert expected.extra_writes(state) == [
-        "configmap/c was deleted, but should not have been",
-        "configmap/c was created twice instead of once",
-    ]
-
-
-def test_a_pod_in_its_grace_period_counts_as_deleted(play: Play):
-    gone = play(pod("p"), "pod/p")
-    ((name, last),) = gone.deleted
-    terminating = replace(gone, objects={**gone.objects, name: last}, deleted=[])
-    expected = ExpectedState([terminating])
-    assert expected.differences(gone) == expected.extra_writes(gone) == []
 
 
 def test_a_change_of_an_object_that_the_references_do_not_write(play: Play):
     labelled = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default", "labels": {"a": "b"}}}
-    assert ExpectedState([play()]).differences(play(labelled)) == [
+    assert differences(ExpectedState([play()]), play(labelled)) == [
         'namespace/default: metadata.labels.a is "b", but should not be set'
     ]
 
 
-def ready(status: str, **fields: Any) -> Object:
-    return {"type": "Ready", "status": status, **fields}
+def test_references_with_different_objects_disagree_and_the_object_is_not_compared(play: Play):
+    references = [play(config_map()), play()]
+    expected = ExpectedState(references)
+    with pytest.raises(ReferencesDisagreeError, match='end with 1, 0 of configmap/c; .* the mask "configmap/c"'):
+        expected.check_agreement()
+    assert [*map(expected.compare, references)] == [EQUAL, EQUAL]
+    assert [*map(str, expected.not_compared())] == ["configmap/c: the number differs between the references"]
+    ExpectedState(references, Masks(["configmap/c"])).check_agreement()
+
+
+def test_the_state_of_the_copy_of_the_cluster_is_not_compared(play: Play):
+    actions = (
+        {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node-0", "labels": {"site": "x"}}},
+        manifest("v1", "Namespace"),
+    )
+    with player() as play_on_other_copy:
+        state = play_on_other_copy(*actions)
+    assert ExpectedState([play(*actions), play(*actions)]).compare(state) == EQUAL
+
+
+# ---- fields that need a schema or a cluster ----
 
 
 @pytest.mark.parametrize(
-    ("usual", "found", "difference"),
+    ("right", "wrong", "difference"),
     [
-        ({"size": 3}, {"size": 2}, "status.size is 2 instead of 3"),
-        ({"size": 1 << 31}, {"size": 1 << 30}, "status.size is 1073741824 instead of 2147483648"),
-        ({"dns": {"a": 1, "b": 2}, "size": 1}, {"size": 1}, "status.dns is missing"),
-        ({"members": ["a", "b"]}, {"members": ["b", "a"]}, None),
-        ({"members": ["a", "b"]}, {"members": ["a"]}, 'status.members lacks "b"'),
-        ({"members": ["a"]}, {"members": ["a", "a"]}, 'status.members also has "a"'),
-        ({"members": []}, {}, None),
-        ({"conditions": [ready("True", message="created")]}, {"conditions": [ready("True", message="found")]}, None),
-        ({"conditions": [ready("True")]}, {"conditions": [ready("False")]},
-         'status.conditions[Ready].status is "False" instead of "True"'),
-        ({"observedGeneration": 1}, {"observedGeneration": 0},
-         "status.observedGeneration is <an older generation> instead of <the current generation>"),
-        ({"at": "since 2026-01-02T03:04:05Z"}, {"at": "since 2026-01-02T03:04:06.5+01:00"}, None),
-        ({"at": time.time()}, {"at": int(time.time() + 9)}, None),
-        ({"backup": "db-20260102-030405"}, {"backup": "db-20260102-030406"}, None),
-        ({"url": "http://10.0.0.1:80/"}, {"url": "http://10.0.0.2:80/"}, None),
-        ({"url": "http://10.0.0.1:80/"}, {"url": "http://10.0.0.1:81/"}, 'status.url is "http://<address>:81/" instead of "http://<address>:80/"'),
-        ({"on": "node-0", "ip": "fd00:10:20::1"}, {"on": "node-1", "ip": "fd00:10:20::2"}, None),
+        (network_policy(), network_policy({}), "networkpolicy/blog: spec.ingress also has {}"),
+        (network_policy({"from": [{"podSelector": {}}]}),
+         network_policy({"from": [{"podSelector": {}, "namespaceSelector": {}}]}),
+         "networkpolicy/blog: spec.ingress[].from[].namespaceSelector is {}, but should not be set"),
+        (role(secrets="get", pods="*"), role(secrets="*", pods="get"), "role/blog: rules[]."),
+        (pod(containers=[container(args=["a", "b"])]), pod(containers=[container(args=["b", "a"])]),
+         'pod/p: spec.containers[c].args has another order: ["b", "a"] instead of ["a", "b"]'),
+        (service("s", clusterIP="10.96.0.50"), service("s", clusterIP="10.96.0.51"),
+         'service/s: spec.clusterIP is "10.96.0.51" instead of "10.96.0.50"'),
     ],
+    ids=["allow all", "empty selector", "swapped verbs", "swapped args", "fixed address"],
 )  # fmt: skip
-def test_fields(usual: Object, found: Object, difference: str | None):
-    differences = ExpectedState([state_with(site(**usual))]).differences(state_with(site(**found)))
-    assert differences == ([f"site/blog: {difference}"] if difference else [])
+def test_a_difference_in_the_structure(play: Play, right: Object, wrong: Object, difference: str):
+    assert differences(ExpectedState([play(right), play(right)]), play(wrong))[0].startswith(difference)
+
+
+def test_order_counts_in_atomic_lists_and_in_a_status_only_if_the_schema_says_so(play: Play):
+    def run(*items: str) -> EndState:
+        lists = dict.fromkeys(["plain", "atomic", "set", "unknown"], list(items))
+        return play(site(spec=lists, **lists))
+
+    forward, backward = run("a", "b"), run("b", "a")
+    assert [(kind, path) for kind, _, path, *_ in ExpectedState([forward]).compare(backward).differences] == [
+        ("order", path) for path in ("spec.atomic", "spec.plain", "spec.unknown", "status.atomic")
+    ]
+    assert ExpectedState([forward, backward]).compare(backward) == EQUAL
 
 
 def test_a_uid_stands_for_its_object(play: Play):
@@ -186,27 +181,15 @@ def test_a_uid_stands_for_its_object(play: Play):
         return config_map(owner=owner["metadata"]["uid"])
 
     expected = ExpectedState([play(site(), "site/blog", site(), note)])
-    assert expected.differences(play(site(), note, "site/blog", site())) == [
+    assert differences(expected, play(site(), note, "site/blog", site())) == [
         'configmap/c: data.owner is "<uid of a deleted site/blog>" instead of "<uid of site/blog>"'
     ]
 
 
-def test_a_copied_resource_version_is_not_compared(play: Play):
-    def note(source: Object) -> Object:
-        return config_map(seen=source["metadata"]["resourceVersion"])
-
-    assert ExpectedState([play(site(a=2), note)]).differences(play(site(a=1), site(a=2), note)) == []
-
-
-def test_random_names_and_keys_are_learned_from_the_references(play: Play):
-    def run(*extra: Action) -> EndState:
-        name = f"backup-{random_word()}"
-        return play(config_map(name), pod(f"{name}-copy"), site(last=name, runs={random_word(): 1}), *extra)
-
-    expected = ExpectedState([run(), run(), run()])
-    assert expected.differences(run()) == []
-    assert expected.differences(run(config_map(f"backup-{random_word()}"))) == [
-        "configmap/backup-* exists twice instead of once"
+def test_a_number_is_compared_although_it_was_a_resource_version(play: Play):
+    reference = play(config_map(rate="20"))
+    assert differences(ExpectedState([reference]), play(config_map(rate="10"))) == [
+        'configmap/c: data.rate is "10" instead of "20"'
     ]
 
 
@@ -216,48 +199,89 @@ def test_a_random_password_must_exist_and_match_its_copies(play: Play):
         return play(secret(password=password), config_map(url=f"db://ada:{old or password}@db", checksum=checksum))
 
     expected = ExpectedState([run(random_word()), run(random_word())])
-    assert expected.differences(run(random_word())) == []
-    assert sorted(expected.differences(run(random_word(), random_word()))) == [
+    assert differences(expected, run(random_word())) == []
+    assert sorted(differences(expected, run(random_word(), random_word()))) == [
         "configmap/c: data.checksum does not match data.password of secret/login",
         "configmap/c: data.url does not match data.password of secret/login",
     ]
-    assert expected.differences(play(secret(), config_map(url="a", checksum="b"))) == ["secret/login: data is missing"]
+    assert "secret/login: data is missing" in differences(expected, play(secret(), config_map(url="a", checksum="b")))
 
 
 def test_secret_values_are_never_shown(play: Play):
     def run(password: str) -> EndState:
-        return play(
-            secret(password=password, pin=password[-1], user="login"), config_map(url=f"db://ada:{password}@db")
-        )
+        document = json.dumps({password[:3]: password[3:]})
+        login = secret(password=password, pin=password[-1], user="login", file=document)
+        return play(login, config_map(url=f"db://ada:{password}@db", file=document))
 
     state = run("swordfish")
-    assert ExpectedState([run("open sesame")]).differences(state) == [
+    assert differences(ExpectedState([run("open sesame")]), state) == [
+        "configmap/c: data.file has another value",
         "configmap/c: data.url has another value",
+        "secret/login: data.file has another value",
         "secret/login: data.password has another value",
         "secret/login: data.pin has another value",
     ]
     assert state.redact("login: sent swordfish as c3dvcmRmaXNo") == "login: sent <secret> as <secret>"
-    assert "c3dvcmRmaXNo" not in repr(state)
+    for shown in (repr(state), json.dumps(state.to_json())):
+        assert "c3dvcmRmaXNo" not in shown and "rdfish" not in shown
+
+
+# ---- creates and deletes ----
+
+
+@pytest.mark.slow
+def test_a_skipped_rollout_is_correct_but_an_extra_one_is_not(play: Play):
+    one, two = play(web("2")), play(web("1"), web("2"))
+    assert ExpectedState([two]).compare(one) == EQUAL
+    assert "replicaset/web-* was created twice instead of once" in map(str, ExpectedState([one]).compare(two).recreated)
 
 
 @pytest.mark.parametrize(
-    ("mask", "count"),
-    [("site/blog", 0), ("sites/b*", 0), ("Site:status", 0), ("site/*:status.tries", 1), ("status.*.a", 1),
-     ("status.tr", 2), ("pod/*", 2)],
+    ("usual", "actions", "recreated", "transient"),
+    [
+        ([config_map()], [config_map(), "configmap/c", config_map()],
+         ["configmap/c was deleted, but should not have been, and was created twice instead of once"], []),
+        ([BACKUP], [BACKUP, "configmap/{name}", BACKUP],
+         ["configmap/backup-* was deleted, but should not have been, and was created twice instead of once"], []),
+        ([], [config_map(), "configmap/c"], [], ["configmap/c was created once too often, and is gone again"]),
+        ([BACKUP], [BACKUP, BACKUP, "configmap/{name}"],
+         [], ["configmap/backup-* was created once too often, and is gone again"]),
+    ],
+    ids=["made again", "replaced under another name", "surplus", "duplicate"],
 )  # fmt: skip
-def test_masks_of_the_user(mask: str, count: int):
-    expected = ExpectedState([state_with(site(size=1, tries={"a": 1}))], Masks([mask]))
-    assert len(expected.differences(state_with(site(size=2, tries={"a": 2})))) == count
+def test_an_object_that_is_made_again_differs_from_a_surplus_one_that_is_gone(
+    play: Play, usual: list[Action], actions: list[Action], recreated: list[str], transient: list[str]
+):
+    comparison = ExpectedState([play(*usual)]).compare(play(*actions))
+    assert [[*map(str, part)] for part in comparison] == [[], recreated, transient]
 
 
-@pytest.mark.parametrize("mask", ["", "site/", "site:", "status.a b", "status[", 3])
-def test_an_invalid_mask_is_rejected(mask: Any):
-    with pytest.raises(ValueError, match="expected KIND/NAME, KIND/NAME:FIELD or FIELD"):
-        Masks([mask])
+def test_a_pod_in_its_grace_period_counts_as_deleted(play: Play):
+    gone = play(pod("p"), "pod/p")
+    ((name, last),) = gone.deleted
+    terminating = replace(gone, objects={**gone.objects, name: last}, deleted=[])
+    assert ExpectedState([terminating]).compare(gone) == EQUAL
 
 
-def test_references_that_end_with_different_objects_are_rejected(play: Play):
-    references = [play(config_map()), play()]
-    with pytest.raises(ReferencesDisagreeError, match='end with 1, 0 of configmap/c; .* the mask "configmap/c"'):
-        ExpectedState(references)
-    ExpectedState(references, Masks(["configmap/c"]))
+# ---- what pods have started with ----
+
+FROM_ENVIRONMENT = pod(containers=[container(envFrom=[{"configMapRef": {"name": "c"}}])])
+FROM_VOLUME = pod(
+    containers=[container(volumeMounts=[{"name": "v", "mountPath": "/v"}])],
+    volumes=[{"name": "v", "configMap": {"name": "c"}}],
+)
+STALE = "pod/p has started with an earlier version of configmap/c, and was not restarted"
+
+
+@pytest.mark.parametrize("reader", [FROM_ENVIRONMENT, FROM_VOLUME], ids=["environment", "volume"])
+def test_a_lost_restart_is_a_difference(play: Play, reader: Object):
+    restarted = play(config_map(a="1"), reader, config_map(a="2"), "pod/p", reader)
+    forgotten = play(config_map(a="1"), reader, config_map(a="2"))
+    assert differences(ExpectedState([restarted]), forgotten) == [STALE]
+    assert differences(ExpectedState([forgotten]), restarted) == []
+
+
+@pytest.mark.parametrize(("reader", "lines"), [(FROM_ENVIRONMENT, [STALE]), (FROM_VOLUME, [])], ids=["env", "volume"])
+def test_a_pod_that_starts_too_early_may_still_follow_a_volume(play: Play, reader: Object, lines: list[str]):
+    expected = ExpectedState([play(config_map(a="2"), reader)])
+    assert differences(expected, play(config_map(a="1"), reader, config_map(a="2"))) == lines

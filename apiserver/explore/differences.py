@@ -1,0 +1,111 @@
+"""What a comparison returns: the differences between two states, and the fields that it has left out."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+from apiserver.diagnosis.verdicts import name_of
+
+DifferenceKind = Literal["missing", "surplus", "field", "order", "stale pod", "recreated", "transient"]
+DERIVED_KINDS = frozenset(
+    [("apps", "ReplicaSet"), ("", "Pod"), ("", "Endpoints"), ("discovery.k8s.io", "EndpointSlice"),
+     ("networking.k8s.io", "IPAddress")]
+)  # fmt: skip
+"""The groups and kinds whose differences are often just consequences of others."""
+
+
+class ObjectName(NamedTuple):
+    """The identity of an object in any run.
+
+    Attributes:
+        kind: The kind, such as "Deployment".
+        namespace: The namespace; "" for a cluster-scoped object.
+        name: The name. In a stable name, `*` stands for a part that differs from run to run.
+        group: The API group; "" for the core group.
+    """
+
+    kind: str
+    namespace: str
+    name: str
+    group: str = ""
+
+    @property
+    def group_kind(self) -> tuple[str, str]:
+        """The API group and the kind."""
+        return self.group, self.kind
+
+    def describe(self, *, with_group: bool) -> str:
+        """Returns a name such as "deployment/web -n shop", or with the group "deployment.apps/web -n shop"."""
+        kind = f"{self.kind}.{self.group}" if with_group and self.group else self.kind
+        return name_of({"metadata": {"name": self.name, "namespace": self.namespace or "default"}}, kind)
+
+    def __str__(self) -> str:
+        """Returns the name without the group."""
+        return self.describe(with_group=False)
+
+
+class Difference(NamedTuple):
+    """One way in which a state differs from those of the references.
+
+    Attributes:
+        kind: "missing" or "surplus" for an object, "field" or "order" for a part of one, and "stale pod" for a pod that
+            runs with an earlier version of a ConfigMap or Secret. "recreated" is an object that was deleted and made
+            again, and "transient" a surplus object that is gone again.
+        name: The stable name of the object.
+        path: The field, such as "spec.containers[main].image"; "" for the whole object.
+        text: A sentence. It has no value of a Secret, and of a long value only the part that differs.
+        resource: The plural of the object's resource.
+    """
+
+    kind: DifferenceKind
+    name: ObjectName
+    path: str
+    text: str
+    resource: str = ""
+
+    @property
+    def key(self) -> tuple[DifferenceKind, ObjectName, str]:
+        """What is equal if two runs have the same difference. It has no values, since those may be incidental."""
+        return self.kind, self.name, self.path
+
+    @property
+    def is_derived(self) -> bool:
+        """Whether the object is of a kind, such as Pod, whose differences are often just consequences of others."""
+        return self.name.group_kind in DERIVED_KINDS
+
+    def __str__(self) -> str:
+        """Returns the sentence."""
+        return self.text
+
+
+class NotCompared(NamedTuple):
+    """An object or a field that may differ from the references, wholly or in part, without an alarm.
+
+    Attributes:
+        name: The stable name of the object.
+        path: The field; "" for the whole object.
+        reason: What is left out and why, as a short fixed phrase.
+    """
+
+    name: ObjectName
+    path: str
+    reason: str
+
+    @property
+    def is_routine(self) -> bool:
+        """Whether a rule or a mask is the reason, and not a disagreement of the references."""
+        return self.reason not in DISAGREEMENTS
+
+    def __str__(self) -> str:
+        """Returns a line such as "secret/login: data.password: the value differs between the references"."""
+        return ": ".join(filter(None, (str(self.name), self.path, self.reason)))
+
+
+VALUE_VARIES = "the value differs between the references"
+PART_VARIES = "a part of the value differs between the references"
+ORDER_VARIES = "the order differs between the references"
+KEYS_VARY = "the keys differ between the references"
+PRESENCE_VARIES = "only some references have it"
+COUNT_VARIES = "the number differs between the references"
+WRITES_VARY = "the number of creates and deletes differs between the references"
+DISAGREEMENTS = (VALUE_VARIES, PART_VARIES, ORDER_VARIES, KEYS_VARY, PRESENCE_VARIES, COUNT_VARIES, WRITES_VARY)

@@ -63,6 +63,11 @@ def _reject_wildcard(argument: str, value: str | None) -> None:
         raise ValueError(f"{argument} {value!r}: wildcards are not supported; use `list` or a label_selector")
 
 
+def _reject_name(reference: str) -> None:
+    if "/" in reference:
+        raise ValueError(f'{reference!r}: with label_selector, expected a resource without a name, such as "pods"')
+
+
 class ObjectCommands:
     """kubectl-like commands on top of a client, as returned by `AsyncLocalCluster.objects`.
 
@@ -190,8 +195,9 @@ class ObjectCommands:
         return result
 
     async def patch(
-        self, reference: str, patch: Patch, *, namespace: str = "default", patch_type: PatchType | None = None
-    ) -> Object:
+        self, reference: str, patch: Patch, *, namespace: str = "default", patch_type: PatchType | None = None,
+        label_selector: str | None = None,
+    ) -> Object:  # fmt: skip
         """Changes fields of an object, like `kubectl patch`.
 
         Args:
@@ -200,17 +206,20 @@ class ObjectCommands:
             namespace: The object's namespace.
             patch_type: "strategic", "merge" or "json". By default, a dict is a strategic merge patch, which merges
                 lists such as `containers`. For custom resources it is a JSON merge patch, which replaces lists.
+            label_selector: Changes all objects that match, such as "app=web". `reference` is then a resource.
 
         Returns:
-            The object as the server has stored it.
+            The object as the server has stored it. With `label_selector`, a List with the objects in `items`.
 
         Raises:
             StatusError: The object does not exist, or the server has rejected the change.
-            ValueError: An argument is malformed, or the resource is unknown.
+            ValueError: An argument is malformed, the resource is unknown, or `label_selector` matches nothing.
         """
-        return await self._patch(reference, namespace, patch, patch_type)
+        return await self._patch_selected(reference, namespace, label_selector, patch, patch_type)
 
-    async def set_status(self, reference: str, status: Object, *, namespace: str = "default") -> Object:
+    async def set_status(
+        self, reference: str, status: Object, *, namespace: str = "default", label_selector: str | None = None
+    ) -> Object:
         """Changes fields of an object's status. Use it in place of a controller that does not run in the test.
 
         The fields are merged as by `patch`. A controller that does run may overwrite them.
@@ -219,29 +228,49 @@ class ObjectCommands:
             reference: The object as kubectl names it, such as "certificate/blog".
             status: The fields of the status to change, such as `{"phase": "Ready"}`.
             namespace: The object's namespace.
+            label_selector: Changes all objects that match, such as "app=web". `reference` is then a resource.
 
         Returns:
-            The object as the server has stored it.
+            The object as the server has stored it. With `label_selector`, a List with the objects in `items`.
 
         Raises:
             StatusError: The object does not exist, or the server has rejected the change.
-            ValueError: The reference is malformed, or the resource is unknown or has no status subresource.
+            ValueError: The reference is malformed or matches nothing, or the resource is unknown or has no status.
         """
-        return await self._patch(reference, namespace, {"status": status}, None, "status")
+        return await self._patch_selected(reference, namespace, label_selector, {"status": status}, None, "status")
 
-    async def scale(self, reference: str, replicas: int, *, namespace: str = "default") -> None:
+    async def scale(
+        self, reference: str, replicas: int, *, namespace: str = "default", label_selector: str | None = None
+    ) -> None:
         """Sets the desired number of replicas, like `kubectl scale`. It does not wait for the pods.
 
         Args:
             reference: The object as kubectl names it, such as "deployment/blog".
             replicas: The desired number of replicas.
             namespace: The object's namespace.
+            label_selector: Changes all objects that match, such as "app=web". `reference` is then a resource.
 
         Raises:
             StatusError: The object does not exist, or the server has rejected the change.
-            ValueError: The reference is malformed, or the resource is unknown or has no scale subresource.
+            ValueError: The reference is malformed or matches nothing, or the resource is unknown or cannot be scaled.
         """
-        await self._patch(reference, namespace, {"spec": {"replicas": replicas}}, "merge", "scale")
+        patch = {"spec": {"replicas": replicas}}
+        await self._patch_selected(reference, namespace, label_selector, patch, "merge", "scale")
+
+    async def _select(self, reference: str, namespace: str, label_selector: str | None) -> Sequence[str]:
+        """Returns the references of the objects that a command names."""
+        if label_selector is None:
+            return [reference]
+        _reject_name(reference)
+        objects = await self.list(reference, namespace=namespace or "default", label_selector=label_selector)
+        return [f"{reference}/{obj['metadata']['name']}" for obj in objects]
+
+    async def _patch_selected(self, reference: str, namespace: str, label_selector: str | None, *how: Any) -> Object:
+        selected = await self._select(reference, namespace, label_selector)
+        if not selected:
+            raise ValueError(f"no {reference} match the label selector {label_selector!r}")
+        items = [await self._patch(name, namespace, *how) for name in selected]
+        return items[0] if label_selector is None else {"apiVersion": "v1", "kind": "List", "items": items}
 
     async def _patch(
         self, reference: str, namespace: str, patch: Patch, patch_type: PatchType | None, subresource: str = ""
@@ -358,8 +387,9 @@ class ObjectCommands:
         return sorted(events, key=lambda event: (time_of_event(event), int(event["metadata"]["resourceVersion"])))
 
     async def delete(
-        self, reference: str, *, namespace: str = "default", wait: bool = True, timeout_s: float = WAIT_S
-    ) -> None:
+        self, reference: str, *, namespace: str = "default", wait: bool = True, timeout_s: float = WAIT_S,
+        label_selector: str | None = None,
+    ) -> None:  # fmt: skip
         """Deletes an object and waits until it is gone. Does nothing if it does not exist.
 
         Dependents are deleted in the background, as with `kubectl delete`.
@@ -369,6 +399,7 @@ class ObjectCommands:
             namespace: The object's namespace.
             wait: Whether to wait. Pass False to inspect an object that a finalizer keeps.
             timeout_s: How long to wait, in seconds of real time.
+            label_selector: Deletes all objects that match, such as "app=web". `reference` is then a resource.
 
         Raises:
             TimeoutError: The object still exists, for example because of a finalizer.
@@ -379,11 +410,15 @@ class ObjectCommands:
             resource, name, scope = target
             return await self._client.delete(resource.name, name, scope, propagation_policy="Background")
 
-        with ignoring_absence():
-            result = await self._run_on(reference, namespace, send)
+        results = {}
+        for selected in await self._select(reference, namespace, label_selector):
+            with ignoring_absence():
+                results[selected] = await self._run_on(selected, namespace, send)
+        for selected, result in results.items():
             if wait and is_deleting(result):  # otherwise it is already deleted
-                resource, name = split_reference(reference)
-                await self._begin_wait(resource, namespace, "deleted", timeout_s).for_name(name, result)
+                resource, name = split_reference(selected)
+                with ignoring_absence():
+                    await self._begin_wait(resource, namespace, "deleted", timeout_s).for_name(name, result)
 
     @overload
     async def wait(
@@ -446,10 +481,7 @@ class ObjectCommands:
                 if "*" in name:
                     await self.reference(reference, namespace)  # it knows which resources allow such a name
                 return await self._begin_wait(resource, namespace, until, timeout_s).for_name(name)
-            if "/" in reference:
-                raise ValueError(
-                    f'{reference!r}: with label_selector, expected a resource without a name, such as "pods"'
-                )
+            _reject_name(reference)
             return await self._begin_wait(reference, namespace, until, timeout_s).for_labels(label_selector, count)
 
     def _begin_wait(self, resource: str, namespace: str, until: Until, timeout_s: float) -> ObjectWait:

@@ -78,6 +78,22 @@ def test_a_custom_resource_is_patched_scaled_and_given_a_status(kube: LocalClust
     assert (site["spec"]["size"], site["status"]) == (4, {"size": 4, "phase": "Live"})
 
 
+def test_a_label_selector_changes_and_deletes_all_objects_that_match(kube: LocalCluster):
+    kube.create([builders.deployment(name) for name in "abc"])
+    for name in "ab":
+        kube.patch(f"deploy/{name}", {"metadata": {"labels": {"tier": "front"}}})
+    patched = kube.patch("deployments", {"spec": {"paused": True}}, label_selector="tier=front")
+    assert [item["metadata"]["name"] for item in patched["items"]] == ["a", "b"]
+    kube.scale("deployments", 0, label_selector="tier=front")
+    assert [item["spec"]["replicas"] == 0 for item in kube.list("deployments")] == [True, True, False]
+    kube.delete("deployments", label_selector="tier=front")
+    assert [item["metadata"]["name"] for item in kube.list("deployments")] == ["c"]
+    with pytest.raises(ValueError, match="no deployments match the label selector 'tier=front'"):
+        kube.set_status("deployments", {"replicas": 0}, label_selector="tier=front")
+    with pytest.raises(ValueError, match="expected a resource without a name"):
+        kube.delete("deploy/c", label_selector="")
+
+
 def test_a_missing_subresource_is_not_reported_as_a_missing_object(kube: LocalCluster):
     kube.create(builders.config_map())
     with pytest.raises(ValueError, match="configmaps have no status subresource"):

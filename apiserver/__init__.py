@@ -21,7 +21,18 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.config import AccessConfig, ApiServerConfig, AuditConfig, KubeletConfig
     from apiserver.diagnosis.history import History
     from apiserver.errors import StatusError
-    from apiserver.explore.results import Alarm, Exploration, ExplorationError, PlannedFault, Point, Run, Step
+    from apiserver.explore.results import (
+        Alarm,
+        Exploration,
+        ExplorationError,
+        ExplorationInterrupted,
+        ExplorationWarning,
+        LeftOut,
+        PlannedFault,
+        Point,
+        Run,
+        Step,
+    )
     from apiserver.nodes.runtimes.cri import ArchiveError, BuildError, add_bare_image, build_image
     from apiserver.server import Credentials, User
     from apiserver.server.fault_injection import LoggedRequest
@@ -48,6 +59,9 @@ else:
                 "Alarm",
                 "Exploration",
                 "ExplorationError",
+                "ExplorationInterrupted",
+                "ExplorationWarning",
+                "LeftOut",
                 "PlannedFault",
                 "Point",
                 "Run",
@@ -85,11 +99,14 @@ __all__ = [
     "Device",
     "Exploration",
     "ExplorationError",
+    "ExplorationInterrupted",
+    "ExplorationWarning",
     "Fault",
     "FaultMatch",
     "History",
     "KubeCluster",
     "KubeletConfig",
+    "LeftOut",
     "LocalCluster",
     "LoggedRequest",
     "Match",

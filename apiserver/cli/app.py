@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -276,8 +277,28 @@ def try_(
     metavar="KIND/NAME[:FIELD]",
     help="Objects or fields that are not compared. Can be repeated.",
 )
-@option("--only", multiple=True, metavar="ID", help="Replay only this run. Can be repeated.")
-@option("--jobs", "-j", type=click.IntRange(min=1), default=1, help="Number of runs in parallel.")
+@option(
+    "--only",
+    multiple=True,
+    metavar="PATTERN",
+    help="Try only the faults whose ids match; * matches any characters. An id replays its run. Can be repeated.",
+)
+@option("--skip", multiple=True, metavar="PATTERN", help="Leave out the faults whose ids match. Can be repeated.")
+@option("--list", "list_only", is_flag=True, help="Print the faults that would be tried, and inject none.")
+@option("--all-writes", is_flag=True, help="Try each write, and not only one of each class of equal writes.")
+@option("--budget", metavar="DURATION", help="Stop after this time, such as 5m. The most promising faults run first.")
+@option("--shard", metavar="N/COUNT", help="Try only one share of the faults, such as 2/4, for a CI matrix.")
+@option("--accepted", type=PATH, metavar="FILE", help="The alarms that do not fail: a YAML list, each with a reason.")
+@option("--strict", is_flag=True, help="Treat each warning as an alarm.")
+@option("--artifacts", type=PATH, metavar="DIR", help="Keep the logs, requests and states of all runs there.")
+@option("--jobs", "-j", type=click.IntRange(min=1), help="Number of runs in parallel. Default: one for each core.")
+@option(
+    "--clock-rate",
+    type=float,
+    default=1.0,
+    metavar="FACTOR",
+    help="Run the operator's clock faster, such as 10 times, to shorten its retry timers. Needs libfaketime; not for Go.",
+)
 @option(
     "--patience",
     type=float,
@@ -296,32 +317,18 @@ def try_(
     help="Kubernetes version to serve.",
 )
 def explore(
-    operator: tuple[str, ...],
-    steps: Path,
-    setup: tuple[Path, ...],
-    env: tuple[str, ...],
-    faults: str,
-    mask: tuple[str, ...],
-    only: tuple[str, ...],
-    jobs: int,
-    patience: float,
-    rbac: Path | None,
-    output: str,
-    nodes: int,
-    controllers: str,
-    kubernetes_version: KubernetesVersion,
-) -> None:
+    steps: Path, setup: tuple[Path, ...], faults: str, mask: tuple[str, ...], patience: float,
+    kubernetes_version: KubernetesVersion, **options: Any,
+) -> None:  # fmt: skip
     """Find bugs in an operator: run a scenario repeatedly, with a fault at each of its writes.
 
-    Exit code 1 if there are alarms, 2 if the exploration could not run.
+    Exit code 1 if there are alarms, 2 if the exploration could not run or injected no fault, 130 or 143 if it was
+    interrupted.
     """
     from apiserver.cli.explore.command import run_explore
 
-    code = run_explore(
-        steps, setup, nodes=nodes, controllers=controllers, version=kubernetes_version, env=env, output=output, rbac=rbac,
-        operator=operator, faults=split_list(faults) or None, masks=mask, only=only, jobs=jobs, patience=patience,
-    )  # fmt: skip
-    sys.exit(code)
+    options |= {"faults": split_list(faults) or None, "masks": mask, "patience_s": patience}
+    sys.exit(run_explore(steps, setup, version=kubernetes_version, **options))
 
 
 component_names_argument = click.argument(

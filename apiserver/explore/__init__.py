@@ -31,7 +31,15 @@ expectations      what they have in common in maps and lists
 copies            the fields that repeat a random value, such as a password
 lifetimes         tells an object that was made again from a surplus one that is gone
 comparison        derives the expected state from the reference runs, and compares a run with it
-progress          the progress bar
-report            the alarms as text
+conclusion        decides the outcome: alarms, warnings, or an error if nothing was tested
+accepted          the file of accepted alarms
+list_files        reads that file and the steps
+causes            groups the failed runs by their probable cause
+progress          the progress bar, or a line for each result
+report            the result as text, with the help of `layout`
+evidence          the requests and the log of one run
+matrix            the table of what was tried
+json_report       the result as JSON
+artifacts         keeps the logs, requests and states of all runs
 rbac              the minimal RBAC roles that allow the requests of all runs
 """

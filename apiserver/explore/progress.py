@@ -1,42 +1,121 @@
-"""The progress bar of an exploration. It appears only if stderr is a terminal, and is erased afterwards."""
+"""The progress of an exploration on stderr: on a terminal a bar that is erased afterwards, else a line for each result."""
 
 from __future__ import annotations
 
 import sys
+import threading
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
+from time import monotonic
+from typing import TYPE_CHECKING, Protocol
 
-from apiserver.explore.results import FAILURES, Run
-from kvcluster.terminal import new_console
+from apiserver.explore.results import FAILURES, PlannedFault, Run
+from kvcluster.terminal import echo, new_console, sanitize_line
 
-Progress = Callable[[Collection[Run], int, int], None]
-"""Receives the finished runs, the number of planned runs, and the number of faults whose runs wait for a retry."""
+if TYPE_CHECKING:
+    import rich.progress
+
+HEARTBEAT_S = 30.0
+"""The longest silence without a terminal. It is below the default patience, so a wait for a retry never looks like a hang."""
+FIRST_STATUS = "running the scenario without a fault"
+
+
+class Progress(Protocol):
+    """Shows how far an exploration is."""
+
+    def __call__(self, finished: Collection[Run], planned: int, waiting: int) -> None:
+        """Takes all finished runs, the number of planned runs, and the number of faults whose runs wait for a retry."""
+
+    def say(self, message: str) -> None:
+        """Shows a line about the exploration itself."""
 
 
 @contextmanager
 def show_progress() -> Iterator[Progress]:
-    """Shows the bar inside the block, and yields the function that updates it."""
-    if sys.stderr is None or not sys.stderr.isatty():
-        yield lambda finished, planned, waiting: None
-        return
+    """Shows the progress inside the block, and yields the object that updates it."""
+    with (_show_bar if sys.stderr is not None and sys.stderr.isatty() else _show_lines)() as progress:
+        yield progress
+
+
+def _describe_status(finished: Collection[Run], planned: int, waiting: int) -> str:
+    failed = sum(run.verdict in FAILURES for run in finished)
+    counts = [f"{count} {what}" for count, what in ((failed, "failed"), (waiting, "waiting for a retry")) if count]
+    return ", ".join([f"{len(finished)} of {planned} runs", *counts])
+
+
+class Lines:
+    """The progress for a log. Each result is complete in its line, since the job may be killed before the report."""
+
+    def __init__(self, now_s: Callable[[], float] = monotonic) -> None:
+        self._now_s = now_s
+        self._began_s = self._printed_s = now_s()
+        self._status = FIRST_STATUS
+        self._shown: set[PlannedFault] = set()
+
+    def __call__(self, finished: Collection[Run], planned: int, waiting: int) -> None:
+        self._status = _describe_status(finished, planned, waiting)
+        for run in finished:
+            if run.fault is not None and run.fault not in self._shown:
+                self._shown.add(run.fault)
+                count = f"{len(self._shown):{len(str(planned))}}/{planned}"
+                self.say("  ".join([count, f"{run.verdict:14}", run.fault.id, *run.symptoms[:1]]))
+
+    def say(self, message: str) -> None:
+        self._printed_s = self._now_s()
+        minutes, seconds = divmod(int(self._printed_s - self._began_s), 60)
+        if sys.stderr is not None:
+            echo(f"[{minutes:2}:{seconds:02}] {sanitize_line(message)}\n", file=sys.stderr, end="", flush=True)
+
+    def beat(self) -> float:
+        """Shows the status if nothing was shown for HEARTBEAT_S. Returns the seconds until it may be due again."""
+        if self._now_s() - self._printed_s >= HEARTBEAT_S:
+            self.say(f"still running: {self._status}" if self._status != FIRST_STATUS else f"still {FIRST_STATUS}")
+        return self._printed_s + HEARTBEAT_S - self._now_s()
+
+
+@contextmanager
+def _show_lines() -> Iterator[Progress]:
+    lines, is_over = Lines(), threading.Event()
+
+    def keep_beating() -> None:
+        while not is_over.wait(lines.beat()):
+            pass
+
+    heartbeat = threading.Thread(target=keep_beating, name="explore-heartbeat", daemon=True)
+    heartbeat.start()
+    try:
+        yield lines
+    finally:
+        is_over.set()
+        heartbeat.join()
+
+
+class _Bar:
+    def __init__(self, bar: rich.progress.Progress) -> None:
+        self._bar = bar
+        self._task = bar.add_task(FIRST_STATUS, total=None)
+
+    def __call__(self, finished: Collection[Run], planned: int, waiting: int) -> None:
+        description = _describe_status(finished, planned, waiting)
+        self._bar.update(self._task, completed=len(finished), total=planned, description=description)
+
+    def say(self, message: str) -> None:
+        self._bar.update(self._task, description=message)
+
+
+@contextmanager
+def _show_bar() -> Iterator[Progress]:
     from rich import progress  # noqa: PLC0415 - rich is slow to load
 
     bar = progress.Progress(
         progress.TimeElapsedColumn(),
         progress.BarColumn(bar_width=30),
-        progress.TextColumn("{task.description}"),
+        progress.TextColumn("{task.description}", markup=False),
         console=new_console(stderr=True),
         transient=True,
         refresh_per_second=4,
         redirect_stdout=False,
     )
-    task = bar.add_task("reference runs", total=None)
-
-    def update(finished: Collection[Run], planned: int, waiting: int) -> None:
-        failed = sum(run.verdict in FAILURES for run in finished)
-        counts = [f"{count} {what}" for count, what in ((failed, "failed"), (waiting, "waiting for a retry")) if count]
-        description = ", ".join([f"{len(finished)} of {planned} runs", *counts])
-        bar.update(task, completed=len(finished), total=planned, description=description)
-
+    shown = _Bar(bar)
     with bar:
-        yield update
+        yield shown

@@ -1,117 +1,190 @@
-"""The report of an exploration as text: the alarms, grouped by symptom, then the notes and a summary."""
+"""The report of an exploration as text. It is written for a reader who has nothing but the log of a CI job.
+
+In order: alarms, warnings, accepted alarms, what was not compared, what was left out, the matrix, notes and a summary.
+"""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+import shlex
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from apiserver.explore.results import FAILURES, Alarm, Exploration, Point, Run, Verdict
-from apiserver.server.fault_injection import LoggedRequest
-from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from apiserver.explore.evidence import format_evidence
+from apiserver.explore.layout import align, indent, limit, pluralize, section
+from apiserver.explore.matrix import format_matrix
+from apiserver.explore.results import FAILURES, WARNINGS, Alarm, Exploration, Omission, PlannedFault, Run
 from kvcluster.terminal import sanitize
 
-MAX_DIFFERENCES = 10
-"""This limit and the next three keep an alarm on one screen. The result and the JSON output have everything."""
-MAX_OTHER_RUNS = 8
-MAX_LOG_CHARS = 200
-REQUESTS_BEFORE, REQUESTS_AFTER = 3, 6
-"""How many requests are shown on either side of the fault."""
-NOTES: dict[Verdict, str] = {
-    "recovered late": "The operator reached the right state, but only after a delay, such as a retry timer.",
-    "unconfirmed": "The run failed, but a second run with the same fault did not.",
-    "not reached": "The run did not reach this point, so the fault was not injected.",
+MAX_SYMPTOMS = 10
+"""This limit and the next two keep each part on one screen. The result and the JSON output have everything."""
+MAX_FURTHER_SYMPTOMS = 3
+MAX_LISTED = 12
+EXPLANATIONS: Mapping[str, str] = {
+    "unconfirmed": "The run failed, but another run with the same fault did not. The bug may depend on timing.",
+    "also without a fault": "This also happens without a fault, so the fault is not to blame.",
+    "transient object": "An object existed that the references never had. It is gone again, and the state is right.",
+    "unused entry": "If the bug is fixed, remove the entry from the accepted alarms.",
 }
-"""The verdicts that are not failures but worth a note, and what they mean."""
-IN_PYTHON, IN_SHELL = 'only="{id}"', "--only {id}"
-"""The ways to replay a run."""
+"""What each kind of warning means."""
+OMISSIONS: Mapping[Omission, str] = {
+    "interrupted": "interrupted",
+    "over budget": "over the budget",
+    "skipped": "skipped",
+    "equal write": "equal to another write",
+    "other shard": "in other shards",
+    "not selected": "not selected",
+}
+UNLISTED: Sequence[Omission] = ("other shard", "not selected")
+"""These faults are only counted. In a replay, they are the whole plan."""
+
+Replay = Callable[[str], str]
+"""Returns the argument that replays the run with an id."""
 
 
-def format_report(exploration: Exploration, replay: str = IN_PYTHON) -> str:
-    """Returns the whole report. `replay` is the format of the argument that replays a run."""
-    alarms = exploration.alarms
+def replay_in_python(run_id: str) -> str:
+    return f'only="{run_id}"'
+
+
+def replay_in_shell(run_id: str) -> str:
+    return f"--only {shlex.quote(run_id)}"
+
+
+def format_report(exploration: Exploration, replay: Replay = replay_in_python) -> str:
+    """Returns the whole report."""
     blocks = [
-        f"ALARM {number} of {len(alarms)}: {format_alarm(alarm, replay)}" for number, alarm in enumerate(alarms, 1)
+        f"{title} {number} of {len(alarms)}: {format_alarm(alarm, replay)}"
+        for title, alarms in (("ALARM", exploration.alarms), ("WARNING", exploration.warnings))
+        for number, alarm in enumerate(alarms, 1)
     ]
-    for verdict, meaning in NOTES.items():
-        if runs := [run for run in exploration.runs if run.verdict == verdict]:
-            blocks.append("\n".join([f"Note: {verdict}. {meaning}", *_indent(_list_runs(runs))]))
+    sections = [
+        *(line for alarm in exploration.accepted for line in _format_accepted(alarm)),
+        *_format_not_reached(exploration),
+        *_format_not_compared(exploration),
+        *_format_left_out(exploration),
+        *section("What was tried:", format_matrix(exploration)),
+    ]
+    blocks.append("\n".join(sections[1:]))
     blocks += [f"Note: {note}" for note in exploration.notes]
-    return sanitize("\n\n".join([*blocks, summarize(exploration)]))
+    return sanitize("\n\n".join(filter(None, [*blocks, summarize(exploration)])))
 
 
-def format_alarm(alarm: Alarm, replay: str) -> str:
-    """Returns the symptom, the details of the first run that shows it, and the faults of the other runs."""
-    first, *others = alarm.runs
-    assert first.fault is not None
-    differences = [line for difference in alarm.differences for line in difference.splitlines()]
-    lines = [*_limit(differences, MAX_DIFFERENCES), "", f"Fault:  {first.fault}"]
-    lines.append(f"Replay: {replay.format(id=first.fault.id)}")
-    log = [line if len(line) <= MAX_LOG_CHARS else f"{line[:MAX_LOG_CHARS]}…" for line in first.log]
-    for heading, section in (
-        ("Requests of the operator:", format_requests(first)),
-        ("Last lines of its log:", log),
-        (f"The same symptom in {_pluralize(len(others), 'more run')}:", _list_runs(others)),
-    ):
-        if section:
-            lines += ["", heading, *_indent(section)]
-    return "\n".join([alarm.verdict, *_indent(lines)])
+def format_plan(exploration: Exploration) -> str:
+    """Returns the faults that would be tried, each with its id, and those that would not."""
+    lines = align([(fault.id, str(fault)) for fault in exploration.planned])
+    total = f"{pluralize(len(exploration.planned), 'fault')} would be tried, in this order. None was injected."
+    return sanitize("\n".join([*lines, *_format_left_out(exploration), "", total]).lstrip("\n"))
+
+
+def format_alarm(alarm: Alarm, replay: Replay) -> str:
+    """Returns the symptoms and the evidence of the first run, and what the other runs have besides."""
+    lines = limit([line for symptom in alarm.symptoms for line in symptom.splitlines()], MAX_SYMPTOMS)
+    if alarm.verdict in EXPLANATIONS:
+        lines += ["", EXPLANATIONS[alarm.verdict]]
+    if alarm.runs:
+        first, *others = alarm.runs
+        assert first.fault is not None
+        facts = [
+            ("Fault:", str(first.fault)),
+            ("Seen:", f"after {first.step}" if first.step else ""),
+            ("Remark:", first.remark),
+            ("Replay:", replay(first.fault.id)),
+        ]
+        lines += ["", *(f"{label:7} {text}" for label, text in facts if text), *format_evidence(first)]
+        heading = f"Probably the same cause in {pluralize(len(others), 'more run')}:"
+        lines += section(heading, _list_runs(others, first.symptoms))
+    return "\n".join([alarm.verdict, *indent(lines)])
 
 
 def summarize(exploration: Exploration) -> str:
-    """Returns one line, such as "24 runs in 12 s: 21 passed, 3 failed; 1 alarm"."""
+    """Returns the last line, such as "FAILED: 1 alarm. 24 runs with a fault in 12 s: 21 passed, 3 failed."."""
+    findings = [
+        pluralize(len(alarms), noun)
+        for noun, alarms in (
+            ("alarm", exploration.alarms),
+            ("warning", exploration.warnings),
+            ("accepted alarm", exploration.accepted),
+        )
+        if alarms
+    ]
+    headline = "; ".join(filter(None, [exploration.error, ", ".join(findings)])) or "no alarms"
     counts = Counter("failed" if run.verdict in FAILURES else run.verdict for run in exploration.runs)
-    verdicts = ", ".join(f"{counts[verdict]} {verdict}" for verdict in ("passed", "failed", *NOTES) if counts[verdict])
-    alarms = _pluralize(len(exploration.alarms), "alarm") if exploration.alarms else "no alarms"
-    runs = f"{_pluralize(len(exploration.runs), 'run')} with a fault in {exploration.duration_s:.0f} s"
-    return f"{runs}: {verdicts}; {alarms}" if verdicts else runs
+    order = ("passed", "recovered late", "failed", *WARNINGS, "not reached")
+    verdicts = ", ".join(f"{counts[verdict]} {verdict}" for verdict in order if counts[verdict])
+    runs = f"{pluralize(len(exploration.runs), 'run')} with a fault in {exploration.duration_s:.0f} s"
+    if exploration.clock_rate != 1:
+        runs += f", with a clock {exploration.clock_rate:g} times as fast"
+    sentences = [f"{find_outcome(exploration).upper()}: {headline}", f"{runs}: {verdicts}" if verdicts else runs]
+    if exploration.left_out:
+        sentences.append(f"{pluralize(len(exploration.left_out), 'fault')} left out")
+    return ". ".join(sentences) + "."
 
 
-def format_requests(run: Run) -> list[str]:
-    """Returns a table of the requests around the fault, or else of the last ones. It omits the bodies."""
-    focus = _find_focus(run)
-    requests = [request for request in run.requests if request is focus or _is_informative(request)]
-    if focus is None:
-        start = max(0, len(requests) - REQUESTS_BEFORE - REQUESTS_AFTER - 1)
-    else:
-        start = max(0, requests.index(focus) - REQUESTS_BEFORE)
-    end = start + REQUESTS_BEFORE + REQUESTS_AFTER + 1
-    rows = [(">" if request is focus else " ", request.cells[0], *request.cells[2:]) for request in requests[start:end]]
-    lines = _align(rows)
-    return [*lines, f"   … and {len(requests) - end} more"] if len(requests) > end else lines
+def find_outcome(exploration: Exploration) -> str:
+    """Returns "interrupted", "error", "failed" or "passed". All formats and the exit code go by it."""
+    if exploration.interrupted:
+        return "interrupted"
+    if exploration.error or not exploration.runs:
+        return "error"
+    return "failed" if exploration.alarms else "passed"
 
 
-def _find_focus(run: Run) -> LoggedRequest | None:
-    """Returns the request at the fault's point; None if the operator's reaction is at the end of the run."""
-    fault = run.fault
-    if fault is None or not isinstance(fault.at, Point) or fault.kind == "stale-restart" or run.verdict == "never idle":
-        return None
-    target = fault.at.verb, fault.at.resource
-    return next((hit for hit in run.requests if hit.faults and (hit.verb, hit.resource_path) == target), None)
+def _list_runs(runs: Sequence[Run], known: Sequence[str] = ()) -> list[str]:
+    """Returns a line for each run, and below it the symptoms that no earlier one has. Such a run is never omitted."""
+    rows = align([(str(run.fault), f"[{run.fault.id}]") for run in runs if run.fault is not None])
+    lines, seen, omitted = [], set(known), 0
+    for position, (run, row) in enumerate(zip(runs, rows, strict=True)):
+        further = [symptom for symptom in run.symptoms if symptom not in seen]
+        if further or position < MAX_LISTED:
+            lines += [row, *indent(limit(further, MAX_FURTHER_SYMPTOMS))]
+            seen.update(further)
+        else:
+            omitted += 1
+    return [*lines, f"… and {omitted} more"] if omitted else lines
 
 
-def _is_informative(request: LoggedRequest) -> bool:
-    """Returns false for discovery, Events, Leases and informers, whose requests would crowd out the others."""
-    return request.resource not in ("", *ROUTINE_RESOURCES) and request.verb not in ("list", "watch")
+def _format_accepted(alarm: Alarm) -> list[str]:
+    return section(f"Accepted: {alarm.reason}", _list_runs(alarm.runs))
 
 
-def _list_runs(runs: Sequence[Run]) -> list[str]:
-    rows = [(str(run.fault), f"[{run.fault.id}]") for run in runs if run.fault is not None]
-    return _limit(_align(rows), MAX_OTHER_RUNS)
+def _format_not_reached(exploration: Exploration) -> list[str]:
+    """Most such runs need only their mark in the matrix. The others have a remark, or went wrong without the fault."""
+    lines = []
+    for run in exploration.runs:
+        if run.verdict == "not reached" and (details := [*filter(None, [run.remark]), *run.symptoms]):
+            lines += [*_list_runs([run], run.symptoms), *indent(limit(details, MAX_FURTHER_SYMPTOMS))]
+    return section("Not injected:", limit(lines, 2 * MAX_LISTED))
 
 
-def _align(rows: Sequence[Sequence[str]]) -> list[str]:
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+def _format_not_compared(exploration: Exploration) -> list[str]:
+    """Lists what is peculiar to this operator. What holds in every cluster has hundreds of entries, and is counted."""
+    by_reason: defaultdict[str, defaultdict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
+    for item in exploration.not_compared:
+        if not item.is_routine:
+            by_reason[item.reason][item.path].append(str(item.name))
+    lines = []
+    for reason, by_path in by_reason.items():
+        fields = [f"{_name_some(names)}: {path}".removesuffix(": ") for path, names in by_path.items()]
+        lines += [f"{reason}:", *indent(limit(fields, MAX_LISTED))]
+    routine = Counter(item.reason for item in exploration.not_compared if item.is_routine)
+    return section("Not compared:", [*lines, *(f"{reason}: {count}" for reason, count in routine.most_common())])
 
 
-def _limit(lines: list[str], count: int) -> list[str]:
-    return lines if len(lines) <= count + 1 else [*lines[:count], f"… and {len(lines) - count} more"]
+def _name_some(names: Sequence[str]) -> str:
+    first, *others = dict.fromkeys(names)
+    return f"{first} and {pluralize(len(others), 'other')}" if others else first
 
 
-def _indent(lines: Iterable[str]) -> Iterator[str]:
-    return (f"    {line}".rstrip() for line in lines)
+def _format_left_out(exploration: Exploration) -> list[str]:
+    lines = []
+    for reason, phrase in OMISSIONS.items():
+        if faults := [left_out.fault for left_out in exploration.left_out if left_out.reason == reason]:
+            listed = [] if reason in UNLISTED else limit(list(_list_by_place(faults)), MAX_LISTED)
+            lines += [f"{phrase}: {pluralize(len(faults), 'fault')}", *indent(listed)]
+    return section("Left out:", lines)
 
 
-def _pluralize(count: int, noun: str) -> str:
-    """Returns a number with its noun, such as "1 run" or "2 runs"."""
-    return f"{count} {noun}{'s' * (count != 1)}"
+def _list_by_place(faults: Sequence[PlannedFault]) -> Iterator[str]:
+    kinds: defaultdict[str, list[str]] = defaultdict(list)
+    for fault in faults:
+        kinds[str(fault.at)].append(fault.kind)
+    return (f"{place}: {', '.join(dict.fromkeys(names))}" for place, names in kinds.items())

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal, NamedTuple, get_args
 
+from apiserver.explore.differences import Difference, NotCompared
 from apiserver.server.fault_injection import LoggedRequest
 
 FaultKind = Literal[
@@ -17,12 +18,23 @@ Verdict = Literal[
     "recovered late",
     "not reached",
     "unconfirmed",
-    "wrong end state",
+    "also without a fault",
+    "transient object",
+    "wrong state",
     "extra creates or deletes",
     "never idle",
     "scenario failed",
 ]
-FAILURES: tuple[Verdict, ...] = ("wrong end state", "extra creates or deletes", "never idle", "scenario failed")
+FAILURES: tuple[Verdict, ...] = ("wrong state", "extra creates or deletes", "never idle", "scenario failed")
+"""The verdicts that raise an alarm."""
+WARNINGS: tuple[Verdict, ...] = ("unconfirmed", "also without a fault", "transient object")
+"""The verdicts that raise an alarm only in a strict exploration."""
+
+Omission = Literal["interrupted", "over budget", "other shard", "skipped", "not selected", "equal write"]
+"""Why a fault got no run."""
+
+LOG_LINES = 30
+"""The lines of the operator's output that a run keeps. Go's loggers print a stack trace below each error."""
 
 Omission = Literal["interrupted", "over budget", "other shard", "skipped", "not selected", "equal write"]
 
@@ -128,34 +140,61 @@ class Run(NamedTuple):
     """One run of the scenario.
 
     Attributes:
-        fault: The injected fault; None in a reference run.
-        verdict: How the run ended. "unconfirmed" is a failure that a second run did not show.
-        differences: One sentence for each difference from the references, or the scenario's error.
+        fault: The injected fault; None in a run without one.
+        verdict: How the run ended.
+        differences: The differences from the references.
         requests: All requests of the operator, oldest first. `faults` is set in those that the fault affected.
         log: The last lines of the operator's output.
         duration_s: The duration, in seconds of real time.
+        step: The step after which the run failed; None if it reached the end of the scenario.
+        hit: The request that the fault hit, if it has one.
+        remark: How the verdict came about, such as "a second run passed".
+        error: The error of the scenario, or what the operator does instead of becoming idle.
     """
 
     fault: PlannedFault | None
     verdict: Verdict
-    differences: Sequence[str] = ()
+    differences: Sequence[Difference] = ()
     requests: Sequence[LoggedRequest] = ()
     log: Sequence[str] = ()
     duration_s: float = 0.0
+    step: Step | None = None
+    hit: LoggedRequest | None = None
+    remark: str = ""
+    error: str = ""
+
+    @property
+    def symptoms(self) -> list[str]:
+        """What went wrong, in sentences: the error, and then the differences."""
+        return [*filter(None, [self.error]), *map(str, self.differences)]
 
 
 class Alarm(NamedTuple):
-    """The confirmed failures that have the same symptom.
+    """The runs that went wrong, probably for one cause. Warnings have this type too.
 
     Attributes:
-        verdict: The verdict of the runs.
-        differences: The symptom.
-        runs: The runs that show it.
+        verdict: The verdict of the first run; "unused entry" for an entry of the accepted alarms that matches no run.
+        symptoms: What went wrong in the first run, in sentences.
+        runs: The runs. The first has the fewest differences, and the others may have more.
+        reason: Why the alarm is accepted, if it is.
     """
 
-    verdict: Verdict
-    differences: Sequence[str]
-    runs: Sequence[Run]
+    verdict: Verdict | Literal["unused entry"]
+    symptoms: Sequence[str]
+    runs: Sequence[Run] = ()
+    reason: str = ""
+
+
+class LeftOut(NamedTuple):
+    """A fault that could happen in the scenario, but got no run.
+
+    Attributes:
+        fault: The fault.
+        reason: "interrupted", "over budget", "other shard", "skipped", "not selected" or "equal write".
+    """
+
+    fault: PlannedFault
+    reason: Omission
 
 
 class LeftOut(NamedTuple):
@@ -175,25 +214,58 @@ class Exploration(NamedTuple):
 
     Attributes:
         references: The runs without a fault.
-        runs: One run for each fault, in the order of the plan.
+        runs: One run for each fault that was tried, in the order of the plan.
         duration_s: The duration of all runs together, in seconds of real time.
         notes: Remarks about the exploration itself.
+        left_out: The faults that were not tried.
+        not_compared: The objects and fields that were not compared, each with the reason.
+        interrupted: Whether Ctrl-C or a signal has stopped the exploration.
+        clock_rate: How much faster than real time the operator's clock ran.
+        planned: If only a list was asked for, the faults that would be tried, in order.
+        alarms: The failed runs, grouped by cause. In a strict exploration, they include the warnings.
+        warnings: The doubtful runs, grouped by cause, and the unused entries of the accepted alarms.
+        accepted: The alarms and warnings that the file of accepted alarms covers.
+        error: Why the exploration cannot pass even without alarms, such as "no fault was injected".
     """
 
     references: Sequence[Run]
     runs: Sequence[Run]
     duration_s: float
     notes: Sequence[str] = ()
-
-    @property
-    def alarms(self) -> list[Alarm]:
-        """The failed runs, grouped by symptom."""
-        groups: dict[tuple[Verdict, tuple[str, ...]], list[Run]] = {}
-        for run in self.runs:
-            if run.verdict in FAILURES:
-                groups.setdefault((run.verdict, tuple(run.differences)), []).append(run)
-        return [Alarm(*symptom, runs) for symptom, runs in groups.items()]
+    left_out: Sequence[LeftOut] = ()
+    not_compared: Sequence[NotCompared] = ()
+    interrupted: bool = False
+    clock_rate: float = 1.0
+    planned: Sequence[PlannedFault] = ()
+    alarms: Sequence[Alarm] = ()
+    warnings: Sequence[Alarm] = ()
+    accepted: Sequence[Alarm] = ()
+    error: str = ""
 
 
 class ExplorationError(Exception):
-    """The exploration cannot be run, for example because the operator exits at once."""
+    """The exploration cannot be run, for example because the operator exits at once, or it has tested nothing.
+
+    Attributes:
+        exploration: The result, if the runs have taken place; otherwise None.
+    """
+
+    def __init__(self, message: str, exploration: Exploration | None = None) -> None:
+        super().__init__(message)
+        self.exploration = exploration
+
+
+class ExplorationInterrupted(KeyboardInterrupt):
+    """Ctrl-C has stopped the exploration. As a KeyboardInterrupt, it also stops pytest. The message is the report.
+
+    Attributes:
+        exploration: The results that were known by then.
+    """
+
+    def __init__(self, message: str, exploration: Exploration) -> None:
+        super().__init__(message)
+        self.exploration = exploration
+
+
+class ExplorationWarning(UserWarning):
+    """The exploration has no alarms, but warnings. The message has their evidence."""

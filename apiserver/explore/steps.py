@@ -3,9 +3,14 @@
     - apply: site.yaml
     - wait: site/blog
       until: Ready
+    - fail: pods
+      label_selector: app=blog
     - delete: site/blog
 
-The other keys are the method's arguments. All files are read, and all steps are checked, before the first run.
+The other keys are the method's arguments. `fail` is a patch of the annotation that controls a simulated pod: unlike a rule
+of `kube.pods`, it is a step of the exploration, and spares the pod's replacement.
+
+All files are read, and all steps are checked, before the first run.
 """
 
 from __future__ import annotations
@@ -16,11 +21,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import yaml
-
 from apiserver.client import ManifestError, Object, load_manifests
-from apiserver.objects.meta.yaml_reader import describe_yaml_error, read_yaml
-from kvcluster.process.user_files import read_file
+from apiserver.explore.list_files import read_list
+from apiserver.nodes.simulated.annotations import EXIT_CODE, SIMULATE
 
 
 class _Type(NamedTuple):
@@ -34,6 +37,11 @@ _COUNT = _Type("a whole number", lambda value: type(value) is int and value >= 0
 _SECONDS = _Type("a positive number", lambda value: type(value) in (int, float) and value > 0)
 _BOOLEAN = _Type("true or false", lambda value: isinstance(value, bool))
 _REFERENCE = _Type("TYPE/NAME", lambda value: isinstance(value, str) and value.count("/") == 1)
+_RESOURCE = _Type(
+    'with label_selector a resource without a name, such as "pods"',
+    lambda value: isinstance(value, str) and bool(value) and "/" not in value,
+)
+_EXIT_CODE = _Type("a number from 1 to 255", lambda value: type(value) is int and 1 <= value <= 255)
 _MANIFESTS = _Type("a path or an object", lambda value: bool(value) and isinstance(value, str | dict))
 _PATCH = _Type("a map, or a list of JSON Patch operations", lambda value: isinstance(value, dict | list))
 _STATE = _Type('a state such as "Ready", or a map of fields', lambda value: isinstance(value, str | dict))
@@ -45,9 +53,13 @@ KEYS: Mapping[str, Mapping[str, _Type]] = {
     "set_status": {"set_status": _REFERENCE, "with": _MAP},
     "scale": {"scale": _REFERENCE, "replicas": _COUNT},
     "delete": {"delete": _REFERENCE, "wait": _BOOLEAN, "timeout_s": _SECONDS},
-    "wait": {"wait": _STRING, "until": _STATE, "label_selector": _STRING, "count": _COUNT, "timeout_s": _SECONDS},
+    "fail": {"fail": _REFERENCE, "exit_code": _EXIT_CODE},
+    "wait": {"wait": _REFERENCE, "until": _STATE, "timeout_s": _SECONDS},
 }
 """The keys of each kind of step, besides `namespace`. A step is of the first kind whose name is among its keys."""
+SELECTION: Mapping[str, _Type] = {"label_selector": _STRING, "count": _COUNT}
+"""The further keys of each step that names an object."""
+POD_TYPES = ("pod", "pods", "po")
 POSITIONAL = ("with", "replicas")
 """The keys that are required. They become the method's second argument."""
 
@@ -62,20 +74,11 @@ class Call(NamedTuple):
 
 def read_scenario(file: Path) -> Callable[[object], None]:
     """Returns the scenario in a file. Raises ValueError if the file, or a manifest that it names, is invalid."""
-    try:
-        steps, duplicates = read_yaml(read_file(file))
-    except OSError as error:
-        raise ValueError(f"{file}: {error.strerror or error}") from None
-    except (yaml.YAMLError, ValueError) as error:
-        raise ValueError(f"{file}: {describe_yaml_error(error)}") from None
-    if duplicates:
-        raise ValueError(f"{file}: {duplicates[0]}")
-    if not isinstance(steps, list) or not steps:
-        raise ValueError(f'{file}: expected a list of steps, such as "- apply: site.yaml"')
+    steps = read_list(file, 'a list of steps, such as "- apply: site.yaml"')
     calls = []
     for number, step in enumerate(steps, 1):
         try:
-            calls.append(_parse_step(step, file.parent))
+            calls += _parse_step(step, file.parent)
         except (ValueError, ManifestError) as error:
             raise ValueError(f"{file}: step {number}: {error}") from None
     return partial(_run_steps, calls)
@@ -86,13 +89,17 @@ def _run_steps(calls: Sequence[Call], kube: object) -> None:
         getattr(kube, method)(*arguments, **options)
 
 
-def _parse_step(step: Any, directory: Path) -> Call:
+def _parse_step(step: Any, directory: Path) -> list[Call]:
     method = next((name for name in KEYS if isinstance(step, dict) and name in step), None)
     if method is None:
         raise ValueError(f"expected a map with one of the keys {', '.join(KEYS)}")
     types = {**KEYS[method], "namespace": _STRING}
-    if method == "wait" and "label_selector" not in step:
-        types[method] = _REFERENCE
+    if types[method] is _REFERENCE:
+        types |= SELECTION
+        if "label_selector" in step:
+            types[method] = _RESOURCE
+        elif "count" in step:
+            raise ValueError('count needs the key "label_selector"')
     for key, value in step.items():
         if key not in types:
             raise ValueError(f'{method} has no key "{key}": expected {", ".join(list(types)[1:])}')
@@ -109,7 +116,20 @@ def _parse_step(step: Any, directory: Path) -> Call:
         arguments = [load_manifests(directory / arguments[0] if isinstance(arguments[0], str) else arguments[0])]
     if isinstance(options.get("until"), dict):
         options["until"] = _HasFields(options["until"])
-    return Call(method, arguments, options)
+    if method == "fail":
+        method, arguments = "patch", [arguments[0], _build_failure(arguments[0], options.pop("exit_code", 1))]
+    if method == "wait" or "label_selector" not in options:
+        return [Call(method, arguments, options)]
+    # The operator may still be creating the objects. A selector that never matches must not pass as a step.
+    selection = {key: options[key] for key in (*SELECTION, "namespace", "timeout_s") if key in options}
+    options.pop("count", None)
+    return [Call("wait", arguments[:1], selection), Call(method, arguments, options)]
+
+
+def _build_failure(reference: str, exit_code: int) -> Object:
+    if reference.partition("/")[0].lower() not in POD_TYPES:
+        raise ValueError("fail: expected pod/NAME, or pods with label_selector")
+    return {"metadata": {"annotations": {SIMULATE: "fail", EXIT_CODE: str(exit_code)}}}
 
 
 class _HasFields:

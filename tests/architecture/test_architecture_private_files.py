@@ -15,7 +15,7 @@ OTHERS = {
     "apiserver/envtest/assets.py write_scripts": "scripts with flags, which name secrets only by their files",
     "apiserver/cli/explore/command.py run_explore": "RBAC roles, which name only resources and verbs",
     "apiserver/cli/manifest_check.py run_try": "what is wrong with manifests, for the page of a CI run",
-    "apiserver/explore/": "the log of an operator, in a private directory",
+    "apiserver/explore/": "the log of an operator and the artifacts, in directories that only the user can read",
     "apiserver/cluster/processes.py SupervisedCluster._spawn": "the logs of its processes, in a private directory",
     "apiserver/cluster/store_access.py StoreAccess._make_certificates": "a certificate without its key",
     "apiserver/nodes/kubelet/": "volumes, whose modes pods choose, in a private directory",

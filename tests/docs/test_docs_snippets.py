@@ -15,6 +15,7 @@ import pytest
 import yaml
 
 from apiserver.cli.app import app as apiserver_app
+from apiserver.explore.accepted import KEYS as ACCEPTED_KEYS
 from apiserver.explore.steps import KEYS as STEP_KEYS
 from kvcluster.cli.app import app as kvcluster_app
 from kvcluster.cli.serving import main_serve
@@ -126,9 +127,9 @@ def test_snippets_with_thousands_of_nodes_pass(tmp_path: Path):
 @pytest.mark.parametrize("text", snippets("yaml"))
 def test_yaml_snippets_are_valid(text: str):
     documents = list(yaml.safe_load_all(text))
-    if isinstance(documents[0], list):  # a scenario of `apiserver explore`
+    if isinstance(documents[0], list):  # a scenario of `apiserver explore`, or its accepted alarms
         documents = documents[0]
-        assert all(step.keys() & STEP_KEYS for step in documents)
+        assert all(item.keys() & STEP_KEYS or tuple(item) == ACCEPTED_KEYS for item in documents)
     assert all(isinstance(document, dict) for document in documents)
     for document in documents:
         if document.get("kind") == "KubeSchedulerConfiguration":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import traceback
 from collections.abc import Sequence
@@ -11,21 +12,47 @@ from tempfile import TemporaryFile
 from typing import Any
 
 from apiserver.cli.clients import KNOWN_ERRORS
-from apiserver.cli.explore.formats import FORMATS
+from apiserver.cli.explore.formats import FORMATS, PLAN_FORMATS
 from apiserver.cli.manifest_check import INVALID, NOT_RUN
 from apiserver.cli.running import fail
 from apiserver.client import ManifestError
 from apiserver.explore.rbac import format_roles
-from apiserver.explore.results import ExplorationError
+from apiserver.explore.report import find_outcome
+from apiserver.explore.results import ExplorationError, ExplorationInterrupted
 from apiserver.explore.steps import read_scenario
 from apiserver.features import KubernetesVersion
 from apiserver.testing.sync import LocalCluster
 from kvcluster.cli.running import UsageError
-from kvcluster.configuration.settings import split_list
+from kvcluster.configuration.settings import parse_duration, split_list
 from kvcluster.process.listening import raise_open_files_limit
 from kvcluster.terminal import echo, log_to_terminal
 
-INTERRUPTED = 128 + signal.SIGINT
+EXIT_CODES = {"passed": 0, "failed": INVALID, "error": NOT_RUN}
+"""The exit code for each outcome."""
+
+
+class _Interruption:
+    """Turns SIGTERM into KeyboardInterrupt, like SIGINT.
+
+    Only a second Ctrl-C cuts the report short. SIGTERM often follows a first signal: `timeout` sends it to the process
+    and then to its group.
+    """
+
+    def __init__(self) -> None:
+        self._first: int | None = None
+        signal.signal(signal.SIGTERM, self._handle)
+        if signal.getsignal(signal.SIGINT) != signal.SIG_IGN:  # as in a background job of a shell
+            signal.signal(signal.SIGINT, self._handle)
+
+    @property
+    def exit_code(self) -> int:
+        """128 plus the number of the signal, as in a shell."""
+        return 128 + (self._first or signal.SIGINT)
+
+    def _handle(self, number: int, _: object) -> None:
+        if self._first is None or number == signal.SIGINT:
+            self._first = self._first or number
+            raise KeyboardInterrupt
 
 
 def run_explore(
@@ -38,9 +65,12 @@ def run_explore(
     env: Sequence[str],
     output: str,
     rbac: Path | None,
+    budget: str | None,
+    shard: str | None,
+    list_only: bool,
     **options: Any,
 ) -> int:
-    """Runs an exploration and prints its result. Returns the exit code: 0, INVALID for alarms, NOT_RUN or INTERRUPTED.
+    """Runs an exploration and prints its result. Returns the exit code.
 
     Args:
         setup: The manifests that exist before each run.
@@ -48,28 +78,52 @@ def run_explore(
         env: The values of `--env`.
         output: A key of FORMATS.
         rbac: The file to write the roles to.
+        budget: The value of `--budget`.
+        shard: The value of `--shard`.
+        list_only: Whether to print the plan, and inject no fault.
         **options: The other arguments of `LocalCluster.explore`.
     """
     log_to_terminal("ERROR")
     raise_open_files_limit()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    interruption = _Interruption()
     try:
         scenario, variables = read_scenario(steps), dict(map(_parse_variable, env))
+        budget_s = None if budget is None else parse_duration("budget", budget)
+        options |= {"env": variables, "budget_s": budget_s, "shard": _parse_shard(shard), "list_only": list_only}
+        if list_only and (rbac is not None or output not in PLAN_FORMATS):
+            raise UsageError("--list injects no fault, so it cannot be combined with --rbac or --output junit")
         if rbac is not None:
             _check_rbac_path(rbac)
         with LocalCluster(nodes=nodes, version=version, apply=setup, controllers=split_list(controllers)) as kube:
-            exploration = kube.explore(scenario, env=variables, check=False, **options)
-        echo(FORMATS[output](exploration), flush=True)
+            try:
+                exploration = kube.explore(scenario, check=False, **options)
+            except (ExplorationInterrupted, ExplorationError) as stopped:
+                if stopped.exploration is None:
+                    raise
+                exploration, list_only = stopped.exploration, False
+            # Before the cluster stops: a CI system sends SIGKILL a few seconds after its first signal.
+            echo((PLAN_FORMATS if list_only else FORMATS)[output](exploration), flush=True)
+        if exploration.error:
+            return fail(exploration.error, interruption.exit_code if exploration.interrupted else NOT_RUN)
         if rbac is not None:
             rbac.write_text(format_roles(exploration))
     except KeyboardInterrupt:
-        return fail("interrupted", INTERRUPTED)
+        return fail("interrupted", interruption.exit_code)
     except (*KNOWN_ERRORS, ManifestError, ExplorationError, ValueError) as error:
         return fail(str(error), NOT_RUN)
     except Exception:  # unexpected, so print the traceback; exit code 1 would mean an alarm
         traceback.print_exc()
         return NOT_RUN
-    return INVALID if exploration.alarms else 0
+    return 0 if list_only else EXIT_CODES[find_outcome(exploration)]
+
+
+def _parse_shard(text: str | None) -> tuple[int, int] | None:
+    if text is None:
+        return None
+    match = re.fullmatch(r"([0-9]+)/([0-9]+)", text)
+    if match is None or not 1 <= int(match[1]) <= int(match[2]):
+        raise UsageError(f"--shard {text}: expected a number from 1 and the number of shards, such as 2/4")
+    return int(match[1]), int(match[2])
 
 
 def _check_rbac_path(path: Path) -> None:

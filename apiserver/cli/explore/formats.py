@@ -2,56 +2,60 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import Any
 
 from apiserver.cli.junit import Case, Failure, format_suite
-from apiserver.explore.report import IN_SHELL, format_alarm, format_report, format_requests
-from apiserver.explore.results import FAILURES, Alarm, Exploration, Run
+from apiserver.explore.json_report import format_json, format_plan_json
+from apiserver.explore.report import UNLISTED, format_alarm, format_plan, format_report, replay_in_shell, summarize
+from apiserver.explore.results import Alarm, Exploration, Run
+
+OWN_CLASS = "exploration"
+"""The `classname` of the test cases that belong to no fault."""
 
 
-def to_json(exploration: Exploration) -> str:
-    """Returns the alarms, which name their runs by id, and all runs. Failed runs include their requests and log."""
-    alarms = [
-        {"verdict": verdict, "differences": differences, "runs": [run.fault.id for run in runs if run.fault]}
-        for verdict, differences, runs in exploration.alarms
-    ]
-    runs = [_describe_run(run) for run in exploration.runs]
-    seconds = round(exploration.duration_s, 3)
-    return json.dumps({"alarms": alarms, "runs": runs, "notes": exploration.notes, "seconds": seconds}, indent=2)
+def format_junit(exploration: Exploration) -> str:
+    """Returns JUnit XML with a test case for each fault. `classname` is the kind of fault, and `name` the id.
+
+    Only a run that has recovered from its fault passes. A fault without a result, a warning and an accepted alarm are skipped.
+    """
+    return format_suite("apiserver explore", list(_build_cases(exploration)))
 
 
-def _describe_run(run: Run) -> dict[str, Any]:
-    assert run.fault is not None
-    details = {"requests": format_requests(run), "log": run.log} if run.verdict in FAILURES else {}
-    return {
-        "id": run.fault.id,
-        "fault": str(run.fault),
-        "verdict": run.verdict,
-        "differences": run.differences,
-        "seconds": round(run.duration_s, 3),
-        **details,
-    }
+def _build_cases(exploration: Exploration) -> Iterator[Case]:
+    failing = {run.fault for alarm in exploration.alarms for run in alarm.runs}
+    reasons = {run.fault: alarm.reason for alarm in exploration.accepted for run in alarm.runs}
+    for run in exploration.runs:
+        yield _build_case(run, run.fault in failing, reasons.get(run.fault, ""))
+    for fault, reason in exploration.left_out:
+        if reason not in UNLISTED:  # another job may report these under the same name
+            yield Case(fault.kind, fault.id, skipped=f"left out: {reason}")
+    for alarm in (*exploration.alarms, *exploration.warnings):
+        if not alarm.runs:
+            case, [message] = Case(OWN_CLASS, alarm.symptoms[0]), alarm.symptoms
+            failure = Failure(alarm.verdict, message, format_alarm(alarm, replay_in_shell))
+            yield case._replace(failure=failure) if alarm in exploration.alarms else case._replace(skipped=message)
+    if exploration.error:
+        yield Case(OWN_CLASS, "complete", Failure("incomplete", exploration.error, summarize(exploration)))
 
 
-def to_junit(exploration: Exploration) -> str:
-    """Returns JUnit XML with a test case for each run. `classname` is the kind of fault, and `name` the id."""
-    return format_suite("apiserver explore", [_build_case(run) for run in exploration.runs])
-
-
-def _build_case(run: Run) -> Case:
+def _build_case(run: Run, is_failing: bool, accepted_for: str) -> Case:
     assert run.fault is not None
     case = Case(run.fault.kind, run.fault.id)
-    if run.verdict in FAILURES:
-        details = format_alarm(Alarm(run.verdict, run.differences, [run]), IN_SHELL)
-        return case._replace(failure=Failure(run.verdict, "; ".join(run.differences), details))
-    return case if run.verdict == "passed" else case._replace(output=[f"{run.verdict}: {run.fault}"])
+    if run.verdict == "passed":
+        return case
+    if run.verdict == "recovered late":
+        return case._replace(output=[f"{run.verdict}: {run.fault}"])
+    details = format_alarm(Alarm(run.verdict, run.symptoms, [run]), replay_in_shell)
+    if is_failing:
+        return case._replace(failure=Failure(run.verdict, "; ".join(run.symptoms), details))
+    return case._replace(skipped=f"accepted: {accepted_for}" if accepted_for else run.verdict, output=[details])
 
 
 FORMATS: Mapping[str, Callable[[Exploration], str]] = {
-    "text": partial(format_report, replay=IN_SHELL),
-    "json": to_json,
-    "junit": to_junit,
+    "text": partial(format_report, replay=replay_in_shell),
+    "json": format_json,
+    "junit": format_junit,
 }
+PLAN_FORMATS: Mapping[str, Callable[[Exploration], str]] = {"text": format_plan, "json": format_plan_json}
+"""The formats of `--list`. JUnit XML would show its faults as passed."""

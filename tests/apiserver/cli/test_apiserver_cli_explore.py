@@ -1,27 +1,24 @@
-"""`apiserver explore`: scenarios in YAML, the formats of the result, the roles, the progress bar and bad input."""
+"""`apiserver explore`: scenarios in YAML, the flags, signals and exit codes, the roles and bad input."""
 
 from __future__ import annotations
 
 import asyncio
-import io
 import json
 import re
+import shlex
+import signal
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from xml.etree import ElementTree
 
 import pytest
 import yaml
 
 from apiserver import LocalCluster
-from apiserver.cli.explore.formats import FORMATS
 from apiserver.client import ResourceName
 from apiserver.errors import StatusError
-from apiserver.explore.progress import show_progress
 from apiserver.explore.rbac import build_roles
-from apiserver.explore.results import Exploration, PlannedFault, Point, Run, Step
 from apiserver.explore.steps import read_scenario
 from apiserver.features import RELEASES
 from tests.apiserver.cli.processes import ROOT, start
@@ -83,12 +80,17 @@ async def test_a_replay_with_every_flag(tmp_path: Path):
     operator = ("sh", "-c", 'cp "$COPY" kubeconfig.$$; exec "$@"', "sh", *MIRROR)
     process = await start(
         tmp_path, "explore", "--steps=steps.yaml", *cluster, *replay, "--env=COPY={kubeconfig}", "--rbac=role.yaml",
-        "--kubernetes-version=1.34", "--output=json", "--", *operator, "slow-retry=60", "port={port}", "suffixes=abc",
+        "--kubernetes-version=1.34", "--artifacts=kept", "--strict", "--budget=1h", "--shard=1/1", "--skip=kill:*",
+        "--output=json", "--", *operator, "slow-retry=60", "port={port}", "suffixes=abc",
     )  # fmt: skip
     out, error = await process.communicate()
-    assert (process.returncode, error) == (1, b"")
+    assert process.returncode == 1
+    assert re.search(r"1/1 +wrong state +500:create:secrets:blog-b:1 +secret/blog-c is missing", error.decode())
     [alarm] = json.loads(out)["alarms"]
-    assert (alarm["runs"], alarm["differences"]) == (["500:create:secrets:blog-b:1"], ["secret/blog-c is missing"])
+    assert (alarm["runs"], alarm["symptoms"]) == (["500:create:secrets:blog-b:1"], ["secret/blog-c is missing"])
+    kept = tmp_path / "kept/exploration-1"
+    assert "blog-b" in (kept / "500_create_secrets_blog-b_1/run-1/requests.jsonl").read_text()
+    assert list(kept.glob("reference-3/state-*.json"))
     servers = read_servers(tmp_path)
     assert len(servers) >= 2, "the two jobs do not have a cluster each"
     assert yaml.safe_load((tmp_path / "role.yaml").read_text())["rules"] == [
@@ -100,16 +102,72 @@ async def test_a_replay_with_every_flag(tmp_path: Path):
 @pytest.mark.slow
 async def test_a_bug_is_found_and_its_fix_is_replayed(tmp_path: Path):
     flags = ("--faults", "kill", "--patience", "15")
-    code, out, error = await run(tmp_path, *flags, "--rbac", "role.yaml", "--", *MIRROR, "all-or-nothing")
-    assert (code, error) == (1, "")
+    code, out, _ = await run(tmp_path, *flags, "--rbac", "role.yaml", "--", *MIRROR, "all-or-nothing")
+    assert code == 1
     assert "secret/blog-b is missing" in out
     assert yaml.safe_load((tmp_path / "role.yaml").read_text())["rules"] == [
         {"apiGroups": [""], "resources": ["configmaps"], "verbs": ["watch"]},
         {"apiGroups": [""], "resources": ["secrets"], "verbs": ["create", "get"]},
     ]
     (replay,) = re.findall(r"Replay: (.*)", out)
-    code, out, _ = await run(tmp_path, *flags, *replay.split(), "-o", "json", "--", *MIRROR)
+    code, out, _ = await run(tmp_path, *flags, *shlex.split(replay), "-o", "json", "--", *MIRROR)
     assert (code, [each["verdict"] for each in json.loads(out)["runs"]]) == (0, ["passed"])
+
+
+@pytest.mark.slow
+async def test_an_accepted_alarm_does_not_fail_but_an_unused_entry_fails_a_strict_exploration(tmp_path: Path):
+    (tmp_path / "accepted.yaml").write_text("- {symptoms: secret/blog-b is missing, reason: It is known.}")
+    flags = ("--faults=kill", "--patience=2", "--accepted=accepted.yaml", "--strict", "--", *MIRROR)
+    code, out, _ = await run(tmp_path, *flags, "all-or-nothing")
+    assert code == 0 and "Accepted: It is known." in out
+    code, out, _ = await run(tmp_path, *flags)
+    assert code == 1 and "accepted.yaml: entry 1 matches no run" in out
+
+
+@pytest.mark.slow
+async def test_the_list_has_the_ids_and_injects_nothing(tmp_path: Path):
+    code, out, _ = await run(tmp_path, "--list", "--only=kill:*", "--skip=*blog-b*", "--", *MIRROR, "all-or-nothing")
+    assert code == 0
+    assert out.startswith("kill:create:secrets:blog-a:1  killed after: create secrets/blog-a\n\nLeft out:")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+async def test_a_signal_ends_with_a_report_of_what_is_known(tmp_path: Path, number: signal.Signals):
+    """One run passes, and the other waits for a retry that comes after the test."""
+    write_steps(tmp_path, STEPS)
+    flags = ("--only=kill:create:secrets:blog-a:1", "--only=500:create:secrets:blog-b:1", "--patience=900")
+    process = await start(
+        tmp_path, "explore", "--steps=steps.yaml", *flags, "--rbac=role.yaml", "--", *MIRROR, "slow-retry=900"
+    )
+    assert process.stderr is not None
+    async for line in process.stderr:
+        if b"kill:create:secrets:blog-a:1" in line:
+            process.send_signal(number)
+            process.terminate()  # a CI system repeats its signal
+            break
+    out = (await process.communicate())[0].decode()
+    assert process.returncode == 128 + number
+    assert "interrupted: 1 fault\n        create secrets/blog-b: 500" in out
+    assert re.search(r"^INTERRUPTED: .*: 1 passed. ", out, re.M)
+    assert not (tmp_path / "role.yaml").exists()
+
+
+@pytest.mark.slow
+async def test_an_operator_that_exits_is_shown_with_the_reason_above_its_stack_trace(tmp_path: Path):
+    code, out, error = await run(tmp_path, "--", "sh", "-c", "echo no such setting; seq 29; exit 1")
+    assert (code, out) == (2, "")
+    assert "the operator exited with code 1" in error and "no such setting" in error
+
+
+@pytest.mark.slow
+async def test_a_failed_reference_is_shown_with_the_requests_and_the_log(tmp_path: Path):
+    write_steps(tmp_path, f"{STEPS}- {{wait: secret/blog-c, timeout_s: 1}}")
+    operator = ("sh", "-c", 'echo c is not configured; exec "$@"', "sh", *MIRROR)
+    process = await start(tmp_path, "explore", "--steps=steps.yaml", "--patience=2", "--", *operator)
+    error = (await process.communicate())[1].decode()
+    assert process.returncode == 2 and "c is not configured" in error
+    assert re.search(r"create +secrets +default/blog-b +201", error)
 
 
 @pytest.mark.process
@@ -128,7 +186,11 @@ async def test_an_unknown_kind_of_fault_is_rejected_also_if_the_flag_is_repeated
         ("--rbac nowhere/role.yaml -- true", "expected a file in an existing directory"),
         ("--rbac /proc/role.yaml -- true", "--rbac /proc/role.yaml: "),
         ("--controllers nothing -- true", "nothing"),
-        ("-- false", "the operator exited with code 1"),
+        ("--budget 5 -- true", '--budget: "5" is not a duration'),
+        ("--shard 0/4 -- true", "--shard 0/4: expected"),
+        ("--accepted nowhere.yaml -- true", "nowhere.yaml: No such file"),
+        ("--artifacts steps.yaml -- true", "artifacts steps.yaml: "),
+        ("--list --output junit -- true", "--list injects no fault"),
     ],
 )
 async def test_bad_input_gets_one_line(tmp_path: Path, arguments: str, message: str):
@@ -158,6 +220,26 @@ def test_steps_call_the_methods_of_the_cluster(kube: LocalCluster, tmp_path: Pat
     assert kube.list("deployments") == []
 
 
+def test_steps_select_objects_by_labels_and_fail_pods(kube: LocalCluster, tmp_path: Path):
+    steps = """
+    - apply:
+        apiVersion: batch/v1
+        kind: Job
+        metadata: {name: report}
+        spec:
+          parallelism: 2
+          template: {spec: {restartPolicy: Never, containers: [{name: main, image: busybox, command: [sleep, "900"]}]}}
+    - {fail: pods, label_selector: job-name=report, count: 2, exit_code: 7}
+    - {wait: pods, label_selector: job-name=report, until: Failed}
+    - {patch: pods, label_selector: job-name=report, with: {metadata: {labels: {old: "yes"}}}}
+    """
+    read_scenario(write_steps(tmp_path, steps))(kube)
+    failed = kube.list("pods", label_selector="old")
+    assert [pod["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"] for pod in failed] == [7, 7]
+    with pytest.raises(TimeoutError):
+        read_scenario(write_steps(tmp_path, "- {delete: pods, label_selector: a=typo, timeout_s: 0.01}"))(kube)
+
+
 @pytest.mark.parametrize(
     ("steps", "message"),
     [
@@ -167,6 +249,10 @@ def test_steps_call_the_methods_of_the_cluster(kube: LocalCluster, tmp_path: Pat
         ("- wait: a/b\n- {wait: a/b, for: Ready}", 'step 2: wait has no key "for": expected until, '),
         ("- delete: blog", "delete: expected TYPE/NAME"),
         ("- wait: blog", "wait: expected TYPE/NAME"),
+        ("- {delete: pod/a, label_selector: a=b}", "delete: expected with label_selector a resource without a name"),
+        ("- {delete: pod/a, count: 2}", 'count needs the key "label_selector"'),
+        ("- fail: job/a", "fail: expected pod/NAME"),
+        ("- {fail: pod/a, exit_code: 0}", "exit_code: expected a number from 1 to 255"),
         ("- scale: a/b", 'scale needs the key "replicas"'),
         ("- {wait: a/b, timeout_s: 3s}", "timeout_s: expected a positive number"),
         ("- apply: nowhere.yaml", "step 1: .*nowhere.yaml"),
@@ -200,74 +286,3 @@ def test_roles_cover_each_request_in_the_smallest_scope(kube: LocalCluster):
         ("Role", "default"): [[[""], ["configmaps"], ["create", "patch"]], [[""], ["secrets", "services"], ["list"]]],
         ("Role", "shop"): [[["apps"], ["deployments/status"], ["patch"]]],
     }
-
-
-@pytest.fixture
-def exploration(kube: LocalCluster) -> Exploration:
-    async def operate() -> None:
-        async with kube.client() as client:
-            for name in "abcdef":
-                await client.create("configmaps", config_map(name))
-
-    asyncio.run(operate())
-    requests, point = kube.requests.filter(verb="create"), Point("create", "configmaps", "e")
-    symptom = ["configmap/e remains"]
-    runs = [
-        Run(PlannedFault("kill", point), "wrong end state", symptom, requests, ["done\x1b[2J"]),
-        Run(PlannedFault("500", point), "recovered late"),
-        Run(PlannedFault("429", point), "passed"),
-        Run(PlannedFault("down", Step(2, "delete site/blog")), "wrong end state", symptom),
-    ]
-    return Exploration([], runs, 12.3)
-
-
-def test_the_report_groups_runs_by_symptom(exploration: Exploration):
-    assert re.sub(r"\d\d:\d\d:[\d.]+", "TIME", FORMATS["text"](exploration)) == (
-        r"""ALARM 1 of 1: wrong end state
-    configmap/e remains
-
-    Fault:  killed after: create configmaps/e
-    Replay: --only kill:create:configmaps:e:1
-
-    Requests of the operator:
-           TIME  create  configmaps  default/b  201
-           TIME  create  configmaps  default/c  201
-           TIME  create  configmaps  default/d  201
-        >  TIME  create  configmaps  default/e  201
-           TIME  create  configmaps  default/f  201
-
-    Last lines of its log:
-        done\x1b[2J
-
-    The same symptom in 1 more run:
-        down during step 2: delete site/blog  [down:step:2]
-
-Note: recovered late. The operator reached the right state, but only after a delay, such as a retry timer.
-    status 500 for: create configmaps/e  [500:create:configmaps:e:1]
-
-4 runs with a fault in 12 s: 1 passed, 2 failed, 1 recovered late; 1 alarm"""
-    )
-
-
-def test_json_and_junit_have_every_run(exploration: Exploration):
-    document = json.loads(FORMATS["json"](exploration))
-    failed = ["kill:create:configmaps:e:1", "down:step:2"]
-    assert document["alarms"] == [
-        {"verdict": "wrong end state", "differences": ["configmap/e remains"], "runs": failed}
-    ]
-    suite = ElementTree.fromstring(FORMATS["junit"](exploration))
-    assert [case.get("name") for case in suite] == [each["id"] for each in document["runs"]]
-    assert [case.get("name") for case in suite if case.find("failure") is not None] == failed
-
-
-@pytest.mark.parametrize("is_terminal", [True, False])
-def test_only_a_terminal_gets_a_progress_bar(
-    exploration: Exploration, monkeypatch: pytest.MonkeyPatch, is_terminal: bool
-):
-    stream = io.StringIO()
-    monkeypatch.setattr(stream, "isatty", lambda: is_terminal)
-    monkeypatch.setattr(sys, "stderr", stream)
-    monkeypatch.setenv("TERM", "xterm")
-    with show_progress() as update:
-        update(exploration.runs, 9, 3)
-    assert ("4 of 9 runs, 2 failed, 3 waiting for a retry" in stream.getvalue()) == is_terminal

@@ -1,0 +1,79 @@
+"""Reads the file of accepted alarms, and finds the entries that cover a run.
+
+    - faults: "kill:patch:sites:*"
+      symptoms: ["configmap/blog is missing", "site/blog: status.* is missing"]
+      reason: A bug of the framework; see its issue 123.
+
+A run is accepted only if each of its symptoms is, so that an entry does not hide a new bug behind the known one.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from apiserver.explore.list_files import read_list
+from apiserver.explore.results import PlannedFault, Run
+
+KEYS = ("faults", "symptoms", "reason")
+
+
+class Acceptance(NamedTuple):
+    """An entry of the file. `place` names the file and the entry's number; `faults` and `symptoms` are patterns."""
+
+    place: str
+    faults: Sequence[str]
+    symptoms: Sequence[str]
+    reason: str
+
+    def applies_to(self, fault: PlannedFault | None) -> bool:
+        """Returns whether the entry names a fault."""
+        return fault is not None and _matches(fault.id, self.faults)
+
+    def find_symptoms(self, run: Run) -> set[str]:
+        """Returns the symptoms of a run that the entry accepts."""
+        return {symptom for symptom in run.symptoms if self.applies_to(run.fault) and _matches(symptom, self.symptoms)}
+
+
+def read_accepted(file: str | os.PathLike[str] | None) -> list[Acceptance]:
+    """Returns the entries of a file. Raises ValueError if it is invalid."""
+    if file is None:
+        return []
+    entries = read_list(Path(file), "a list of entries, each with symptoms and a reason", may_be_empty=True)
+    return [_parse_entry(entry, f"{file}: entry {number}") for number, entry in enumerate(entries, 1)]
+
+
+def find_reason(run: Run, entries: Iterable[Acceptance]) -> str:
+    """Returns why a run is accepted; "" unless the entries cover all its symptoms."""
+    covering = [(entry.reason, symptoms) for entry in entries if (symptoms := entry.find_symptoms(run))]
+    if set(run.symptoms).difference(*(symptoms for _, symptoms in covering)):
+        return ""
+    return "; ".join(dict.fromkeys(reason for reason, _ in covering))
+
+
+def _parse_entry(entry: Any, place: str) -> Acceptance:
+    if not isinstance(entry, dict):
+        raise ValueError(f"{place}: expected a map with the keys {', '.join(KEYS)}")
+    if unknown := [key for key in entry if key not in KEYS]:
+        raise ValueError(f'{place}: there is no key "{unknown[0]}": expected {", ".join(KEYS)}')
+    reason = entry.get("reason")
+    if not isinstance(reason, str) or not reason.strip():
+        raise ValueError(f"{place}: reason: expected a sentence that says why the alarm is accepted")
+    faults = _parse_patterns(entry.get("faults", "*"), f"{place}: faults")
+    symptoms = _parse_patterns(entry.get("symptoms"), f"{place}: symptoms")
+    return Acceptance(place, faults, symptoms, " ".join(reason.split()))
+
+
+def _parse_patterns(value: Any, place: str) -> list[str]:
+    patterns = value if isinstance(value, list) else [value]
+    if not patterns or not all(pattern and isinstance(pattern, str) for pattern in patterns):
+        raise ValueError(f"{place}: expected a string or a list of strings; quote a string that contains a colon")
+    return patterns
+
+
+def _matches(text: str, patterns: Iterable[str]) -> bool:
+    """Only `*` is special, because paths such as `status.conditions[Ready]` contain brackets."""
+    return any(re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), text, re.DOTALL) for pattern in patterns)

@@ -1,0 +1,30 @@
+"""Lays out the lines of a report."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+
+def align(rows: Sequence[Sequence[str]]) -> list[str]:
+    """Returns the rows of a table as lines."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+
+
+def limit(lines: Sequence[str], count: int) -> list[str]:
+    """Returns the first lines, and says how many follow."""
+    return list(lines) if len(lines) <= count + 1 else [*lines[:count], f"… and {len(lines) - count} more"]
+
+
+def indent(lines: Iterable[str]) -> list[str]:
+    return [f"    {line}".rstrip() for line in lines]
+
+
+def section(heading: str, lines: Sequence[str]) -> list[str]:
+    """Returns an empty line, the heading and the indented lines; nothing if there are no lines."""
+    return ["", heading, *indent(lines)] if lines else []
+
+
+def pluralize(count: int, noun: str) -> str:
+    """Returns a number with its noun, such as "1 run" or "2 runs"."""
+    return f"{count} {noun}{'s' * (count != 1)}"

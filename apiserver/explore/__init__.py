@@ -1,7 +1,9 @@
 """Finds bugs in an operator: runs one scenario repeatedly, each time with one fault at a different point.
 
 results           the data types: points, faults, runs, alarms and the result
-explorer          drives an exploration: reference runs, plan, fault runs and their confirmation
+explorer          drives an exploration: the references, the plan, the runs with a fault, and the conclusion
+schedule          decides which run starts next: a new fault, a confirmation or a control
+confirmation      decides whether a fault is to blame for a failure
 effects           what an update or patch changes, in words that are fit for an id
 tracker           observes what the operator's requests do, and recognizes the one at a point
 points            names the requests of the reference runs, so that other runs can recognize them
@@ -9,11 +11,15 @@ plan              the faults that can happen at each point and step, and the cla
 selection         chooses runs by kind, id, pattern and shard, and orders them
 cluster_copy      the interface of a copy of the cluster, which reports the calls of the scenario
 pool              the copies, for parallel runs
-runs              one run and its verdict
+states            a run as a table of states and events
+durations         every duration on which a verdict depends, with its reason
+runs              what all runs share, and the references
+baseline          what the references have shown: the state at each checkpoint, and the operator's habits
+checked_runs      the runs that are compared with it: those with a fault, and the controls
 injections        injects the fault of a run, and ends it
-scenario          runs the user's function in a thread
+scenario          runs the user's function in a thread, and pauses it before each step
 steps             reads the YAML scenario of `apiserver explore`
-supervisor        restarts the operator, and detects whether it is idle
+supervisor        restarts the operator; it has the clock of a run, and the definition of idle
 operator_process  the operator as a subprocess that is never orphaned
 environment       its private HOME, and its variables
 faster_clock      speeds up its timers with libfaketime, and the cluster's in step

@@ -22,9 +22,11 @@ class Call(NamedTuple):
     options: dict[str, Any]
 
     def describe(self, result: object) -> str:
-        """Describes a step that has returned, such as "apply site/blog and 2 more"."""
+        """Describes a step, such as "apply site/blog and 2 more". `result` is None until it has returned."""
         if not isinstance(result, list):
-            return f"{self.method} {self.arguments[0] if self.arguments else self.options['reference']}"
+            target = self.arguments[0] if self.arguments else self.options.get("reference")
+            words = (self.method, target, self.options.get("label_selector"))
+            return " ".join(word for word in words if isinstance(word, str) and "\n" not in word)
         from apiserver.diagnosis.verdicts import name_of  # noqa: PLC0415 - every fake cluster imports this module
 
         names = [name_of(obj, obj["kind"]) for obj in result] or ["nothing"]

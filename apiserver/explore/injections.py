@@ -1,7 +1,7 @@
 """Injects the planned fault of one run, and ends it.
 
-A persistent fault (held events, an operator that is down) ends when the run is blocked: nothing makes progress, because
-the scenario has finished or waits for something that the fault prevents.
+A lasting fault (held events, an operator that is down) ends when the run is blocked: nothing makes progress, because the
+scenario is at a checkpoint, or waits for something that the fault prevents.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from apiserver.explore.durations import QUIET_S, SETTLED_S
 from apiserver.explore.results import PlannedFault, Point, Step
 from apiserver.explore.supervisor import Supervisor
 from apiserver.explore.tracker import PointTracker, in_any_group
@@ -17,21 +18,36 @@ from apiserver.server.fault_injection import ApiFaults, FaultMatch
 from kvcluster.faults.rules import FaultRule
 
 RETRY_AFTER_S = 1
+"""The Retry-After header of status 429, as kube-apiserver sends it when it has too many requests in flight."""
+
+AddRule = Callable[..., FaultRule[Any]]
+"""Adds the rule of a fault for the request that its keyword arguments select."""
 
 
 class Injection:
-    """The base class of all faults; a no-op in a reference run. The run calls these methods.
+    """The base class of all faults; a no-op in a run without one. The run calls these methods.
 
     Attributes:
-        is_reached: Whether the fault has happened.
-        is_in_effect: Whether it is in effect and waits for `end`.
+        has_begun: Whether the fault has begun.
+        is_lasting: Whether it has begun and waits for `end`.
+        min_idle_s: How long the operator must have been idle before it ends, on the operator's clock.
     """
 
+    min_idle_s = QUIET_S
+
     def __init__(self, faults: ApiFaults, operator: Supervisor) -> None:
-        self.is_reached = False
-        self.is_in_effect = False
+        self.has_begun = False
+        self.is_lasting = False
         self._faults = faults
         self._operator = operator
+
+    def find_miss(self) -> str | None:
+        """Returns None if the fault has happened. Otherwise returns the reason, or "" if the run did not get there."""
+        return None if self.has_begun else ""
+
+    def skips_checkpoint(self, next_step: int) -> bool:
+        """Returns whether a step starts without waiting for the operator."""
+        return False
 
     async def poll(self) -> None:
         """Handles any activity since the last call."""
@@ -40,45 +56,55 @@ class Injection:
         """Called before each step of the scenario."""
 
     async def after_scenario(self) -> None:
-        """Called once, when the scenario has finished and the operator is idle."""
+        """Called when the scenario has finished and the operator is idle."""
 
     async def end(self) -> None:
-        """Ends a fault that is still in effect."""
-        self.is_in_effect = False
+        """Ends a lasting fault."""
+        self.is_lasting = False
 
 
 class _AtRequest(Injection):
-    """A fault that is injected into one request by a server-side rule."""
+    """A fault that a rule of the server injects into one request."""
 
-    _rule: FaultRule[Any] | None = None
+    def __init__(
+        self, faults: ApiFaults, operator: Supervisor, tracker: PointTracker, point: Point, add_rule: AddRule
+    ) -> None:
+        super().__init__(faults, operator)
+        self._tracker = tracker
+        self._add_rule = add_rule
+        self._rule: FaultRule[Any] | None = None
+        tracker.on_point(point, self._arm)
 
-    def arm(self, tracker: PointTracker, point: Point, add_rule: Callable[[FaultMatch], FaultRule[Any]]) -> Injection:
-        def on_point(match: FaultMatch) -> None:
-            self._rule = add_rule(match)
-
-        tracker.on_point(point, on_point)
-        return self
+    def _arm(self, request: FaultMatch) -> None:
+        self._rule = self._add_rule(**request)
 
     async def poll(self) -> None:
-        if not self.is_reached and self._rule and self._rule.hits:
-            self.is_reached = True
-            await self._on_hit()
+        if not self.has_begun and self._rule is not None and self._rule.hits:
+            self.has_begun = True
+            await self._on_hit(self._rule)
 
-    async def _on_hit(self) -> None:
+    async def _on_hit(self, rule: FaultRule[Any]) -> None:
         pass
 
 
 class _Kill(_AtRequest):
-    async def _on_hit(self) -> None:
+    def find_miss(self) -> str | None:
+        hit = self._tracker.find_hit(self._operator.own_requests)
+        if hit is not None and hit.status >= 300:
+            return f"the write failed by itself, with status {hit.status}"
+        return super().find_miss()
+
+    async def _on_hit(self, rule: FaultRule[Any]) -> None:
         await self._operator.kill()
-        assert self._rule is not None
-        self._rule.end()
+        rule.end()
         self._operator.start()
 
 
 class _StaleCache(_AtRequest):
-    async def _on_hit(self) -> None:
-        self.is_in_effect = True
+    min_idle_s = SETTLED_S
+
+    async def _on_hit(self, rule: FaultRule[Any]) -> None:
+        self.is_lasting = True
 
     async def end(self) -> None:
         await super().end()
@@ -87,7 +113,7 @@ class _StaleCache(_AtRequest):
 
 
 class _AtStep(Injection):
-    """A fault that begins right before a step, and lasts through the steps that follow it without waiting."""
+    """A fault that begins right before a step."""
 
     def __init__(self, faults: ApiFaults, operator: Supervisor, step: Step) -> None:
         super().__init__(faults, operator)
@@ -96,29 +122,31 @@ class _AtStep(Injection):
     async def before_step(self, number: int) -> None:
         if number == self._step.number:
             await self._begin()
-            self.is_reached = self.is_in_effect = True
+            self.has_begun = True
 
     async def _begin(self) -> None:
-        raise NotImplementedError
+        pass
+
+
+class _EarlyStep(_AtStep):
+    def skips_checkpoint(self, next_step: int) -> bool:
+        return next_step == self._step.number
 
 
 class _OperatorDown(_AtStep):
     async def _begin(self) -> None:
         await self._operator.kill()
+        self.is_lasting = True
 
     async def end(self) -> None:
         await super().end()
         self._operator.start()
 
 
-class _Early(Injection):
-    async def before_step(self, number: int) -> None:
-        self.is_reached = True
-
-
 class _WatchExpired(_AtStep):
     async def _begin(self) -> None:
         self._held = self._faults.hold_events(user=self._operator.users)
+        self.is_lasting = True
 
     async def end(self) -> None:
         await super().end()
@@ -130,46 +158,49 @@ class _StaleRestart(Injection):
     def __init__(self, faults: ApiFaults, operator: Supervisor, tracker: PointTracker, point: Point) -> None:
         super().__init__(faults, operator)
         self._version = 0
-        tracker.on_point(point, self._note_version)
         self._lag: FaultRule[Any] | None = None
-
-    async def after_scenario(self) -> None:
-        if version := self._version:
-            await self._operator.kill()
-            self._lag = self._faults.lag(version, user=self._operator.users)
-            self._operator.start()
-            self.is_in_effect = True
+        tracker.on_point(point, self._note_version)
 
     def _note_version(self, _: FaultMatch) -> None:
         versions = (int(request.written.get("resourceVersion") or 0) for request in self._operator.requests)
         self._version = max(versions, default=0)
 
+    def find_miss(self) -> str | None:
+        if self._lag is not None and not self._lag.hits:
+            return "the operator made no read that can be stale"
+        return super().find_miss()
+
+    async def after_scenario(self) -> None:
+        if self._version and not self.has_begun:
+            await self._operator.kill()
+            self._lag = self._faults.lag(self._version, user=self._operator.users)
+            self._operator.start()
+            self.has_begun = self.is_lasting = True
+
     async def end(self) -> None:
         await super().end()
         assert self._lag is not None
-        self.is_reached = self._lag.hits > 0
         self._lag.end()
 
 
 def inject(fault: PlannedFault | None, faults: ApiFaults, operator: Supervisor, tracker: PointTracker) -> Injection:
     """Prepares a fault. Call it before the operator starts, whose first writes are points too."""
     if fault is None:
-        tracker.record()
         return Injection(faults, operator)
-    if fault.kind == "early":
-        return _Early(faults, operator)
     if isinstance(fault.at, Step):
-        return (_OperatorDown if fault.kind == "down" else _WatchExpired)(faults, operator, fault.at)
+        kinds = {"down": _OperatorDown, "expired": _WatchExpired, "early": _EarlyStep}
+        return kinds[fault.kind](faults, operator, fault.at)
+    place = (faults, operator, tracker, fault.at)
     match fault.kind:
         case "kill":
-            return _Kill(faults, operator).arm(tracker, fault.at, lambda match: faults.fence(**match))
+            return _Kill(*place, faults.fence)
         case "stale-cache":
             hold = partial(faults.hold_events, resource=in_any_group(fault.held), user=operator.users)
-            return _StaleCache(faults, operator).arm(tracker, fault.at, lambda match: hold(after=match))
+            return _StaleCache(*place, lambda **request: hold(after=request))
         case "stale-restart":
-            return _StaleRestart(faults, operator, tracker, fault.at)
+            return _StaleRestart(*place)
         case "lost-response":
-            return _AtRequest(faults, operator).arm(tracker, fault.at, lambda match: faults.lose_response(**match))
+            return _AtRequest(*place, faults.lose_response)
         case status:
-            fail = partial(faults.fail, int(status), retry_after=RETRY_AFTER_S if status == "429" else None)
-            return _AtRequest(faults, operator).arm(tracker, fault.at, lambda match: fail(**match))
+            retry_after = RETRY_AFTER_S if status == "429" else None
+            return _AtRequest(*place, partial(faults.fail, int(status), retry_after=retry_after))

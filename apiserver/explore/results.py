@@ -36,8 +36,6 @@ Omission = Literal["interrupted", "over budget", "other shard", "skipped", "not 
 LOG_LINES = 30
 """The lines of the operator's output that a run keeps. Go's loggers print a stack trace below each error."""
 
-Omission = Literal["interrupted", "over budget", "other shard", "skipped", "not selected", "equal write"]
-
 _SENTENCES: dict[FaultKind, str] = {
     "kill": "killed after: {at}",
     "lost-response": "response lost: {at}",
@@ -183,18 +181,6 @@ class Alarm(NamedTuple):
     symptoms: Sequence[str]
     runs: Sequence[Run] = ()
     reason: str = ""
-
-
-class LeftOut(NamedTuple):
-    """A fault that could happen in the scenario, but got no run.
-
-    Attributes:
-        fault: The fault.
-        reason: "interrupted", "over budget", "other shard", "skipped", "not selected" or "equal write".
-    """
-
-    fault: PlannedFault
-    reason: Omission
 
 
 class LeftOut(NamedTuple):

@@ -1,224 +1,228 @@
-"""One run of the scenario, in the event loop of its own cluster.
+"""What all runs share, and the references. A run executes the scenario once, in the event loop of its own cluster.
 
-    reset ─▶ start the operator ─▶ scenario ─▶ reference: wait until nothing happens, and record the state
-                                            └▶ with a fault: wait until the state is right and the operator is idle
-
-A run polls: every POLL_S it restarts the operator if necessary and advances its fault. All durations are in real time.
-The timeouts for the operator do not count the time in which it waits for a CPU (`Supervisor.now_s`).
+A run samples the operator every POLL_S, finds the events that hold, and follows the table in states.py.
 """
 
 from __future__ import annotations
 
 import asyncio
-import inspect
-import itertools
 from collections import Counter
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
-from math import ceil, inf
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
 from time import monotonic
-from typing import Any, NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 
-from apiserver.errors import StatusError
-from apiserver.explore.cluster_copy import Call, ClusterCopy
-from apiserver.explore.comparison import ExpectedState
+from apiserver.explore.artifacts import Artifacts
+from apiserver.explore.baseline import Checkpoint, Pace, Reference
+from apiserver.explore.cluster_copy import ClusterCopy
+from apiserver.explore.differences import Difference
+from apiserver.explore.durations import QUIET_S, SETTLED_S, SLEEP_S, START_S, Timers
 from apiserver.explore.end_state import EndState, StateRecorder
+from apiserver.explore.evidence import describe_failure
+from apiserver.explore.faster_clock import set_cluster_rate
 from apiserver.explore.injections import inject
 from apiserver.explore.points import Trace
-from apiserver.explore.results import ExplorationError, PlannedFault, Run, Step, Verdict
-from apiserver.explore.scenario import describe_error, start_scenario
-from apiserver.explore.supervisor import Supervisor
+from apiserver.explore.results import LOG_LINES, ExplorationError, PlannedFault, Run, Verdict
+from apiserver.explore.scenario import Scenario, describe_error
+from apiserver.explore.states import TRANSITIONS, Event, State, find_next_state
+from apiserver.explore.supervisor import Command, Habits, Supervisor
 from apiserver.explore.tracker import PointTracker
 from apiserver.explore.variation import reset_varied
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from kvcluster.errors import UnusedFaultError
 from kvcluster.process.loop_thread import Effect
-from kvcluster.security.pki import PrivateKey
 
-POLL_S = 0.02
-"""The polling interval of a run. It is less than a tenth of QUIET_S, so that it adds little to each wait."""
+POLL_S = QUIET_S / 6
+"""The sampling interval. The shortest idleness thus rests on several samples; each costs CPU time in every run."""
 SLOW_POLL_S = 0.2
-"""The polling interval of a run that waits for a retry timer.
+"""The sampling interval of a run that waits for a timer. Dozens may do so at once, beside the active ones."""
+MAX_DELAY_S = POLL_S / 2
+"""A sample that comes later than this shows that the cluster waits for a CPU. The run's clock omits the rest."""
 
-Up to MAX_WAITING runs wait at once; at POLL_S, they would take CPU time from the active ones.
-"""
-QUIET_S = 0.25
-"""The operator is idle after this time without activity. client-go checks every 0.1 s whether its caches are filled.
-
-Every run waits this long at least once. An operator that pauses for longer between two writes is judged by the expected
-state.
-"""
-SETTLED_S = 1.0
-"""The idle threshold of a reference run, which has no expected state to wait for.
-
-So it is four times QUIET_S. A write that comes later is missing from the expected state.
-"""
-BRIEF_S = 2.5
-"""A run in which nothing has changed for this long, besides the pauses of the references, is waiting for a timer.
-
-It exceeds REACTION_S and REQUEUE_S, which a healthy run may spend idle. The run then frees its job, and passes only as
-"recovered late".
-"""
-REACTION_S = 2.0
-"""How long the operator gets to react to a lost response. The state may be right until it retries.
-
-It covers a first backoff of one second, twice. A later retry is not seen if the state is already right.
-"""
-REQUEUE_S = 1.2
-"""How long a cache stays stale after the last change. Many operators reconcile again after a second, without an event."""
-START_S = 30.0
-"""How long an operator may take until its first request. If it is still waiting for a CPU, `patience` is added.
-
-Operators start within seconds, but `go run` compiles first. Then the exploration fails.
-"""
-UNWATCHED_S = 10.0
-"""How long an operator without watches may sleep between polls.
-
-Each run of such an operator waits this long at its end. One that sleeps for longer is taken for idle.
-"""
-LOG_LINES = 15
-"""The lines of the operator's output that a run keeps: a short traceback, with room for the report on one screen."""
-HOT_REQUESTS = 500
-"""A run is in a hot loop once its request count exceeds ten times that of a reference run by this number.
-
-Restarts and retries with a backoff stay far below it, and a loop without one reaches it within seconds.
-"""
-
-_variants = itertools.count()
+Result = TypeVar("Result")
 
 
 class Subject(NamedTuple):
-    """What all runs share: the arguments of `explore` with the same names, and the operator's private key.
+    """What all runs of an exploration share."""
 
-    The client certificates of all its processes have this key, because a new one costs 45 ms of CPU time.
-    """
+    command: Command
+    patience_s: float
+    artifacts: Artifacts
 
-    operator: Sequence[str]
-    env: Mapping[str, str]
-    patience: float
-    key: PrivateKey
-
-
-class OperatorProfile(NamedTuple):
-    """The operator's baseline behavior, without a fault.
-
-    Attributes:
-        watched: The resources that it watches once it has started.
-        is_polling: Whether it keeps sending requests when it has nothing to do.
-        requests: The number of its requests.
-        duration_s: The duration of the run.
-        pause_s: The longest time without a change during the scenario.
-    """
-
-    watched: frozenset[str] = frozenset()
-    is_polling: bool = False
-    requests: int = 0
-    duration_s: float = 0.0
-    pause_s: float = 0.0
-
-    @staticmethod
-    def merge(profiles: Sequence[OperatorProfile]) -> OperatorProfile:
-        """Returns the watches common to all profiles, and the maximum of the other fields."""
-        watched, *others = zip(*profiles, strict=True)
-        return OperatorProfile(frozenset.intersection(*watched), *map(max, others))
+    def at_normal_speed(self) -> Subject:
+        """Returns the subject without its faster clock."""
+        return self._replace(command=self.command._replace(clock=None))
 
 
-class Reference(NamedTuple):
-    """The result of a reference run."""
-
-    run: Run
-    trace: Trace
-    state: EndState
-    profile: OperatorProfile
-
-
-class BaseRun:
-    """The base class of all runs. `execute` must be called in the event loop of `kube`.
+class Seat(NamedTuple):
+    """Where a run takes place.
 
     Attributes:
         kube: The cluster, which is reset first.
-        waiting_since_s: When the run began to wait for a timer, by `time.monotonic`; None if it has not.
+        number: The number of the run, which varies its revisions, generated names and addresses.
+        is_alone: Whether no other operator runs meanwhile.
     """
 
-    def __init__(self, kube: ClusterCopy, subject: Subject, fault: PlannedFault | None = None) -> None:
-        self.kube = kube
-        self.waiting_since_s: float | None = None
+    kube: ClusterCopy
+    number: int
+    is_alone: bool
+
+
+class InterferenceError(ExplorationError):
+    """The operator has exited without a fault, perhaps because of another run."""
+
+
+class BaseRun(Generic[Result]):
+    """The base class of all runs. Other threads may read its attributes.
+
+    Attributes:
+        role: The purpose of the run, for the artifacts.
+        state: Where the run is.
+        is_busy: Whether it needs a CPU.
+        is_waiting: Whether it is waiting for a timer, or for the end of the patience.
+    """
+
+    role: str
+
+    def __init__(self, subject: Subject, fault: PlannedFault | None = None, pause_s: float = 0.0) -> None:
+        self.state = State.STARTING
+        self.is_busy = True
+        self.is_waiting = False
         self._subject = subject
         self._fault = fault
-        self._steps: list[Step] = []
-        self._calls: set[asyncio.Task[object]] = set()
-        self._is_over = False
+        self._timers = Timers(subject.command.rate, pause_s)
+        self._waiting_since_s = 0.0  # when the present timeout began
+        self._states: dict[str, EndState] = {}
+        self._last_report: Run | None = None
 
-    async def execute(self) -> Any:
-        """Executes the run, and returns its result."""
+    async def execute(self, seat: Seat) -> Result:
+        """Executes the run in the event loop of its cluster, and returns its result."""
+        cluster = seat.kube.backend
+        self._seat = seat
+        self._began_s = monotonic()
+        self._woken = asyncio.Event()
+        await reset_varied(cluster, seat.number)
+        set_cluster_rate(cluster, self._timers.rate)
+        self._faults = cluster.fault_injector.faults
+        # A run need not reach its fault, and that fault may keep the operator from reaching those of the scenario.
+        self._faults.rules.are_optional = True
+        async with StateRecorder(cluster) as self._recorder:
+            with (
+                closing(Supervisor(cluster, self._subject.command)) as self._operator,
+                closing(PointTracker(cluster.fault_injector, self._operator.users)) as self._tracker,
+                closing(Scenario(seat.kube, self)) as self._scenario,
+            ):
+                try:
+                    self._injection = inject(self._fault, self._faults, self._operator, self._tracker)
+                    self._prepare()
+                    self._operator.start()
+                    while self.state in TRANSITIONS:
+                        await self._sample()
+                        await self._advance()
+                    return await self._finish()
+                finally:
+                    self._faults.rules.waive()
+                    self._save_artifacts()
+
+    async def _sample(self) -> None:
+        is_slow = self.is_waiting and not self.is_busy
+        interval_s = SLOW_POLL_S if is_slow else POLL_S
+        with suppress(TimeoutError):
+            async with asyncio.timeout(interval_s):
+                await self._woken.wait()
+        self._woken.clear()
+        operator = self._operator
+        await operator.restart_if_exited()
+        await operator.observe(interval_s + MAX_DELAY_S)
+        await self._injection.poll()  # last, so that no request can hit the fault unnoticed before the events are found
+        operator.habits = self._find_habits()
+        self.is_busy = operator.is_busy or not operator.has_connected and operator.unchanged_s < SETTLED_S
+        await self._update()
+
+    async def _advance(self) -> None:
+        while self.state in TRANSITIONS:
+            events = {*self._find_scenario_events(), *await self._find_events()}
+            if (state := find_next_state(self.state, events)) is None:
+                return
+            await self._enter(state, events)
+
+    async def _enter(self, state: State, events: set[Event]) -> None:
+        previous, self.state = self.state, state
+        self._waiting_since_s = self._operator.now_s
+        if previous is State.STARTING and state is State.PLAYING:
+            self._scenario.start()
+        elif state is State.PLAYING:
+            self._operator.note_change()
+            self._scenario.resume()
+        elif state is State.LEAVING:
+            await self._leave_checkpoint(events)
+
+    def _find_scenario_events(self) -> Iterator[Event]:
+        scenario = self._scenario
+        is_stuck = not scenario.is_in_call and self._operator.unchanged_s > self.patience_s + START_S
+        if scenario.is_paused:
+            yield Event.STEP_DUE
+        elif scenario.error is not None or (is_stuck and not scenario.has_ended):
+            yield Event.SCENARIO_ERROR
+        elif scenario.has_ended:
+            yield Event.SCENARIO_ENDED
+
+    # ---- what differs between the kinds of runs ----
+
+    def _prepare(self) -> None:
+        """Called before the operator starts."""
+
+    def _find_habits(self) -> Habits:
         raise NotImplementedError
 
-    @asynccontextmanager
-    async def _running(self) -> AsyncIterator[None]:
-        cluster = self.kube.backend
-        self._began_s = monotonic()
-        await reset_varied(cluster, next(_variants))
-        async with StateRecorder(cluster) as self._recorder:
-            self._operator = Supervisor(cluster, self._subject.operator, self._subject.env, self._subject.key)
-            faults = cluster.fault_injector.faults
-            # A run need not reach its fault, and that fault may keep the operator from reaching those of the scenario.
-            faults.rules.are_optional = self._fault is not None
-            self._tracker = PointTracker(cluster.fault_injector, self._operator.users)
-            try:
-                self._injection = inject(self._fault, faults, self._operator, self._tracker)
-                self._operator.start()
-                yield
-            finally:
-                self._is_over = True
-                faults.rules.waive()
-                self._tracker.close()
-                self._operator.close()
-                for call in self._calls:
-                    call.cancel()
+    async def _update(self) -> None:
+        """Called after each sample."""
 
-    async def _poll(self) -> None:
-        await asyncio.sleep(POLL_S if self.waiting_since_s is None else SLOW_POLL_S)
-        await self._injection.poll()
-        await self._operator.check(may_exit=self._fault is not None)
+    async def _find_events(self) -> set[Event]:
+        """Returns the events that hold, besides those of the scenario."""
+        raise NotImplementedError
 
-    async def _run_scenario(self) -> BaseException | None:
-        """Runs the scenario until it ends or is stuck, and returns its error."""
-        outcome = start_scenario(self.kube, self._intercept)
-        while not outcome.done():
-            if self._is_stuck():
-                return TimeoutError("the scenario does not finish")
-            await self._poll()
-        return outcome.result()
+    async def _leave_checkpoint(self, events: set[Event]) -> None:
+        raise NotImplementedError
 
-    def _is_stuck(self) -> bool:
-        """Returns whether the scenario is still polling, although nothing changes any more."""
-        return not self._calls and self._operator.unchanged_s > self._subject.patience + START_S
+    async def _finish(self) -> Result:
+        raise NotImplementedError
 
-    async def _is_quiet(self, quiet_s: float) -> bool:
-        """Returns whether the operator does nothing. Without a watch, it may only be sleeping between two polls."""
-        return await self._operator.idle_s() >= (quiet_s if self._operator.watched else UNWATCHED_S)
+    # ---- for the scenario (scenario.Director) ----
 
-    async def _intercept(self, call: Call) -> object:
-        if self._is_over:
-            raise asyncio.CancelledError
-        task = asyncio.current_task()
-        assert task is not None
-        self._calls.add(task)
-        task.add_done_callback(self._calls.discard)
-        if Effect.WRITES not in call.effect:
-            return await self._invoke(call)
-        number = len(self._steps) + 1
-        self._steps.append(Step(number, call.method))
-        self._recorder.mark_step()
+    @property
+    def patience_s(self) -> float:
+        return self._timers.scale(self._subject.patience_s)
+
+    def find_time_left_s(self, timeout_s: float) -> float:
+        return timeout_s - self._waited_s
+
+    def wake(self) -> None:
+        self._woken.set()
+
+    async def before_call(self, effect: Effect) -> None:
+        if effect & (Effect.WAITS | Effect.WRITES):
+            self._waiting_since_s = self._operator.now_s
+
+    async def before_step(self, number: int) -> None:
         self._tracker.step = number
+        self._recorder.mark_step()
         await self._injection.before_step(number)
-        result = await self._invoke(call)
-        self._steps[number - 1] = Step(number, call.describe(result))
-        return result
+        self._operator.note_change()
 
-    async def _invoke(self, call: Call) -> object:
-        result = call.invoke(**call.options)
-        return await result if inspect.isawaitable(result) else result
+    # ---- the result ----
+
+    @property
+    def _waited_s(self) -> float:
+        return self._operator.now_s - self._waiting_since_s
+
+    async def _read_state(self) -> EndState:
+        label = "end" if self._scenario.has_ended else f"step-{len(self._scenario.steps)}"
+        state = self._states[label] = await self._recorder.read()
+        return state
+
+    def _describe_scenario_error(self) -> str:
+        return describe_error(self._scenario.error or TimeoutError("the scenario does not finish"))
 
     def _find_frequent_request(self) -> str:
         """Returns the request that the operator has sent most often, such as "update sites/status"."""
@@ -226,230 +230,121 @@ class BaseRun:
         counts = Counter(f"{request.verb} {request.resource_path or request.path}" for request in requests)
         return max(counts, key=counts.__getitem__, default="none")
 
-    def _finish(self, state: EndState, verdict: Verdict, differences: Sequence[str] = ()) -> Run:
-        differences, log = (
-            [*map(state.redact, lines)] for lines in (differences, self._operator.read_log()[-LOG_LINES:])
+    def _report(
+        self, state: EndState, verdict: Verdict, differences: Sequence[Difference] = (), error: str = ""
+    ) -> Run:
+        log = [*map(state.redact, self._operator.read_last_lines()[-LOG_LINES:])]
+        requests = list(self._operator.own_requests)
+        self._last_report = Run(
+            self._fault, verdict, differences, requests, log, monotonic() - self._began_s, error=state.redact(error)
         )
-        return Run(self._fault, verdict, differences, self._operator.own_requests, log, monotonic() - self._began_s)
+        return self._last_report
+
+    def _save_artifacts(self) -> None:
+        if self._last_report is not None and self._subject.artifacts.is_enabled:
+            self._subject.artifacts.save(self._last_report, self.role, self._operator.read_whole_log(), self._states)
+
+    async def _describe_failure(self, message: str) -> str:
+        """Returns the message of an error, with the operator's requests and its log."""
+        state = await self._read_state()
+        return describe_failure(state.redact(message), self._report(state, "scenario failed", error=message))
+
+    async def _fail_for_exit(self) -> None:
+        when = "without a fault" if self._operator.own_requests else "before its first request"
+        message = await self._describe_failure(f"the operator exited with code {self._operator.exit_codes[0]} {when}")
+        raise ExplorationError(message) if self._seat.is_alone else InterferenceError(message)
 
 
-class ReferenceRun(BaseRun):
-    """A run without a fault."""
+class ReferenceRun(BaseRun[Reference]):
+    """A run without a fault and at normal speed, which records the state at each checkpoint.
 
-    _pause_s = 0.0
+    Its `execute` raises ExplorationError if the operator or the scenario fails.
+    """
 
-    async def execute(self) -> Reference:
-        """Executes the run. Raises ExplorationError if the operator or the scenario fails."""
-        async with self._running():
-            operator = self._operator
-            await self._connect()
-            await self._settle(SETTLED_S / 2)
-            watched, self._pause_s = operator.watched, 0.0
-            operator.note_change()
-            if error := await self._run_scenario():
-                raise ExplorationError(f"the scenario fails without a fault: {describe_error(error)}") from error
-            pause_s = self._pause_s
-            is_polling = await self._settle(min(SETTLED_S + pause_s, UNWATCHED_S))
-            try:
-                self.kube.backend.fault_injector.faults.rules.check()
-            except UnusedFaultError as unused:
-                raise ExplorationError(f"the scenario fails without a fault: {describe_error(unused)}") from unused
-            state = await self._recorder.read()
-            run = self._finish(state, "passed")
-            profile = OperatorProfile(watched, is_polling, len(run.requests), run.duration_s, pause_s)
-            return Reference(
-                run,
-                Trace(operator.requests, operator.is_operator, self._steps, self._tracker.observations),
-                state,
-                profile,
+    role = "reference"
+
+    def _prepare(self) -> None:
+        self._faults.rules.are_optional = False
+        self._tracker.record()
+        self._checkpoints: list[Checkpoint] = []
+        self._watched: frozenset[str] = frozenset()
+        self._playing_since_s = self._step_s = 0.0
+
+    def _find_habits(self) -> Habits:
+        return Habits(may_poll=True, sleep_s=0.0 if self._operator.watched else SLEEP_S)
+
+    async def _update(self) -> None:
+        operator, timers = self._operator, self._timers
+        if operator.exit_codes:
+            await self._fail_for_exit()
+        if self.state is State.PLAYING:
+            pause_s = min(operator.unchanged_s, operator.now_s - self._playing_since_s)
+            self._timers = timers._replace(pause_s=max(timers.pause_s, pause_s))
+
+    @property
+    def patience_s(self) -> float:
+        """A short patience suits an operator that retries soon, and says nothing about how long its work takes."""
+        return max(super().patience_s, START_S)
+
+    @property
+    def _settled_s(self) -> float:
+        """Before the first step, the operator has nothing to reconcile again. Twice QUIET_S lets it open its watches."""
+        return max(self._timers.settled_s if self._scenario.steps else 0.0, 2 * QUIET_S)
+
+    async def _find_events(self) -> set[Event]:
+        operator = self._operator
+        if self.state is State.PLAYING:
+            return set()
+        if operator.idle_s >= self._settled_s:
+            return {Event.READY, Event.SETTLED}
+        if self._scenario.is_paused:  # the operator may need the next step, or the scenario may be blocking it
+            return {Event.UNCHECKED} if self._waited_s > START_S else set()
+        if operator.has_connected:
+            limit_s = self.patience_s
+        else:
+            limit_s = START_S + (self.patience_s if operator.is_busy else 0.0)
+        return {Event.RESTLESS} if self._waited_s > limit_s else set()
+
+    async def _enter(self, state: State, events: set[Event]) -> None:
+        if self.state is State.STARTING:
+            self._watched = self._operator.watched
+        if state is State.PLAYING:
+            self._playing_since_s = self._operator.now_s
+        await super()._enter(state, events)
+
+    async def _leave_checkpoint(self, events: set[Event]) -> None:
+        operator = self._operator
+        state = await self._read_state() if Event.SETTLED in events else None
+        self._checkpoints.append(Checkpoint(state, is_polling=operator.quiet_s < self._settled_s))
+        self._step_s = max(self._step_s, operator.changed_s - self._playing_since_s)
+
+    async def _finish(self) -> Reference:
+        operator = self._operator
+        if self.state is State.NEVER_IDLE:
+            raise ExplorationError(await self._describe_failure(self._describe_restlessness()))
+        error = self._describe_scenario_error() if self.state is State.SCENARIO_FAILED else self._find_unused_fault()
+        if error:
+            message = await self._describe_failure(f"the scenario fails without a fault: {error}")
+            raise ExplorationError(message) from self._scenario.error
+        run = self._report(self._states["end"], "passed")
+        trace = Trace(operator.requests, operator.is_operator, self._scenario.steps, self._tracker.observations)
+        pace = Pace(len(run.requests), operator.now_s, self._step_s, self._timers.pause_s)
+        return Reference(run, trace, self._checkpoints, self._watched, pace)
+
+    def _find_unused_fault(self) -> str:
+        try:
+            self._faults.rules.check()
+        except UnusedFaultError as error:
+            return describe_error(error)
+        return ""
+
+    def _describe_restlessness(self) -> str:
+        if self._operator.has_connected:
+            return (
+                f"without a fault, objects still change after {self.patience_s:g} s; "
+                f"the operator's most frequent request is: {self._find_frequent_request()}"
             )
-
-    async def _poll(self) -> None:
-        await super()._poll()
-        self._pause_s = max(self._pause_s, self._operator.unchanged_s)
-
-    async def _connect(self) -> None:
-        started_s = self._operator.now_s()
-        while not self._operator.has_connected:
-            limit_s = START_S + (self._subject.patience if self._operator.is_computing else 0)
-            if (waited_s := self._operator.now_s() - started_s) > limit_s:
-                raise ExplorationError(
-                    f"the operator sent no request within {waited_s:.0f} s; it must use the kubeconfig that is named by "
-                    "$KUBECONFIG, or by {kubeconfig} in its command; "
-                    f"the end of its log: {self._operator.read_last_line()}"
-                )
-            await self._poll()
-        self._operator.note_change()
-
-    async def _settle(self, quiet_s: float) -> bool:
-        """Waits until the operator has nothing left to do. Returns whether it polls."""
-        limit_s = max(START_S, self._subject.patience)
-        deadline_s = monotonic() + limit_s
-        while monotonic() < deadline_s:
-            await self._poll()
-            if await self._is_quiet(quiet_s):
-                return False
-            if self._operator.is_repeating and self._operator.unchanged_s >= 2 * quiet_s:
-                return True
-        raise ExplorationError(
-            f"without a fault, objects still change after {limit_s:g} s; "
-            f"the operator's most frequent request is: {self._find_frequent_request()}"
+        return (
+            f"the operator sent no request within {self._operator.now_s:.0f} s; it must use the kubeconfig that is "
+            "named by $KUBECONFIG, or by {kubeconfig} in its command"
         )
-
-
-class FaultRun(BaseRun):
-    """A run with one fault, which is checked against the reference runs."""
-
-    _fault: PlannedFault
-
-    def __init__(
-        self,
-        kube: ClusterCopy,
-        subject: Subject,
-        fault: PlannedFault,
-        expected: ExpectedState,
-        profile: OperatorProfile,
-    ) -> None:
-        super().__init__(kube, subject, fault)
-        self._expected = expected
-        self._profile = profile
-        self._max_lasting_s = profile.duration_s + BRIEF_S
-        self._lasting_since_s = inf
-        self._excused_requests = 0  # a fault in effect may cause any number of retries
-        self._changed_before_step_s: float | None = None  # while a step executes: `changed_s` at its start
-
-    async def execute(self) -> Run:
-        """Executes the run, and returns it with its verdict."""
-        async with self._running():
-            deadline_s = self._operator.now_s() + START_S + self._profile.duration_s
-            while not self._is_ready() and self._operator.now_s() < deadline_s:
-                await self._poll()
-            error = await self._run_scenario()
-            if error is not None and not self._is_in_hot_loop():
-                return self._judge(await self._recorder.read(), "scenario failed", [describe_error(error)])
-            if self._fault.kind == "stale-restart":
-                await self._await_verdict()
-                await self._injection.after_scenario()
-            return await self._await_verdict()
-
-    async def _poll(self) -> None:
-        await super()._poll()
-        if self._injection.is_in_effect:
-            now_s = self._operator.now_s()
-            self._lasting_since_s = min(self._lasting_since_s, now_s)
-            self._excused_requests = len(self._operator.own_requests)
-            if await self._should_end_fault(now_s - self._lasting_since_s):
-                await self._injection.end()
-                self._operator.note_change()
-        elif self.waiting_since_s is None and await self._seems_to_await_timer():
-            self.waiting_since_s = monotonic()
-
-    async def _invoke(self, call: Call) -> object:
-        """Executes a scenario call, without letting it fail merely because the operator is slow."""
-        timeout_s = ceil(self._subject.patience + self._max_lasting_s)
-        deadline_s = monotonic() + timeout_s
-        if Effect.WAITS in call.effect:
-            call.options["timeout_s"] = max(call.options.get("timeout_s", 0), timeout_s)
-        if Effect.READS in call.effect and self._injection.is_reached and isinstance(self._fault.at, Step):
-            while not await self._is_done() and monotonic() < deadline_s:  # noqa: ASYNC110 - there is no such event
-                await asyncio.sleep(POLL_S)
-        while True:
-            if Effect.WRITES in call.effect:
-                self._changed_before_step_s = self._operator.changed_s
-            try:
-                return await super()._invoke(call)
-            except StatusError as error:  # the operator serves no webhooks while it is down
-                if "webhook" not in str(error) or error.code != 500 or monotonic() > deadline_s:
-                    raise
-            finally:
-                self._changed_before_step_s = None
-            await asyncio.sleep(QUIET_S)
-
-    # ---- what the operator is doing ----
-
-    def _is_ready(self) -> bool:
-        """Returns whether the operator has connected and opened its watches, or has had enough time for them."""
-        operator = self._operator
-        has_watches = operator.watched >= self._profile.watched or operator.unchanged_s > UNWATCHED_S
-        return operator.has_connected and has_watches
-
-    async def _is_idle(self) -> bool:
-        operator = self._operator
-        if not self._is_ready() or operator.unchanged_s < QUIET_S:
-            return False
-        if self._profile.is_polling:
-            return operator.is_repeating or await self._is_quiet(SETTLED_S + self._profile.pause_s)
-        may_retry = self._fault.kind == "lost-response" and any(
-            request.faults for request in operator.own_requests[-1:]
-        )
-        return await operator.idle_s() >= (REACTION_S if may_retry else QUIET_S)
-
-    async def _is_done(self) -> bool:
-        return not self._injection.is_in_effect and await self._is_idle()
-
-    async def _should_end_fault(self, lasting_s: float) -> bool:
-        """Returns whether a lasting fault must end. An operator that retries because of it never becomes idle."""
-        if lasting_s > self._max_lasting_s:
-            return True
-        if self._changed_before_step_s == self._operator.changed_s:
-            return False  # a slow step has not written yet, so the operator would miss nothing
-        if min(lasting_s, self._operator.unchanged_s) < (REQUEUE_S if self._fault.kind == "stale-cache" else QUIET_S):
-            return False
-        return self._fault.kind == "down" or await self._is_idle()
-
-    async def _seems_to_await_timer(self) -> bool:
-        if self._operator.now_s() - self._began_s > 3 * self._profile.duration_s + UNWATCHED_S:
-            return True
-        operator = self._operator
-        if not operator.has_connected or operator.unchanged_s < BRIEF_S + 2 * self._profile.pause_s:
-            return False
-        return operator.is_repeating if self._profile.is_polling else await operator.idle_s() >= QUIET_S
-
-    def _is_in_hot_loop(self) -> bool:
-        requests = len(self._operator.own_requests) - self._excused_requests
-        return not self._profile.is_polling and requests > 10 * self._profile.requests + HOT_REQUESTS
-
-    def _is_stuck(self) -> bool:
-        return self._is_in_hot_loop() or super()._is_stuck()
-
-    # ---- the verdict ----
-
-    async def _await_verdict(self) -> Run:
-        """Waits until the state is right and the operator is idle, or until `patience` expires."""
-        began_s = recovering_s = self._operator.now_s()
-        compared_s = -inf
-        while True:
-            await self._poll()
-            now_s, is_hot, is_done = self._operator.now_s(), self._is_in_hot_loop(), await self._is_done()
-            if self._injection.is_in_effect or (not self._is_ready() and now_s - began_s < START_S):
-                recovering_s = now_s  # the `patience` timeout starts when the fault is over and the operator is running
-            # A wrong state is judged at an idle moment, so that a periodic resync does not change the verdict.
-            is_final = is_hot or now_s - recovering_s > self._subject.patience + (0 if is_done else UNWATCHED_S)
-            if not is_final and (not is_done or compared_s == self._operator.changed_s):
-                continue
-            compared_s = self._operator.changed_s
-            state = await self._recorder.read()
-            comparison = self._expected.compare(state)
-            differences = [*map(str, comparison.differences)]
-            extra = [*map(str, comparison.recreated + comparison.transient)]
-            is_looping = is_final and not self._profile.is_polling and self._operator.is_looping
-            if is_hot or is_looping or not is_done:
-                return self._judge(state, "never idle", [self._describe_activity(), *differences])
-            if not differences:
-                return self._judge(state, "extra creates or deletes" if extra else "passed", extra)
-            if is_final:
-                return self._judge(state, "wrong end state", differences)
-
-    def _describe_activity(self) -> str:
-        if self._operator.exits > 1:
-            return "the operator keeps exiting"
-        if not self._operator.has_connected:
-            return "the operator sends no request after its restart"
-        return f"the operator keeps sending: {self._find_frequent_request()}"
-
-    def _judge(self, state: EndState, verdict: Verdict, differences: Sequence[str]) -> Run:
-        if not self._injection.is_reached:
-            verdict = "not reached"
-        elif verdict == "passed" and self.waiting_since_s is not None:
-            verdict = "recovered late"
-        return self._finish(state, verdict, differences)

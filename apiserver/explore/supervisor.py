@@ -1,18 +1,18 @@
-"""Keeps the operator of one run alive, as a kubelet would, and monitors its activity and the cluster's."""
+"""Keeps the operator of one run alive, as a kubelet would. It has the run's clock, and the one definition of idle."""
 
 from __future__ import annotations
 
 import itertools
-import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from time import monotonic
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
+from apiserver.explore.durations import SLEEP_S
+from apiserver.explore.faster_clock import FasterClock
 from apiserver.explore.operator_process import OperatorProcess, read_last_lines
 from apiserver.explore.plan import ChangeFilter
-from apiserver.explore.results import ExplorationError
 from apiserver.server.auth.user import MASTERS
 from apiserver.server.fault_injection import ClientActivity, LoggedRequest
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
@@ -26,37 +26,50 @@ if TYPE_CHECKING:
 MAX_BACKOFF_S = 5.0
 """The longest delay before an operator that keeps exiting is restarted.
 
-A kubelet's limit of five minutes would outlast `patience`.
-"""
-MAX_PORT_RETRIES = 3
-"""How often an operator with `{port}` is restarted because another process has taken its port.
-
-Such a race is rare, so more conflicts mean that it has a fixed port too; they raise PortConflictError.
-"""
-MAX_COMPUTING_S = 5.0
-"""An operator that uses the CPU for this long without a request counts as idle. It may be waiting in a busy loop.
-
-A reconcile that really computes for longer is taken for finished.
+A kubelet's limit of five minutes would outlast the patience.
 """
 POLLING_ROUNDS = 3
-"""An operator that has repeated a request this often without changing anything has nothing left to do.
+"""An operator that has repeated a request this often without changing anything is polling.
 
 Two can be a retry; each further round makes every run of a polling operator longer.
 """
-LOOP_RATE = 2.0
-"""The requests per second of a hot loop on a busy host, where the gaps between them look like idleness.
-
-It is twice the rate of an operator that requeues every second, which is not a hot loop.
-"""
-PORT_IN_USE = re.compile(
-    r"(address|port( \d+)?) (is )?(already )?in use|EADDRINUSE|(cannot|failed to) bind", re.IGNORECASE
-)
 
 _run_numbers = itertools.count(1)
 
 
-class PortConflictError(ExplorationError):
-    """The operator has exited because one of its ports is in use."""
+class Command(NamedTuple):
+    """How to start the operator.
+
+    Attributes:
+        arguments: The executable and its arguments.
+        env: Additional environment variables.
+        key: The private key of all its client certificates. A new one costs 45 ms of CPU time.
+        clock: Its faster clock; None for normal speed.
+    """
+
+    arguments: Sequence[str]
+    env: Mapping[str, str]
+    key: PrivateKey
+    clock: FasterClock | None = None
+
+    @property
+    def rate(self) -> float:
+        """How much faster than real time the operator's clock runs."""
+        return 1.0 if self.clock is None else self.clock.rate
+
+
+class Habits(NamedTuple):
+    """What the operator does when it has no work.
+
+    Attributes:
+        watched: The resources that it watches.
+        may_poll: Whether it may keep sending requests.
+        sleep_s: How long it may be silent between two polls.
+    """
+
+    watched: frozenset[str] = frozenset()
+    may_poll: bool = False
+    sleep_s: float = 0.0
 
 
 class Supervisor:
@@ -66,24 +79,29 @@ class Supervisor:
         users: A pattern that matches the users of all these processes.
         requests: The requests of all clients and components since the start of the run.
         own_requests: Those of the operator.
-        exits: How often the operator has exited by itself.
-        changed_s: When `note_change` was last called, by `now_s`.
+        exit_codes: The codes with which the operator has exited by itself.
+        habits: What does not count as work.
+        now_s: The run's clock: the seconds until the last `observe`, without those in which the operator or its cluster
+            waited for a CPU. So a busy host changes no verdict.
+        changed_s: When an object last changed, or `note_change` was called.
+        changes: How often that has happened.
+        is_busy: Whether the operator needed a CPU at the last `observe`.
     """
 
-    def __init__(
-        self, cluster: InProcessCluster, command: Sequence[str], env: Mapping[str, str], key: PrivateKey
-    ) -> None:
+    def __init__(self, cluster: InProcessCluster, command: Command) -> None:
         self._prefix = f"operator-{next(_run_numbers)}-"
         self.users = f"{self._prefix}*"
         self.requests: list[LoggedRequest] = []
         self.own_requests: list[LoggedRequest] = []
-        self.exits = 0
-        self._cpu_wait_s = self._earlier_cpu_wait_s = 0.0  # of all processes, and of those before the current one
-        self.changed_s = self._computed_s = monotonic()
+        self.exit_codes: list[int] = []
+        self.habits = Habits()
+        self.now_s = self.changed_s = self._active_s = self._computing_s = self._due_s = 0.0
+        self.changes = self._observed_changes = 0
+        self.is_busy = True
+        self._observed_s = monotonic()
+        self._cpu_wait_s = 0.0  # of the present process
         self._cluster = cluster
         self._command = command
-        self._env = env
-        self._key = key
         self._repeats: Counter[tuple[str, str]] = Counter()
         self._is_change = ChangeFilter()
         self._process_numbers = itertools.count(1)
@@ -102,13 +120,6 @@ class Supervisor:
             self._process.kill()
         self._directory.cleanup()
 
-    def now_s(self) -> float:
-        """Returns the time in seconds on a clock that is paused while the operator waits for a CPU.
-
-        Timeouts use it, so that a busy host does not change a verdict.
-        """
-        return monotonic() - self._cpu_wait_s
-
     def is_operator(self, request: LoggedRequest) -> bool:
         """Returns whether a request comes from the operator."""
         return request.user.startswith(self._prefix)
@@ -124,8 +135,11 @@ class Supervisor:
 
     def note_change(self) -> None:
         """Records that the operator may have new work: an object has changed, it has started, or a fault has ended."""
-        self.changed_s = self.now_s()
+        self.changed_s = self.now_s
+        self.changes += 1
         self._repeats.clear()
+
+    # ---- the process ----
 
     def start(self) -> None:
         """Starts a new process of the operator, unless one is running."""
@@ -133,9 +147,18 @@ class Supervisor:
             return
         user = f"{self._prefix}{next(self._process_numbers)}"
         self._activity = self._cluster.fault_injector.track(user)
-        kubeconfig = self._cluster.issue_kubeconfig(user, [MASTERS], self._key)
-        self._process = OperatorProcess(self._command, self._env, kubeconfig, Path(self._directory.name), self._log)
-        self._earlier_cpu_wait_s = self._cpu_wait_s
+        arguments, env, key, clock = self._command
+        kubeconfig = self._cluster.issue_kubeconfig(user, [MASTERS], key)
+        self._process = OperatorProcess(
+            arguments,
+            env,
+            kubeconfig,
+            Path(self._directory.name),
+            self._log,
+            clock=clock,
+            now_s=self._cluster.clock.now_s(),
+        )
+        self._cpu_wait_s = 0.0
         self._restart_s = None
         self.note_change()
 
@@ -147,42 +170,57 @@ class Supervisor:
             process.kill()
             await activity.release_leases()
 
-    async def check(self, *, may_exit: bool) -> None:
-        """Restarts an operator that has exited, with a backoff.
-
-        Raises:
-            PortConflictError: It has exited because a port is in use.
-            ExplorationError: It has exited for another reason, and `may_exit` is false.
-        """
-        if self._restart_s is not None and monotonic() >= self._restart_s:
+    async def restart_if_exited(self) -> None:
+        """Restarts an operator that has exited, with a backoff."""
+        if self._restart_s is not None and self.now_s >= self._restart_s:
             self.start()
-        if self._process is None:
+        process = self._process
+        if process is None or (code := process.exit_code) is None:
             return
-        self._cpu_wait_s = self._earlier_cpu_wait_s + self._process.read_cpu_wait_s()
-        if (code := self._process.exit_code) is None:
-            return
-        if conflict := next(filter(PORT_IN_USE.search, self.read_log()), None):
-            chooses_ports = any("{port}" in argument for argument in (*self._command, *self._env.values()))
-            if not chooses_ports or self.exits >= MAX_PORT_RETRIES:
-                raise PortConflictError(
-                    "a port of the operator is in use; write {port} in its command to give each process a free one, "
-                    f"or use one job: {conflict}"
-                )
-            self._log.write_bytes(b"")
-        elif not may_exit:
-            when = "without a fault" if self.has_connected else "before its first request"
-            raise ExplorationError(f"the operator exited with code {code} {when}: {self.read_last_line()}")
         await self.kill()
-        self._restart_s = monotonic() + min(0.1 * (2 ** min(self.exits, 10) - 1), MAX_BACKOFF_S)
-        self.exits += 1
+        backoff_s = min(0.1 * (2 ** min(len(self.exit_codes), 10) - 1), MAX_BACKOFF_S)
+        self._restart_s = self.now_s + backoff_s / self._command.rate
+        if not process.has_lost_port:
+            self.exit_codes.append(code)
 
-    def read_log(self) -> list[str]:
+    def read_last_lines(self) -> list[str]:
         """Returns the last lines of the output of all processes."""
         return [sanitize(line) for line in read_last_lines(self._log)]
 
-    def read_last_line(self) -> str:
-        """Returns the last line of the output that is not blank, or "no output"."""
-        return next((line for line in reversed(self.read_log()) if line.strip()), "no output")
+    def read_whole_log(self) -> list[str]:
+        """Returns the output of all processes."""
+        return self._log.read_text(errors="replace").splitlines()
+
+    # ---- its activity ----
+
+    async def observe(self, interval_s: float) -> None:
+        """Advances the clock, and samples the activity. The last call should have been at most `interval_s` ago."""
+        process, activity = self._process, self._activity
+        silent_s = await activity.idle_s() if activity is not None else SLEEP_S
+        elapsed_s = monotonic() - self._observed_s
+        self._observed_s += elapsed_s
+        cpu_wait_s = self._cpu_wait_s if process is None else process.read_cpu_wait_s()
+        # If this call is late, so is the cluster, which runs in the same thread.
+        self.now_s += elapsed_s - max(cpu_wait_s - self._cpu_wait_s, elapsed_s - interval_s, 0.0)
+        self._cpu_wait_s = cpu_wait_s
+        if self._observed_changes != self.changes:
+            self._observed_changes, self.changed_s = self.changes, self.now_s
+        if silent_s < elapsed_s:
+            self._active_s = self.now_s
+        is_computing = process is not None and process.is_computing
+        self.is_busy = is_computing or silent_s < elapsed_s
+        # Work without any request or change counts only for a while: it may be a busy loop, or an endless series of timers.
+        left_s = SLEEP_S - (self.now_s - max(self._active_s, self.changed_s))
+        if is_computing and left_s > 0:
+            self._computing_s = self.now_s
+        if self._has_timer_within(SLEEP_S - self.unchanged_s * self._command.rate):
+            self._due_s = self.now_s
+
+    def _has_timer_within(self, seconds: float) -> bool:
+        """Returns whether the cluster will do some work by itself, such as starting a pod."""
+        clock = self._cluster.clock
+        due_s = clock.next_due_s()
+        return clock.mode != "manual" and due_s is not None and due_s - clock.monotonic_s() < seconds
 
     @property
     def has_connected(self) -> bool:
@@ -190,9 +228,9 @@ class Supervisor:
         return self._activity is not None and self._activity.requests > 0
 
     @property
-    def is_computing(self) -> bool:
-        """Whether the operator uses a CPU or waits for one."""
-        return self._process is not None and self._process.is_computing
+    def is_ready(self) -> bool:
+        """Whether the operator has connected and opened its usual watches, or has had enough time for them."""
+        return self.has_connected and (self.watched >= self.habits.watched or self.unchanged_s > SLEEP_S)
 
     @property
     def watched(self) -> frozenset[str]:
@@ -203,28 +241,31 @@ class Supervisor:
     @property
     def unchanged_s(self) -> float:
         """The seconds since `changed_s`."""
-        return self.now_s() - self.changed_s
+        return self.now_s - self.changed_s
 
     @property
-    def is_repeating(self) -> bool:
-        """Whether the operator has been polling since `changed_s`."""
-        return max(self._repeats.values(), default=0) >= POLLING_ROUNDS
+    def quiet_s(self) -> float:
+        """The seconds since the last change, request, watch event or computation, and since the cluster had work due."""
+        return self.now_s - max(self.changed_s, self._active_s, self._computing_s, self._due_s)
 
     @property
-    def is_looping(self) -> bool:
-        """Whether the operator has been repeating one request at LOOP_RATE or faster since `changed_s`."""
-        return self.is_repeating and max(self._repeats.values()) >= LOOP_RATE * self.unchanged_s
+    def repeats(self) -> int:
+        """How often the operator has sent its most frequent request since `changed_s`."""
+        return max(self._repeats.values(), default=0)
 
-    async def idle_s(self) -> float:
-        """Returns the seconds for which the cluster has not changed and the operator has done nothing.
+    @property
+    def idle_s(self) -> float:
+        """The seconds for which there has been no work. Every wait of a run goes by this.
 
-        On a busy host, an operator may be quiet only because it waits for a CPU. That does not count as idle.
+        The operator is idle if it is ready, or was stopped on purpose, and is quiet: no object changes, it sends no
+        request, gets no event and needs no CPU, and the cluster has no work due. An operator that polls is never quiet.
+        Its time counts half, which tells polling from the last requests after a change.
         """
-        if self._activity is None:
-            return self.unchanged_s
-        quiet_s = min(await self._activity.idle_s(), self.unchanged_s)
-        if quiet_s > MAX_COMPUTING_S:
-            return quiet_s
-        if self.is_computing:
-            self._computed_s = monotonic()
-        return min(quiet_s, monotonic() - self._computed_s)
+        is_stopped = self._process is None and self._restart_s is None
+        if is_stopped:
+            return self.quiet_s
+        if not self.is_ready:
+            return 0.0
+        quiet_s = self.quiet_s if self.quiet_s >= self.habits.sleep_s else 0.0
+        is_polling = self.habits.may_poll and self.repeats >= POLLING_ROUNDS
+        return max(quiet_s, (self.now_s - max(self.changed_s, self._due_s)) / 2 if is_polling else 0.0)

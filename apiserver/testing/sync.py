@@ -168,16 +168,25 @@ class LocalCluster(FakeCluster):
         faults: Collection[FaultKind] | None = None,
         masks: Sequence[str] = (),
         only: str | Sequence[str] = (),
-        jobs: int = 1,
-        patience: float = PATIENCE_S,
+        skip: str | Sequence[str] = (),
+        all_writes: bool = False,
+        shard: tuple[int, int] | None = None,
+        budget_s: float | None = None,
+        list_only: bool = False,
+        jobs: int | None = None,
+        patience_s: float = PATIENCE_S,
+        clock_rate: float = 1.0,
+        accepted: str | os.PathLike[str] | None = None,
+        strict: bool = False,
+        artifacts: str | os.PathLike[str] | None = None,
         check: bool = True,
     ) -> Exploration:
         """Runs a scenario repeatedly, each time with one fault at a different write by the operator.
 
-        Use it to find the bugs that appear when an operator crashes, loses a response or acts on a stale cache. Each run
-        must end in the same state as three runs without a fault. The runs take place on copies of this cluster in its
-        present state; the cluster itself is not changed. The copies have its objects, but not its faults, pod rules or
-        routes of `service`: set those in the scenario.
+        Use it to find the bugs that appear when an operator crashes, loses a response or acts on a stale cache. After each
+        step, a run must reach the same state as three runs without a fault. The runs take place on copies of this cluster
+        in its present state; the cluster itself is not changed. The copies have its objects, but not its faults, pod rules
+        or routes of `service`: set those in the scenario.
 
         Args:
             scenario: A function that takes a cluster, changes objects and waits for the outcome. It must use only the
@@ -186,25 +195,40 @@ class LocalCluster(FakeCluster):
                 in an argument becomes that path, and each `{port}` a free port.
             env: Additional environment variables of the operator, with the same placeholders.
             faults: The kinds of faults to inject: "kill", "lost-response", "500", "429", "409", "stale-cache", "down",
-                "expired" and "stale-restart". The default is all.
+                "expired", "early" and "stale-restart". The default is all.
             masks: Objects or fields to exclude from the comparison, such as "configmap/scratch-*" or "site/*:status.attempts".
-            only: The id of a run to replay, or several, from a report. It overrides `faults`.
-            jobs: The number of parallel runs. Runs that wait for a retry do not count.
-            patience: How long the operator may take to recover, in seconds of real time.
-            check: Whether an alarm raises AssertionError.
+            only: The runs to execute: ids from a report, or patterns such as "kill:*". An id overrides all other arguments
+                that select runs.
+            skip: The runs to leave out, as ids or patterns.
+            all_writes: Whether to try every write. By default, one of each class of equal writes is tried.
+            shard: The part of the runs to execute, such as `(2, 4)` for the second of four.
+            budget_s: The seconds after which the exploration stops. The most promising faults are tried first.
+            list_only: Whether to stop after the runs without a fault. The result has the faults in `planned`.
+            jobs: The number of parallel runs, besides those that wait for a retry. By default, a run starts whenever a
+                core is free.
+            patience_s: How long the operator may take to recover, in seconds on its clock. No wait of the scenario times
+                out sooner.
+            clock_rate: How much faster the clocks of the operator and the cluster run. It needs libfaketime, and does not
+                work for Go. Failures are confirmed at normal speed.
+            accepted: A YAML file of accepted alarms, each with a reason.
+            strict: Whether warnings count as alarms.
+            artifacts: A directory in which to keep the logs, requests and states of all runs.
+            check: Whether an alarm raises AssertionError, and a warning is issued as ExplorationWarning.
 
         Returns:
-            All runs with their verdicts, and the alarms.
+            All runs with their verdicts, the alarms and the warnings.
 
         Raises:
             AssertionError: There are alarms. The message is the report.
-            ExplorationError: The operator or the scenario fails without a fault, the runs without a fault disagree, a
-                port of the operator is in use, or an id is unknown.
+            ExplorationError: The operator or the scenario fails without a fault, the runs without a fault disagree, no
+                fault was injected, or an id in `only` is unknown or was not reached.
+            ExplorationInterrupted: Ctrl-C has stopped the exploration. It has the results so far.
             TypeError: `scenario` is not a plain function, or `operator` is not a list.
             ValueError: An argument is invalid, or the cluster has real nodes or an external store.
         """
         __tracebackhide__ = True  # pytest shows the report without this source
         from apiserver.explore.explorer import explore  # noqa: PLC0415 - few tests explore
+        from apiserver.explore.selection import Selection  # noqa: PLC0415 - few tests explore
 
         if not callable(scenario) or inspect.iscoroutinefunction(scenario):
             raise TypeError(
@@ -212,10 +236,12 @@ class LocalCluster(FakeCluster):
             )
         if self._arguments.get("runtime", "simulated") != "simulated" or self._arguments.get("etcd_servers"):
             raise ValueError("explore needs a cluster with simulated nodes and its own store")
+        selection = Selection(faults=faults, only=only, skip=skip, shard=shard, all_writes=all_writes)
         create_copy = partial(_ClusterCopy, self, self.snapshot(), scenario)
         return explore(
-            create_copy, operator=operator, env=env, faults=faults, masks=masks, only=only, jobs=jobs,
-            patience=patience, check=check,
+            create_copy, selection, operator=operator, env=env, masks=masks, jobs=jobs, patience_s=patience_s,
+            budget_s=budget_s, clock_rate=clock_rate, list_only=list_only, accepted=accepted, strict=strict,
+            artifacts=artifacts, check=check,
         )  # fmt: skip
 
 

@@ -53,13 +53,13 @@ class Bug(NamedTuple):
         return kube.explore(self.scenario, operator=[sys.executable, HERE / f"{self.module}.py", form], **options)
 
     def assert_found(self, kube: LocalCluster, **options) -> None:
-        result = self.explore(kube, "faulty", patience=PATIENCE_S, check=False, **options)
+        result = self.explore(kube, "faulty", patience_s=PATIENCE_S, check=False, **options)
         [run] = [each for each in result.runs if each.fault.id == self.run_id]
         assert run.verdict == self.verdict
-        assert self.symptom in "\n".join(run.differences)
+        assert self.symptom in "\n".join(run.symptoms)
 
 
-WRONG, EXTRA, FAILED = "wrong end state", "extra creates or deletes", "scenario failed"
+WRONG, EXTRA, FAILED = "wrong state", "extra creates or deletes", "scenario failed"
 ROUTE = "409:update:configmaps:routes:data.blog=hash-5943@1:1"
 BUGS = [
     Bug("crash", create, "kill:create:secrets:blog:1", WRONG, "configmap/blog is missing"),

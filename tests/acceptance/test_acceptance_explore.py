@@ -67,7 +67,7 @@ def explore_controller(name: str, scenario: Callable[[LocalCluster], None]) -> E
 def test_the_job_controller_of_kubernetes():
     """One alarm is true. A stale Job does not count a pod whose finalizer is gone, and so a third pod is created."""
     for alarm in explore_controller("job-controller", complete_a_job).alarms:
-        assert "job/work: status.succeeded is 3 instead of 2" in alarm.differences
+        assert "job/work: status.succeeded is 3 instead of 2" in alarm.symptoms
         for run in alarm.runs:
             assert run.fault and run.fault.held == "jobs"
             assert [(each.verb, each.resource, each.status) for each in run.requests].count(
@@ -79,7 +79,7 @@ def test_the_job_controller_of_kubernetes():
 def test_the_stateful_set_controller_of_kubernetes():
     """One alarm is true. A PVC that is not in the cache gets no owner before its pod is deleted, and so it remains."""
     for alarm in explore_controller("statefulset-controller", create_and_shrink_a_stateful_set).alarms:
-        assert "persistentvolumeclaim/data-db-1 remains" in alarm.differences
+        assert "persistentvolumeclaim/data-db-1 remains" in alarm.symptoms
         for run in alarm.runs:
             assert run.fault and run.fault.held == "persistentvolumeclaims"
             writes = [(each.verb, each.name) for each in run.requests]

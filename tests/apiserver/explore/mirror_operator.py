@@ -8,6 +8,8 @@ It uses only the standard library, so that it starts fast. Each argument plants 
     poll            it lists the ConfigMaps twice a second, and does not watch
     suffixes=abc    it creates a Secret for each of these letters, instead of a and b
     port=N          it listens on this port
+    starts=FILE     from its fourth start on, which follows the references, it also creates the Secret `scratch`
+    scratch-after=N it does so N seconds after its start
 """
 
 import base64
@@ -18,6 +20,7 @@ import socket
 import ssl
 import sys
 import tempfile
+import threading
 import time
 from pathlib import Path
 
@@ -64,12 +67,21 @@ def poll() -> None:
     time.sleep(0.5)
 
 
+def count_starts() -> int:
+    with Path(FLAGS["starts"]).open("ab", buffering=0) as starts:
+        starts.write(b"x")
+        return starts.tell()
+
+
 if __name__ == "__main__":
     listener = socket.create_server(("127.0.0.1", int(FLAGS.get("port", 0))))
+    if "starts" in FLAGS and count_starts() > 3:
+        scratch = ["POST", "secrets", {"metadata": {"name": "scratch"}}]
+        threading.Timer(int(FLAGS.get("scratch-after", 0)), send, scratch).start()
     while True:
         try:
             poll() if "poll" in FLAGS else watch()
         except OSError:
             if "exit-on-error" in FLAGS:
-                raise
+                sys.exit("failed to bind the secret: address already in use")
             time.sleep(int(FLAGS.get("slow-retry", 0)))

@@ -8,7 +8,9 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import closing
+from math import inf
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -16,7 +18,7 @@ from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.explore import operator_process, runs, supervisor
 from apiserver.explore.explorer import REFERENCES
 from apiserver.explore.operator_process import OperatorProcess
-from apiserver.explore.supervisor import Supervisor
+from apiserver.explore.supervisor import Command, Supervisor
 from kvcluster.security.pki import make_kubeconfig_key
 
 pytestmark = pytest.mark.process
@@ -30,6 +32,7 @@ class FakeHost:
 
     def __init__(self) -> None:
         self.now_s = 0
+        self.is_runnable = False
         self.cpu_wait_s: Counter[str] = Counter()
 
     def advance(self, seconds: int, *waiting_threads: str) -> None:
@@ -37,7 +40,9 @@ class FakeHost:
         self.cpu_wait_s.update(dict.fromkeys(waiting_threads, seconds))
 
     def read_thread_files(self, pid: int, name: str) -> Iterator[bytes]:
-        assert name == "schedstat"  # nanoseconds on a CPU, nanoseconds in a run queue, time slices
+        if name == "stat":
+            return iter([b"1 (sleep) R" if self.is_runnable else b"1 (sleep) S"])
+        # nanoseconds on a CPU, nanoseconds in a run queue, time slices
         return (f"5000 {seconds * 10**9} 7\n".encode() for seconds in self.cpu_wait_s.values())
 
 
@@ -50,22 +55,22 @@ def host(monkeypatch: pytest.MonkeyPatch) -> FakeHost:
 
 
 @pytest.fixture
-async def operator(host: FakeHost) -> AsyncIterator[Supervisor]:
+async def operator(host: FakeHost, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Supervisor]:
+    monkeypatch.setattr(AsyncLocalCluster, "clock", SimpleNamespace(mode="manual", now_s=time.time, next_due_s=float))
     async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
-        with closing(Supervisor(cluster, ["sleep", "600"], {}, make_kubeconfig_key())) as operator:
+        with closing(Supervisor(cluster, Command(["sleep", "600"], {}, make_kubeconfig_key()))) as operator:
             operator.start()
             yield operator
 
 
-async def poll_clock(operator: Supervisor) -> float:
-    await operator.check(may_exit=False)
-    return operator.now_s()
+async def poll_clock(operator: Supervisor, interval_s: float = inf) -> float:
+    await operator.observe(interval_s)
+    return operator.now_s
 
 
 async def test_the_clock_stands_still_only_while_the_operator_waits_for_a_cpu(host: FakeHost, operator: Supervisor):
     host.advance(60, "main")
     assert await poll_clock(operator) == 0
-    operator.note_change()
     host.advance(2)
     host.advance(60, "main")
     assert await poll_clock(operator) == 2
@@ -88,6 +93,19 @@ async def test_the_waits_before_and_after_a_restart_add_up(host: FakeHost, opera
     operator.start()
     host.advance(30, "main")
     assert await poll_clock(operator) == 2
+
+
+async def test_the_clock_stands_still_while_the_cluster_waits_for_a_cpu(host: FakeHost, operator: Supervisor):
+    host.advance(60)
+    assert await poll_clock(operator, interval_s=1) == 1
+
+
+async def test_an_operator_that_needs_a_cpu_is_not_quiet(host: FakeHost, operator: Supervisor):
+    await poll_clock(operator)
+    host.is_runnable = True
+    host.advance(2)
+    await poll_clock(operator)
+    assert (operator.unchanged_s, operator.quiet_s) == (2, 0)
 
 
 class SlowStarts:

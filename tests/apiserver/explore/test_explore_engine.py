@@ -42,7 +42,7 @@ def verdicts(result: Exploration) -> dict[str, str]:
 @pytest.mark.process
 def test_a_crash_between_two_writes_is_found_and_the_cluster_is_left_alone(kube: LocalCluster):
     with pytest.raises(AssertionError) as caught:
-        kube.explore(scenario, operator=mirror("all-or-nothing"), faults=["kill"], patience=1, jobs=3)
+        kube.explore(scenario, operator=mirror("all-or-nothing"), faults=["kill"], patience_s=1)
     for part in ("killed after: create secrets/blog-a", "secret/blog-b is missing", AFTER_FIRST, "blog is complete"):
         assert part in str(caught.value)
     assert "1 passed, 1 failed" in str(caught.value)
@@ -61,22 +61,23 @@ def test_a_scenario_that_outlives_its_run_cannot_reach_the_next(kube: LocalClust
         earlier.append(kube)
 
     with pytest.raises(ExplorationError, match="the call was cancelled"):
-        kube.explore(use_the_earlier_cluster, operator=mirror())
+        kube.explore(use_the_earlier_cluster, operator=mirror(), jobs=1)
 
 
 @slow
 @pytest.mark.parametrize("flags", [(), ("exit-on-error",), ("port={port}",)], ids=str)
 def test_a_correct_operator_passes_with_each_fault_that_can_happen(kube: LocalCluster, flags: tuple[str, ...]):
-    result = kube.explore(scenario, operator=mirror(*flags), jobs=2)
+    result = kube.explore(scenario, operator=mirror(*flags))
     points = [f"{kind}:create:secrets:blog-{each}:1" for each in "ab" for kind in ("kill", "lost-response", 500, 429)]
-    assert list(verdicts(result)) == [*points, "down:step:1", "expired:step:1"]
+    reads = [f"500:get:secrets:blog-{suffix}:missing@1:1" for suffix in "ab"]
+    assert set(verdicts(result)) == {*points, *reads, "down:step:1", "expired:step:1"}
     assert set(verdicts(result).values()) <= {"passed", "recovered late"}
 
 
 @slow
-@pytest.mark.parametrize(("flags", "verdict"), [((), "passed"), (("all-or-nothing",), "wrong end state")], ids=str)
+@pytest.mark.parametrize(("flags", "verdict"), [((), "passed"), (("all-or-nothing",), "wrong state")], ids=str)
 def test_an_operator_that_polls_is_not_taken_for_a_hot_loop(kube: LocalCluster, flags: tuple[str, ...], verdict: str):
-    result = kube.explore(scenario, operator=mirror("poll", *flags), only=AFTER_FIRST, patience=2, check=False)
+    result = kube.explore(scenario, operator=mirror("poll", *flags), only=AFTER_FIRST, patience_s=2, check=False)
     assert verdicts(result) == {AFTER_FIRST: verdict}
 
 
@@ -86,21 +87,101 @@ def test_a_wait_that_never_ends_fails_the_scenario(kube: LocalCluster):
         kube.apply(BLOG)
         kube.wait("secret/blog-b")
 
-    result = kube.explore(wait_for_both, operator=mirror("all-or-nothing"), only=AFTER_FIRST, patience=1, check=False)
+    result = kube.explore(wait_for_both, operator=mirror("all-or-nothing"), only=AFTER_FIRST, patience_s=1, check=False)
     [alarm] = result.alarms
     assert alarm.verdict == "scenario failed"
-    assert alarm.differences[0].startswith("TimeoutError: secret/blog-b")
+    assert alarm.symptoms[0].startswith("TimeoutError: secret/blog-b")
+    assert alarm.symptoms[1:] == ["secret/blog-b is missing"]
 
 
 @slow
-def test_a_fixed_port_is_an_error_with_several_jobs_and_a_note_with_one(kube: LocalCluster):
+@pytest.mark.parametrize("jobs", [None, 1])
+def test_with_a_fixed_port_the_runs_take_turns(kube: LocalCluster, jobs: int | None):
     with socket.create_server(("127.0.0.1", 0)) as free:
         operator = mirror("slow-retry=8", f"port={free.getsockname()[1]}")
-    with pytest.raises(ExplorationError, match="a port of the operator is in use"):
-        kube.explore(scenario, operator=operator, jobs=2)
-    result = kube.explore(scenario, operator=operator, faults=["500"])
+    result = kube.explore(scenario, operator=operator, only="500:create:*", jobs=jobs)
     assert set(verdicts(result).values()) == {"recovered late"}
     assert "fixed port" in result.notes[0]
+
+
+@slow
+def test_an_alarm_is_confirmed_even_if_the_runs_take_turns(kube: LocalCluster):
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        operator = mirror("all-or-nothing", f"port={free.getsockname()[1]}")
+    result = kube.explore(scenario, operator=operator, only=AFTER_FIRST, patience_s=1, check=False)
+    assert verdicts(result) == {AFTER_FIRST: "wrong state"}
+
+
+@slow
+def test_the_log_does_not_turn_an_exit_into_a_port_conflict(kube: LocalCluster):
+    result = kube.explore(scenario, operator=mirror("exit-on-error"), only="500:create:secrets:blog-a:1")
+    assert "failed to bind" in result.runs[0].log[0]
+    assert (result.runs[0].verdict, result.notes) in [("passed", []), ("recovered late", [])]
+
+
+@slow
+def test_a_final_deletion_does_not_hide_a_bug(kube: LocalCluster):
+    def create_and_delete(kube: LocalCluster) -> None:
+        scenario(kube)
+        for name in ("configmap/blog", "secret/blog-a", "secret/blog-b"):
+            kube.delete(name)
+
+    operator = mirror("all-or-nothing")
+    [run] = kube.explore(create_and_delete, operator=operator, only=AFTER_FIRST, patience_s=1, check=False).runs
+    assert (run.verdict, run.symptoms) == ("wrong state", ["secret/blog-b is missing"])
+    assert str(run.step) == "step 1: apply configmap/blog"
+
+
+@slow
+def test_a_lasting_fault_also_spans_the_next_step(kube: LocalCluster):
+    def create_and_delete(kube: LocalCluster) -> None:
+        kube.apply(BLOG)
+        kube.delete("configmap/blog")
+
+    [run] = kube.explore(create_and_delete, operator=mirror(), only="down:step:1", patience_s=1, check=False).runs
+    assert (run.verdict, run.remark) == ("wrong state", "the fault lasted until step 2")
+
+
+@slow
+def test_a_step_waits_for_the_operator_unless_it_starts_early(kube: LocalCluster):
+    def label_its_secret(kube: LocalCluster) -> None:
+        with kube.delay(0.5, verb="create", name="blog-b", optional=True):
+            kube.apply(BLOG)
+            kube.patch("secret/blog-b", {"metadata": {"labels": {"seen": "yes"}}})
+
+    result = kube.explore(label_its_secret, operator=mirror(), faults=["early", "kill"])
+    [early] = [run for run in result.runs if run.fault and run.fault.kind == "early"]
+    assert early.verdict == "not reached"
+    assert early.remark.startswith("step 2 cannot start before the operator has finished")
+
+
+@slow
+@pytest.mark.parametrize("flags", [(), ("scratch-after=3", "slow-retry=5")], ids=["by chance", "after some time"])
+def test_what_also_happens_without_a_fault_is_a_warning(kube: LocalCluster, tmp_path: Path, flags: tuple[str, ...]):
+    operator = mirror(f"starts={tmp_path / 'starts'}", *flags)
+    result = kube.explore(scenario, operator=operator, only="500:create:secrets:blog-a:1", patience_s=6, check=False)
+    assert not result.alarms
+    assert [(warning.verdict, warning.symptoms) for warning in result.warnings] == [
+        ("also without a fault", ["secret/scratch exists, but should not"])
+    ]
+
+
+@slow
+def test_a_wait_gets_the_patience_in_the_references_too(kube: LocalCluster):
+    def wait_briefly(kube: LocalCluster) -> None:
+        with kube.delay(0.5, verb="create", name="blog-a"):
+            kube.apply(BLOG)
+            kube.wait("secret/blog-a", timeout_s=0.01)
+
+    assert kube.explore(wait_briefly, operator=mirror(), list_only=True).planned
+
+
+@slow
+def test_a_budget_says_what_it_has_left_out(kube: LocalCluster):
+    with pytest.raises(ExplorationError, match="no fault was injected") as caught:
+        kube.explore(scenario, operator=mirror(), budget_s=0.001)
+    assert caught.value.exploration is not None
+    assert {reason for _, reason in caught.value.exploration.left_out} == {"over budget"}
 
 
 @pytest.mark.parametrize(
@@ -109,8 +190,9 @@ def test_a_fixed_port_is_an_error_with_several_jobs_and_a_note_with_one(kube: Lo
         ({"operator": "python main.py"}, TypeError, "expected an executable and its arguments"),
         ({"faults": ["crash"]}, ValueError, "faults 'crash': expected one or more of 'kill'"),
         ({"only": "3", "operator": ["false"]}, ValueError, "only '3': expected the id of a run"),
+        ({"budget_s": -1}, ValueError, "budget_s -1: it must be a number of seconds above 0"),
         ({"jobs": 0}, ValueError, "at least 1"),
-        ({"patience": 0}, ValueError, "above 0"),
+        ({"patience_s": 0}, ValueError, "above 0"),
         pytest.param(
             {"operator": ["no-such-operator"]},
             ExplorationError,
@@ -120,7 +202,7 @@ def test_a_fixed_port_is_an_error_with_several_jobs_and_a_note_with_one(kube: Lo
         pytest.param(
             {"operator": ["sh", "-c", "echo oops; exit 3"]},
             ExplorationError,
-            "code 3 before its first request: oops",
+            "(?s)code 3 before its first request.*oops",
             marks=pytest.mark.process,
         ),
         pytest.param({"only": "kill:create:secrets:blog:1"}, ExplorationError, "did you mean kill:", marks=slow),
@@ -137,7 +219,7 @@ def test_bad_input_gets_one_sentence(kube: LocalCluster, arguments: dict, error:
 @pytest.mark.process
 def test_an_operator_that_never_connects_is_quoted(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("apiserver.explore.runs.START_S", 1.0)
-    with pytest.raises(ExplorationError, match="sent no request within .*: 401 Unauthorized$"):
+    with pytest.raises(ExplorationError, match="(?s)sent no request within .*401 Unauthorized"):
         kube.explore(scenario, operator=["sh", "-c", "echo 401 Unauthorized; echo; exec sleep 600"])
 
 

@@ -8,7 +8,7 @@ from typing import get_args
 
 import pytest
 
-from apiserver import Exploration, LocalCluster
+from apiserver import Exploration, ExplorationError, LocalCluster
 from apiserver.explore.results import FAULT_KINDS, Run, Verdict
 from tests.waiting import WAIT_S
 
@@ -23,7 +23,7 @@ LOGS = {
     "lost-response": ("create:secrets:retry:1", ["has 0 secrets", "no response", "has 1 secrets"]),
     "500": ("create:secrets:retry:1", ["has 0 secrets", "status 500", "has 0 secrets"]),
     "429": ("create:secrets:retry:1", ["has 0 secrets", "status 429, retry after 1 s", "has 0 secrets"]),
-    "409": (DONE, ["has 0 secrets", "status 409", "has 7 secrets"]),
+    "409": (DONE, ["has 0 secrets", "status 409", "has 8 secrets"]),
     "stale-cache": (f"{DONE}:configmaps", ["has 0 secrets", STALE]),
     "down": ("step:1", ["starts", "lists new blog", "has 0 secrets"]),
     "expired": ("step:1", ["lists new blog", "has 0 secrets"]),
@@ -35,10 +35,14 @@ VERDICTS = {
     "passed": ("500:create:secrets:retry:1", []),
     "not reached": ("500:create:secrets:retry:2", []),
     "unconfirmed": ("500:create:secrets:skip-once:1", ["secret/skip-once is missing"]),
-    "wrong end state": ("500:create:secrets:skip:1", ["secret/skip is missing"]),
-    "extra creates or deletes": (
+    "wrong state": ("500:create:secrets:skip:1", ["secret/skip is missing"]),
+    "transient object": (
         "500:create:secrets:probe:1",
-        ["secret/scratch was deleted, but should not have been"],
+        ["secret/scratch was created once too often, and is gone again"],
+    ),
+    "extra creates or deletes": (
+        "500:create:secrets:recreate:1",
+        ["secret/retry was deleted, but should not have been, and was created twice instead of once"],
     ),
     "never idle": ("500:create:secrets:loop:1", ["the operator keeps sending: get configmaps"]),
     "scenario failed": ("500:create:secrets:skip-required:1", ["AssertionError: a Secret is required"]),
@@ -56,8 +60,13 @@ def scenario(kube: LocalCluster) -> None:
 def exploration(tmp_path_factory: pytest.TempPathFactory) -> Exploration:
     ids = [*(run_id for run_id, _ in VERDICTS.values()), *(f"{kind}:{place}" for kind, (place, _) in LOGS.items())]
     env = {"ONCE": str(tmp_path_factory.mktemp("explore") / "once")}
-    with LocalCluster(nodes=0, controllers=None, scheduler=None) as kube:
-        return kube.explore(scenario, operator=WITNESS, env=env, only=ids, jobs=3, patience=1, check=False)
+    with (
+        LocalCluster(nodes=0, controllers=None, scheduler=None) as kube,
+        pytest.raises(ExplorationError, match="500:create:secrets:retry:2 was not injected") as caught,
+    ):
+        kube.explore(scenario, operator=WITNESS, env=env, only=ids, patience_s=1, check=False)
+    assert caught.value.exploration is not None
+    return caught.value.exploration
 
 
 def find_run(exploration: Exploration, run_id: str) -> Run:
@@ -73,18 +82,18 @@ def test_the_operator_experiences_each_kind_of_fault(exploration: Exploration, k
     assert run.verdict in ("passed", "recovered late")
 
 
-@pytest.mark.parametrize("verdict", get_args(Verdict))
+@pytest.mark.parametrize("verdict", [verdict for verdict in get_args(Verdict) if verdict != "also without a fault"])
 def test_each_verdict_is_given(exploration: Exploration, verdict: str):
     run_id, differences = VERDICTS[verdict]
     runs = [find_run(exploration, run_id)]
     if verdict == "passed":  # a stall of the host can make any one run late
         runs += [find_run(exploration, f"{kind}:{place}") for kind, (place, _) in LOGS.items()]
-    assert (verdict, differences) in [(run.verdict, run.differences[:1]) for run in runs]
+    assert (verdict, differences) in [(run.verdict, run.symptoms[:1]) for run in runs]
 
 
 def test_only_confirmed_failures_are_alarms(exploration: Exploration):
-    alarms = [alarm.verdict for alarm in exploration.alarms]
-    assert alarms == ["wrong end state", "extra creates or deletes", "never idle", "scenario failed"]
+    alarms = [run.verdict for alarm in exploration.alarms for run in alarm.runs]
+    assert sorted(alarms) == ["extra creates or deletes", "never idle", "scenario failed", "wrong state"]
 
 
 @pytest.mark.slow
@@ -94,5 +103,5 @@ def test_a_fault_lasts_until_a_slow_step_has_written():
             scenario(kube)
 
     with LocalCluster(nodes=0, controllers=None, scheduler=None) as kube:
-        runs = kube.explore(with_slow_step, operator=WITNESS, faults=["down", "expired"], jobs=3).runs
+        runs = kube.explore(with_slow_step, operator=WITNESS, faults=["down", "expired"]).runs
     assert ["lists new blog" in run.log for run in runs] == [True, True]

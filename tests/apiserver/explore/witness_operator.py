@@ -12,7 +12,7 @@ import time
 
 from mirror_operator import CLUSTER, TLS
 
-SECRETS = ("retry", "retry-late", "skip", "skip-required", "skip-once", "probe", "loop")
+SECRETS = ("retry", "retry-late", "skip", "skip-required", "skip-once", "probe", "recreate", "loop")
 LATE_S = 8
 """The delay of a late retry. `explore` calls a run late after 2.5 s, plus twice the pauses of a busy host."""
 REQUEUE_S = 0.5
@@ -61,6 +61,8 @@ def create_secret(name: str) -> None:
         if name == "probe":
             call("POST", "secrets", {"metadata": {"name": "scratch"}})
             call("DELETE", "secrets/scratch")
+        if name == "recreate":
+            call("DELETE", "secrets/retry")
         while name == "loop":
             call("GET", "configmaps/blog")
         raise

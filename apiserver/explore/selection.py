@@ -179,7 +179,7 @@ def order_for_execution(faults: Sequence[PlannedFault], *, has_budget: bool = Fa
     The kinds take turns, since each reveals other bugs. Without a budget, all runs take place anyway, so REQUEST_ERRORS
     come first: their retry timers then expire during the other runs.
     """
-    turns = {}
+    turns: dict[PlannedFault, int] = {}
     for kind in FAULT_KINDS:
         of_kind = [fault for fault in faults if fault.kind == kind]
         # An operator that drops an error is saved by any later event, so the last writes are the most promising.

@@ -25,6 +25,7 @@ Upstream: the Go types of k8s.io/api, with their struct tags and markers.
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -136,6 +137,10 @@ class Field:
         return f"Field({self.name}: {self.type.name})"
 
 
+_building = threading.RLock()
+"""Keeps the clusters in other threads from a type that is cached, but not complete yet."""
+
+
 class Types:
     """A registry of the types of a table, which builds them lazily."""
 
@@ -145,22 +150,23 @@ class Types:
 
     def get(self, name: str) -> Type:
         """Returns the type with this name. Raises KeyError."""
-        cached = self._types.get(name)
-        if cached is not None:
-            return cached
-        if name in PRIMITIVES:
-            kind = PRIMITIVES[PRIMITIVES.index(name)]  # the constant, because kinds are compared by identity
-            made = Type(kind, kind, _GO_NAMES.get(kind, kind))
-        elif name[0] == "[":
-            item = self.get(name[1:-1])
-            made = Type(LIST, name, f"[]{item.go_name}", item)
-        elif name[0] == "{":
-            item = self.get(name[1:-1])
-            made = Type(MAP, name, f"map[string]{item.go_name}", item)
-        else:
-            return self._resolve(name)
-        self._types[name] = made
-        return made
+        with _building:
+            cached = self._types.get(name)
+            if cached is not None:
+                return cached
+            if name in PRIMITIVES:
+                kind = PRIMITIVES[PRIMITIVES.index(name)]  # the constant, because kinds are compared by identity
+                made = Type(kind, kind, _GO_NAMES.get(kind, kind))
+            elif name[0] == "[":
+                item = self.get(name[1:-1])
+                made = Type(LIST, name, f"[]{item.go_name}", item)
+            elif name[0] == "{":
+                item = self.get(name[1:-1])
+                made = Type(MAP, name, f"map[string]{item.go_name}", item)
+            else:
+                return self._resolve(name)
+            self._types[name] = made
+            return made
 
     def __contains__(self, name: str) -> bool:
         return name in self._table

@@ -14,6 +14,7 @@ Upstream: structured-merge-diff's package schema.
 
 from __future__ import annotations
 
+import threading
 from typing import Any
 
 import orjson
@@ -121,16 +122,19 @@ UNKNOWN = Shape(DEDUCED, Type(RAW, RAW, RAW))
 _ShapeCache = dict[tuple[Any, ...], tuple[Shape, Type]]
 _shapes: _ShapeCache = {}
 """The cache of the shapes of built-in types, which are never evicted."""
+_building = threading.RLock()
+"""Keeps the clusters in other threads from a shape that is cached, but not complete yet."""
 
 
 def shape_of(type_: Type, *, is_custom: bool = False) -> Shape:
     """Returns the shape of an object's type. The shape of a custom resource (`is_custom`) is not cached."""
-    if not is_custom:
-        return _shape(type_, None, _shapes)
-    metadata = type_.fields.get("metadata")
-    if metadata is not None:  # metadata is a built-in type, so its shape is cached
-        _shape(metadata.type, metadata, _shapes, is_custom=True)
-    return _shape(type_, None, {}, is_custom=True)
+    with _building:
+        if not is_custom:
+            return _shape(type_, None, _shapes)
+        metadata = type_.fields.get("metadata")
+        if metadata is not None:  # metadata is a built-in type, so its shape is cached
+            _shape(metadata.type, metadata, _shapes, is_custom=True)
+        return _shape(type_, None, {}, is_custom=True)
 
 
 def _shape(type_: Type, field: Field | None, shapes: _ShapeCache, *, is_custom: bool = False) -> Shape:

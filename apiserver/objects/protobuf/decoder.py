@@ -15,6 +15,7 @@ Upstream: the generated Unmarshal methods in k8s.io/api (generated.pb.go).
 from __future__ import annotations
 
 import struct
+import threading
 from base64 import b64encode
 from collections.abc import Callable
 from functools import lru_cache
@@ -75,18 +76,21 @@ def decode_message(name: str, data: bytes) -> Object:
 
 _readers: dict[str, dict[str, Reader]] = {version: {} for version in RELEASES}
 """The cache of readers, by Kubernetes version and message."""
+_building = threading.RLock()
+"""Keeps the clusters in other threads from a reader that is cached, but not complete yet."""
 
 
 def reader(name: str) -> Reader:
     """Returns the cached reader of the message `name`. Also builds the readers of the messages in its fields."""
     readers = _readers[current_features().version]
-    read_message = readers.get(name)
-    if read_message is None:
-        fields = fields_of(name)
-        entries: _Entries = {}
-        # The reader is cached before its entries are filled, because messages can be recursive.
-        read_message = readers[name] = _reader(entries, fields)
-        _fill(entries, fields)
+    with _building:
+        read_message = readers.get(name)
+        if read_message is None:
+            fields = fields_of(name)
+            entries: _Entries = {}
+            # The reader is cached before its entries are filled, because messages can be recursive.
+            read_message = readers[name] = _reader(entries, fields)
+            _fill(entries, fields)
     return read_message
 
 

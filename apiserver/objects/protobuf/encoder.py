@@ -14,6 +14,7 @@ Upstream: the generated Marshal methods in k8s.io/api (generated.pb.go).
 from __future__ import annotations
 
 import struct
+import threading
 from base64 import b64decode
 from collections.abc import Callable
 from typing import Any
@@ -48,21 +49,24 @@ _Entry = tuple[dict[Any, bytes] | None, Put]
 """A field's cache of encoded values (None unless it is a scalar), and the function that encodes it."""
 _writers: dict[str, dict[str, Body]] = {version: {} for version in RELEASES}
 """The cache of encoders, by Kubernetes version and message."""
+_building = threading.RLock()
+"""Keeps the clusters in other threads from an encoder that is cached, but not complete yet."""
 
 
 def writer(name: str) -> Body:
     """Returns the cached encoder of the message `name`. Also builds the encoders of the messages in its fields."""
     writers = _writers[current_features().version]
-    write_message = writers.get(name)
-    if write_message is None:
-        fields = fields_of(name)
-        entries: dict[str, _Entry] = {}
-        inlines: list[tuple[int, Body]] = []
-        has_inlines = any(field.inline for field in fields)
-        # The encoder is cached before its fields are built, because messages can be recursive.
-        write_message = writers[name] = _writer(entries, inlines if has_inlines else None)
-        entries.update((field.name, _entry(field)) for field in fields if not field.inline)
-        inlines += [(field.number, writer(field.type)) for field in fields if field.inline]
+    with _building:
+        write_message = writers.get(name)
+        if write_message is None:
+            fields = fields_of(name)
+            entries: dict[str, _Entry] = {}
+            inlines: list[tuple[int, Body]] = []
+            has_inlines = any(field.inline for field in fields)
+            # The encoder is cached before its fields are built, because messages can be recursive.
+            write_message = writers[name] = _writer(entries, inlines if has_inlines else None)
+            entries.update((field.name, _entry(field)) for field in fields if not field.inline)
+            inlines += [(field.number, writer(field.type)) for field in fields if field.inline]
     return write_message
 
 

@@ -259,7 +259,7 @@ def _is_ordered(resource: Resource | None, keys: _Keys) -> bool:
             named = schema.get("properties", {}).get(key)
             schema = schema.get("items") if key is None else named or schema.get("additionalProperties")
         return isinstance(schema, dict) and schema.get("x-kubernetes-list-type") == "atomic"
-    type_: Type | None = resource and resource.schema
+    type_: Type | None = None if resource is None else resource.schema
     list_type = ""
     for key in keys:
         field = type_.fields.get(key or "") if type_ else None

@@ -24,6 +24,7 @@ UID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _NAMESPACE, _IP_ADDRESS = ("", "Namespace"), ("networking.k8s.io", "IPAddress")
 _SUFFIX = re.compile(f"[{NAME_ALPHABET}]{{{RANDOM_CHARS}}}")
 _TOKEN_VOLUME = re.compile(f"kube-api-access-({_SUFFIX.pattern})")
+_UID_OR_TIME = re.compile(f"(?P<uid>{UID})|{TIME}")
 _SEPARATOR = re.compile(r"([-.:])")
 
 GroupKind = tuple[str, str]
@@ -84,7 +85,7 @@ def _matches(pattern: str, name: str) -> bool:
 
 def any_of(choices: Iterable[str]) -> str:
     """Returns a pattern that matches the longest of these strings, and nothing if there are none."""
-    return "(?:{})".format("|".join(map(re.escape, sorted(choices, key=len, reverse=True))) or "(?!)")
+    return "(?:{})".format("|".join(map(re.escape, sorted(sorted(choices), key=len, reverse=True))) or "(?!)")
 
 
 class StableNames:
@@ -97,7 +98,7 @@ class StableNames:
 
     def __init__(self, state: EndState, patterns: NamePatterns) -> None:
         self.random_parts = any_of({part for name, obj in state.all_objects() for part in _random_parts(name, obj)})
-        self._incidental = re.compile(f"(?P<uid>{UID})|(?P<part>{self.random_parts})|{TIME}")
+        self._parts = re.compile(self.random_parts)
         self._uids = {obj["metadata"].get("uid") for _, obj in state.all_objects()}
         self._periods = state.periods
         self._patterns = patterns
@@ -117,11 +118,13 @@ class StableNames:
         return plain and (self._patterns.find(kind, plain) or plain)
 
     def _apply_rules(self, name: str) -> str:
-        return self._incidental.sub(lambda match: "*" if self._is_incidental(match) else match[0], name)
+        return _UID_OR_TIME.sub(
+            lambda match: "*" if self._is_incidental(match) else match[0], self._parts.sub("*", name)
+        )
 
     def _is_incidental(self, match: re.Match[str]) -> bool:
-        if match.lastgroup is not None:
-            return match.lastgroup == "part" or match[0] in self._uids
+        if match["uid"]:
+            return match[0] in self._uids
         time_s = parse_time(match[0], self._periods)
         return time_s is not None and is_near(time_s, self._periods)
 

@@ -9,7 +9,7 @@ to a deleted object differs from a reference to its successor, and an address th
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from apiserver.client import Object, is_deleting
@@ -26,6 +26,7 @@ _ADDRESS = (
     r"(?<![\d.])\d{1,3}(?:\.\d{1,3}){3}(?!\.?\d)|(?<![\w:])(?:[0-9a-f]{1,4}:){2,7}(?::[0-9a-f]{1,4}){1,5}(?![\w:])"
 )
 _PEM = r"-----BEGIN [A-Z ]+-----[^-]+-----END [A-Z ]+-----"
+_SPECIAL = re.compile(f"{_PEM}|{UID}|{_ADDRESS}|(?P<time>{TIME})")
 _WORD = re.compile(r"eyJ[\w-]+\.[\w-]+\.[\w-]+|[A-Za-z0-9+/]{32,}\w*={0,2}|\w+(?:\.\d\w*)*|.", re.DOTALL)
 """A JWT, base64, a word or number, or one other character. Parts of the first two could agree by chance."""
 
@@ -63,9 +64,16 @@ class Tokenizer:
         self._known = {
             text: Token(text, pattern, is_incidental=True, loss=GENERATED) for text, pattern in names.chosen.items()
         }
-        for text, meaning in state.own_values.items():
-            self._known[text] = Token(text, meaning, is_incidental=True, loss=OWN_STATE)
-        words, nodes = any_of(self._known), any_of(name.name for name in state.objects if name.group_kind == NODE)
+        self._own = {
+            text: Token(text, meaning, is_incidental=True, loss=OWN_STATE) for text, meaning in state.own_values.items()
+        }
+        # This pattern is compiled for each state, so it has only short names. A certificate is one token anyway.
+        words = any_of([*self._known, *(text for text in self._own if ":" in text)])
+        nodes = any_of(name.name for name in state.objects if name.group_kind == NODE)
+        self._names = re.compile(
+            rf"(?<![a-zA-Z0-9]){words}(?![a-zA-Z0-9])|(?<![\w-]){nodes}(?![\w-])|(?P<part>{names.random_parts})"
+        )
+        self._known.update(self._own)
         existing = [(name, obj, is_terminating_pod(name, obj)) for name, obj in state.objects.items()]
         objects = [*((name, obj, True) for name, obj in state.deleted), *sorted(existing, key=lambda row: not row[2])]
         for name, obj, is_deleted in objects:  # the last owner of an address wins
@@ -74,26 +82,26 @@ class Tokenizer:
             else:
                 tokens = _describe_object(stable[name], obj, is_deleted=is_deleted)
             self._known.update({token.text: token for token in tokens})
-        self._special = re.compile(
-            rf"(?<![a-zA-Z0-9]){words}(?![a-zA-Z0-9])|(?<![\w-]){nodes}(?![\w-])|{_PEM}|{UID}|{_ADDRESS}"
-            rf"|(?P<part>{names.random_parts})|(?P<time>{TIME})"
-        )
         self._cache: dict[str, tuple[Token, ...]] = {}
 
     def split(self, text: str) -> tuple[Token, ...]:
         """Returns the words of a string, including its spaces and punctuation."""
         if text not in self._cache:
-            self._cache[text] = tuple(self._split(text))
+            self._cache[text] = tuple(self._split(text, [self._names, _SPECIAL]))
         return self._cache[text]
 
-    def _split(self, text: str) -> Iterator[Token]:
+    def _split(self, text: str, patterns: Sequence[re.Pattern[str]]) -> Iterator[Token]:
+        """Splits a string at the matches of the first pattern, and what is between them by the others."""
+        if not patterns:
+            yield from (self._own.get(word) or Token(word) for word in _WORD.findall(text))
+            return
         end = 0
-        for match in self._special.finditer(text):
+        for match in patterns[0].finditer(text):
             if token := self._interpret(match):
-                yield from map(Token, _WORD.findall(text, end, match.start()))
+                yield from self._split(text[end : match.start()], patterns[1:])
                 yield token
                 end = match.end()
-        yield from map(Token, _WORD.findall(text, end))
+        yield from self._split(text[end:], patterns[1:])
 
     def _interpret(self, match: re.Match[str]) -> Token | None:
         text = match[0]

@@ -186,10 +186,12 @@ class ExpectedState:
         return collect_strings((name, run.trees(name, self._find_resource(name, run))) for name in names)
 
     def _compare_copies(self, run: StableState) -> Iterator[_Finding]:
-        strings = self._read_strings(run, {location.name for copy in self._copies for location in copy})
+        strings = self._read_strings(
+            run, {location.name for copy in self._copies for location in (copy.source, copy.target)}
+        )
         for copy in self._copies:
             if copy.is_broken(strings):
-                source, target = copy
+                source, target, _ = copy
                 predicate = f": {target.path} does not match {source.path} of {source.name}"
                 yield _Finding("field", target.name, target.path, predicate)
 

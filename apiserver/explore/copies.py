@@ -29,19 +29,22 @@ class Location(NamedTuple):
 
 
 Strings = Mapping[Location, Sequence[Value]]
-"""The strings of one state that are long enough to be random."""
+"""The strings of one state."""
 
 
 class Copy(NamedTuple):
-    """A field that contains the value of another, or its checksum, in every reference."""
+    """A field that contains the value of another, or its checksum, in every reference. `is_whole` if it equals it."""
 
     source: Location
     target: Location
+    is_whole: bool
 
     def is_broken(self, strings: Strings) -> bool:
         """Returns whether both fields exist in a run, but no longer match."""
         sources, targets = strings.get(self.source), strings.get(self.target)
-        return bool(sources and targets and not _all_contain(targets, _list_forms(sources)))
+        if not sources or not targets:
+            return False
+        return not (_all_equal(targets, sources) if self.is_whole else _all_contain(targets, _list_forms(sources)))
 
 
 def collect_strings(groups: Iterable[tuple[ObjectName, Sequence[Branch]]]) -> Strings:
@@ -49,7 +52,7 @@ def collect_strings(groups: Iterable[tuple[ObjectName, Sequence[Branch]]]) -> St
     strings = defaultdict(list)
     for name, trees in groups:
         for path, value in (entry for tree in trees for entry in walk_values(tree)):
-            if value.is_string and len(value.text) >= MIN_RANDOM_CHARS:
+            if value.is_string:
                 strings[Location(name, path)].append(value)
     return dict(strings)
 
@@ -61,7 +64,8 @@ def find_copies(references: Sequence[Strings]) -> list[Copy]:
         runs = [reference.get(location, ()) for reference in references]
         # Times, addresses and generated names are compared by what they stand for, and can be equal by chance.
         contents = {frozenset(map(_read_random_part, values)) for values in runs}
-        if all(runs) and len(contents) == len(runs) > 1:
+        is_long = all(len(value.text) >= MIN_RANDOM_CHARS for values in runs for value in values)
+        if all(runs) and is_long and len(contents) == len(runs) > 1:
             random[location] = runs
     copies: dict[Location, Copy] = {}
     for source, runs in random.items():
@@ -69,7 +73,7 @@ def find_copies(references: Sequence[Strings]) -> list[Copy]:
             forms = [*map(_list_forms, runs)]
             for target in random:
                 if target != source and target not in copies and all(map(_all_contain, random[target], forms)):
-                    copies[target] = Copy(source, target)
+                    copies[target] = Copy(source, target, all(map(_all_equal, random[target], runs)))
     return list(copies.values())
 
 
@@ -85,6 +89,10 @@ def _list_forms(values: Iterable[Value]) -> list[str]:
         forms += [value.text, base64.b64encode(data).decode()]
         forms += [hashlib.new(name, data, usedforsecurity=False).hexdigest()[:MIN_RANDOM_CHARS] for name in CHECKSUMS]
     return forms
+
+
+def _all_equal(copies: Iterable[Value], values: Iterable[Value]) -> bool:
+    return {copy.text for copy in copies} <= {value.text for value in values}
 
 
 def _all_contain(copies: Iterable[Value], forms: Sequence[str]) -> bool:

@@ -13,8 +13,11 @@ from email.utils import parsedate_to_datetime
 from typing import NamedTuple
 
 DAY_S = 86_400
-RECENT_S = DAY_S
-"""A time this close to a run is taken for a reading of a clock. It covers every time zone, and the age of a baseline."""
+RECENT_S = DAY_S + 2 * 3600
+"""A time this close to a run is taken for a reading of a clock.
+
+It covers every time zone. It is no round number, so that "in a day" is on the same side of it in every run.
+"""
 MAX_NUMBER_DISTANCE_S = 400 * DAY_S
 """A number may be a time since the epoch if it is this close to a run. It covers a token that expires in a year."""
 ROUNDINGS_S = (1, 60, 3600, DAY_S)

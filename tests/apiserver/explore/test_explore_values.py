@@ -60,6 +60,7 @@ def ready(status: str, **fields: Any) -> Object:
         ({"observedGeneration": 0}, {"observedGeneration": 1}, None),
         ({"url": "http://10.0.0.1/"}, {"url": "http://10.0.0.2/"}, 'status.url is "http://10.0.0.2/" instead of "http://10.0.0.1/"'),
         ({"on": "node-0"}, {"on": "node-1"}, None),
+        ({"pod": "db-node-0"}, {"pod": "db-node-1"}, 'status.pod is "db-node-1" instead of "db-node-0"'),
         ({"pinned": "node-1"}, {"pinned": "node-2"}, 'status.pinned is "node-2" instead of "node-1"'),
     ],
 )  # fmt: skip
@@ -79,6 +80,7 @@ def test_fields_on_which_the_references_agree(usual: Object, actual: Object, dif
         (START_S, int(LATER_S), True),
         (int(START_S * 1000), int(LATER_S * 1000), True),
         ("expires 2026-04-02T03:04:05Z", "expires 2026-04-02T03:14:09Z", True),
+        ("expires 2026-01-03T03:04:15Z", "expires 2026-01-03T03:14:16Z", True),
         ("expires 2026-04-02T03:04:00Z", "expires 2026-04-02T03:14:00Z", True),
         ("expires 2026-04-02T03:04:05Z", "expires 2026-02-02T03:14:09Z", False),
         ("2030-01-01T00:00:00Z", "2030-01-02T00:00:00Z", False),
@@ -119,6 +121,14 @@ def test_only_the_part_on_which_the_references_differ_is_left_out(usual: list[ob
     assert compare(references, site(spec={"value": right})) == []
     assert compare(references, site(spec={"value": wrong})) != []
     assert "spec.value" in str(ExpectedState([*map(state_with, references)]).not_compared())
+
+
+@pytest.mark.parametrize("copy", ["k3j9ax0q", "old", "zzzzyyyy0"])
+def test_a_copy_of_a_random_value_must_equal_it(copy: str):
+    references = [site(spec={"key": key}, key=key) for key in ("k3j9ax0q", "p7w2mm4d")]
+    assert compare(references, site(spec={"key": "zzzzyyyy"}, key=copy)) == [
+        "status.key does not match spec.key of site/blog"
+    ]
 
 
 def test_json_in_a_string_is_compared_as_a_tree():

@@ -167,10 +167,18 @@ def _parse_id(run_id: str, planned: Sequence[PlannedFault]) -> list[PlannedFault
 
 
 def _find_repetitions(faults: Iterable[PlannedFault], classes: Mapping[PlannedFault, Hashable]) -> list[PlannedFault]:
-    """Returns all but one fault of each class. The choice goes by id, since the order of the requests may vary."""
-    ordered = sorted(faults, key=lambda fault: (len(fault.id), fault.id))
+    """Returns all but one member of each class. The choice goes by name, since the order of the requests may vary."""
+    ordered = sorted(
+        faults, key=lambda fault: (at.name, at.namespace, at.occurrence) if isinstance(at := fault.at, Point) else ()
+    )
     chosen = {classes[fault]: fault for fault in reversed(ordered)}
-    return [fault for fault in ordered if chosen[classes[fault]] != fault]
+    return [fault for fault in ordered if _identify(fault) != _identify(chosen[classes[fault]])]
+
+
+def _identify(fault: PlannedFault) -> object:
+    """Returns what tells the members of a class apart. Writes to one object are stages of its life, and no repetitions."""
+    at = fault.at
+    return (at.namespace, at.name) if isinstance(at, Point) and at.verb not in READS else at
 
 
 def order_for_execution(faults: Sequence[PlannedFault], *, has_budget: bool = False) -> list[PlannedFault]:

@@ -227,19 +227,20 @@ async def test_reads_get_errors_except_for_repetitions_and_informers(bench: Benc
     assert [request.status for request in bench.cluster.fault_injector.requests.filter(verb="get")] == [404, 500]
 
 
-async def test_one_of_equal_writes_to_bystanders_is_tried(bench: Bench):
+async def test_equal_writes_to_bystanders_are_tried_on_one_of_them(bench: Bench):
     async def annotate(*names: str) -> None:
         await bench.cluster.objects.patch("namespace/kube-system", {"metadata": {"labels": {"by": "scenario"}}})
         for name in names:
-            await bench.operator.patch("namespaces", name, {"metadata": {"annotations": {"seen": name}}})
+            for stage in ("begun", "done"):
+                await bench.operator.patch("namespaces", name, {"metadata": {"annotations": {"at": f"{stage} {name}"}}})
 
     names = ["kube-public", "kube-system", "default", "kube-node-lease"]
     for order in (names, names[::-1]):
         trace = await bench.trace(partial(annotate, *order))
         chosen = Selection(faults=["kill"]).choose([trace])
-        assert sorted(fault.at.name for fault in chosen.faults) == ["default", "kube-system"]
-        assert sum(reason == "equal write" for _, reason in chosen.left_out) == 2
-        assert len(plan(trace, faults=["kill"], all_writes=True)) == 4
+        assert sorted(fault.at.name for fault in chosen.faults) == ["default", "default", "kube-system", "kube-system"]
+        assert sum(reason == "equal write" for _, reason in chosen.left_out) == 4
+        assert len(plan(trace, faults=["kill"], all_writes=True)) == 8
 
 
 # ---- selection ----

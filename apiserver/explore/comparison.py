@@ -36,7 +36,7 @@ from apiserver.explore.lifetimes import (
     is_transient,
     read_lifetimes,
 )
-from apiserver.explore.masks import Masks
+from apiserver.explore.masks import Masks, summarize_path
 from apiserver.explore.names import learn_patterns
 from apiserver.objects.kinds import Resource
 
@@ -135,7 +135,7 @@ class ExpectedState:
             for pod, source, is_refreshed in reference.outdated_inputs:
                 if source in self._written and not self._must_be_current(pod, source, is_refreshed):
                     gaps.append((pod, f"its version of {source}", NO_RESTART))
-        return sorted({NotCompared(name, self._redact(path), reason) for name, path, reason in gaps})
+        return sorted({NotCompared(name, self._redact(summarize_path(path)), reason) for name, path, reason in gaps})
 
     # ---- objects and fields ----
 

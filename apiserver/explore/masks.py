@@ -50,6 +50,11 @@ _MASK = re.compile(
 )
 
 
+def summarize_path(path: str) -> str:
+    """Returns one path for all annotations that locate our kubelets, which are of no concern to the user."""
+    return re.sub(r"(?<=^metadata\.annotations\[nodes\.kvcluster/kubelet-)\w+", "*", path)
+
+
 @lru_cache(maxsize=4096)
 def _find_rule(kind: str, path: str) -> str:
     if kind == "Pod" and _POD_TOPOLOGY.fullmatch(path):

@@ -139,7 +139,10 @@ def test_the_state_of_the_copy_of_the_cluster_is_not_compared(play: Play):
     )
     with player() as play_on_other_copy:
         state = play_on_other_copy(*actions)
-    assert ExpectedState([play(*actions), play(*actions)]).compare(state) == EQUAL
+    expected = ExpectedState([play(*actions), play(*actions)])
+    assert expected.compare(state) == EQUAL
+    own = "node/node-0: metadata.annotations[nodes.kvcluster/kubelet-*]: it belongs to this copy of the cluster"
+    assert own in map(str, expected.not_compared())
 
 
 # ---- fields that need a schema or a cluster ----

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
+from itertools import groupby
 
 from apiserver.explore.differences import Difference
 from apiserver.explore.layout import align, pluralize, section
@@ -61,16 +62,25 @@ def format_requests(run: Run) -> list[str]:
 
 
 def _tabulate(requests: Sequence[LoggedRequest], marks: Mapping[LoggedRequest, str]) -> list[str]:
-    """Returns a row for each request that has a mark, and a line for each gap between them."""
-    positions = [position for position, request in enumerate(requests) if request in marks]
-    rows = align([(marks[request], request.cells[0], *request.cells[2:]) for request in requests if request in marks])
-    lines, expected = [], 0
-    for position, row in zip([*positions, len(requests)], [*rows, ""], strict=True):
-        if position > expected:
-            lines.append(f"   … {pluralize(position - expected, 'request')}")
-        lines.append(row)
-        expected = position + 1
-    return lines[:-1]
+    """Returns a row for each request that has a mark, and a line for each gap and each restart between them."""
+    rows = iter(align([_list_cells(request, marks[request]) for request in requests if request in marks]))
+    lines: list[str] = []
+    user = None
+    for is_shown, group in groupby(requests, marks.__contains__):
+        if not is_shown:
+            lines.append(f"   … {pluralize(len(list(group)), 'request')}")
+            continue
+        for request in group:
+            if user not in (None, request.user):  # each process of the operator is another user
+                lines.append("   after a restart:")
+            user = request.user
+            lines.append(next(rows))
+    return lines
+
+
+def _list_cells(request: LoggedRequest, mark: str) -> Sequence[str]:
+    time, _, verb, resource, name, *outcome = request.cells
+    return mark, time, verb, resource, name.removesuffix("/"), *outcome
 
 
 def _touches(request: LoggedRequest, difference: Difference) -> bool:

@@ -16,11 +16,12 @@ from apiserver.explore.results import FAILURES, WARNINGS, Alarm, Exploration, Om
 from kvcluster.terminal import sanitize
 
 MAX_SYMPTOMS = 10
-"""This limit and the next two keep each part on one screen. The result and the JSON output have everything."""
+"""This limit and the next three keep each part on one screen. The result and the JSON output have everything."""
 MAX_FURTHER_SYMPTOMS = 3
 MAX_LISTED = 12
+MAX_NAMES = 2
 EXPLANATIONS: Mapping[str, str] = {
-    "unconfirmed": "The run failed, but another run with the same fault did not. The bug may depend on timing.",
+    "unconfirmed": "No second run has confirmed this failure. It may still be a bug, for example one that depends on timing.",
     "also without a fault": "This also happens without a fault, so the fault is not to blame.",
     "transient object": "An object existed that the references never had. It is gone again, and the state is right.",
     "unused entry": "If the bug is fixed, remove the entry from the accepted alarms.",
@@ -156,22 +157,23 @@ def _format_not_reached(exploration: Exploration) -> list[str]:
 
 
 def _format_not_compared(exploration: Exploration) -> list[str]:
-    """Lists what is peculiar to this operator. What holds in every cluster has hundreds of entries, and is counted."""
+    """Lists what is peculiar to this operator. The hundreds of routine entries get one line for each reason."""
     by_reason: defaultdict[str, defaultdict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
+    routine: defaultdict[str, list[str]] = defaultdict(list)
     for item in exploration.not_compared:
-        if not item.is_routine:
+        if item.is_routine:
+            routine[item.reason].append(item.path or str(item.name))
+        else:
             by_reason[item.reason][item.path].append(str(item.name))
     lines = []
     for reason, by_path in by_reason.items():
         fields = [f"{_name_some(names)}: {path}".removesuffix(": ") for path, names in by_path.items()]
         lines += [f"{reason}:", *indent(limit(fields, MAX_LISTED))]
-    routine = Counter(item.reason for item in exploration.not_compared if item.is_routine)
-    return section("Not compared:", [*lines, *(f"{reason}: {count}" for reason, count in routine.most_common())])
+    return section("Not compared:", [*lines, *(f"{reason}: {_name_some(paths)}" for reason, paths in routine.items())])
 
 
 def _name_some(names: Sequence[str]) -> str:
-    first, *others = dict.fromkeys(names)
-    return f"{first} and {pluralize(len(others), 'other')}" if others else first
+    return ", ".join(limit(list(dict.fromkeys(names)), MAX_NAMES))
 
 
 def _format_left_out(exploration: Exploration) -> list[str]:

@@ -116,7 +116,9 @@ async def test_a_bug_is_found_and_its_fix_is_replayed(tmp_path: Path):
 
 @pytest.mark.slow
 async def test_an_accepted_alarm_does_not_fail_but_an_unused_entry_fails_a_strict_exploration(tmp_path: Path):
-    (tmp_path / "accepted.yaml").write_text("- {symptoms: secret/blog-b is missing, reason: It is known.}")
+    (tmp_path / "accepted.yaml").write_text(
+        "- {faults: kill*, symptoms: secret/blog-b is missing, reason: It is known.}"
+    )
     flags = ("--faults=kill", "--patience=2", "--accepted=accepted.yaml", "--strict", "--", *MIRROR)
     code, out, _ = await run(tmp_path, *flags, "all-or-nothing")
     assert code == 0 and "Accepted: It is known." in out

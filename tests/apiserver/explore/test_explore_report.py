@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import io
 import json
 import re
@@ -33,7 +34,7 @@ from apiserver.explore.artifacts import Artifacts
 from apiserver.explore.conclusion import conclude
 from apiserver.explore.differences import VALUE_VARIES, Difference, NotCompared, ObjectName
 from apiserver.explore.end_state import EndState
-from apiserver.explore.evidence import describe_failure
+from apiserver.explore.evidence import describe_failure, format_requests
 from apiserver.explore.progress import HEARTBEAT_S, Lines, show_progress
 from apiserver.explore.results import WARNINGS
 from tests.builders import config_map
@@ -133,6 +134,13 @@ def test_a_failed_reference_is_described_with_its_requests_and_its_log(requests:
     )
     assert re.fullmatch(r"it exited\n.*create +configmaps +default/a +201\n.*the reason\n +main.go:42", described, re.S)
     assert re.findall(r"    (.*)", describe_failure("", Run(None, "scenario failed"))) == ["none", "no output"]
+
+
+def test_a_restart_is_visible_among_the_requests(requests: list[LoggedRequest]):
+    restarted = copy.copy(requests[1])
+    restarted.user = "the next process"
+    table = format_requests(failed("kill", "a", "x", requests=[requests[0], restarted], hit=requests[0]))
+    assert [line.split()[-2:] for line in table] == [["default/a", "201"], ["a", "restart:"], ["default/b", "201"]]
 
 
 # ---- causes ----

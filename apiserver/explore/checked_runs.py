@@ -185,6 +185,7 @@ class FaultRun(CheckedRun):
     Attributes:
         could_span: Whether a step was due while the fault lasted.
         is_suspect: Whether the run is taking so long to recover that it will probably fail.
+        interim: The run so far, while it waits in a wrong state. It is reported if the exploration ends first.
     """
 
     _fault: PlannedFault
@@ -194,6 +195,7 @@ class FaultRun(CheckedRun):
         self.role = role
         self.could_span = False
         self.is_suspect = False
+        self.interim: Run | None = None
         self._spans = spans
         self._is_late = False
         self._faulted_s = self._fault_ended_s = inf
@@ -221,7 +223,20 @@ class FaultRun(CheckedRun):
             usual_s = self._baseline.pace.step_s + QUIET_S
             self._is_late |= is_late
             self.is_suspect = self._waited_s > usual_s + self.patience_s * SUSPECT_SHARE
-            self.is_waiting = is_late or self._waited_s > usual_s + self._timers.late_s
+            is_waiting = is_late or self._waited_s > usual_s + self._timers.late_s
+            await self._update_interim(is_waiting)
+            self.is_waiting = is_waiting
+
+    async def _update_interim(self, is_waiting: bool) -> None:
+        differences = (await self._compare()).differences if is_waiting else []
+        if not differences:
+            self.interim = None
+        elif (
+            self.interim is None or self.interim.differences is not differences
+        ) and self._injection.find_miss() is None:
+            run = self._report(await self._read_state(), "unconfirmed", differences)
+            remark = "the exploration ended before the patience was over, so a retry timer might still have repaired it"
+            self.interim = run._replace(hit=self._tracker.find_hit(run.requests), remark=remark)
 
     def _should_end_fault(self) -> bool:
         """Returns whether a lasting fault must end. An operator that retries because of it never becomes idle."""

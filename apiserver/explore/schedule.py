@@ -74,9 +74,10 @@ class Schedule:
             progress(self._results.values(), len(faults), len(waiting))
 
     def sum_up(self) -> dict[PlannedFault, Run]:
-        """Returns the result of each fault that has one. A failure that is not confirmed yet is a warning."""
+        """Returns the result of each fault that has one. An unconfirmed failure, or a wait in a wrong state, is a warning."""
         for fault, cases in self._cases.items():
             runs = [run for case in cases if (run := self._decided.get(case) or case.abandon())]
+            runs += [run.interim for (case, _), run in self._running.items() if case in cases and run.interim]
             if doubtful := [run for run in runs if run.verdict in (*FAILURES, *WARNINGS)]:
                 self._results[fault] = _choose_worst(doubtful)
         return self._results

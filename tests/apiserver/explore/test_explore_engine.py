@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from apiserver import Exploration, ExplorationError, LocalCluster
+from apiserver import Exploration, ExplorationError, ExplorationInterrupted, LocalCluster
+from apiserver.explore.progress import Lines
 from tests.waiting import WAIT_S
 
 slow = pytest.mark.slow
@@ -174,6 +175,20 @@ def test_a_wait_gets_the_patience_in_the_references_too(kube: LocalCluster):
             kube.wait("secret/blog-a", timeout_s=0.01)
 
     assert kube.explore(wait_briefly, operator=mirror(), list_only=True).planned
+
+
+@slow
+def test_a_run_that_is_cut_off_in_a_wrong_state_keeps_its_evidence(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    def press_ctrl_c_once_a_run_waits(self: Lines, finished: object, planned: int, waiting: int) -> None:
+        if waiting:
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(Lines, "__call__", press_ctrl_c_once_a_run_waits)
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: False)
+    with pytest.raises(ExplorationInterrupted) as caught:
+        kube.explore(scenario, operator=mirror("all-or-nothing"), only=AFTER_FIRST, patience_s=WAIT_S)
+    [warning] = caught.value.exploration.warnings
+    assert (warning.verdict, warning.symptoms) == ("unconfirmed", ["secret/blog-b is missing"])
 
 
 @slow

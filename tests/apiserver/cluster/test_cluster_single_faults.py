@@ -154,7 +154,7 @@ async def find_difference(
 
 
 def compare_states(usual: Outcome, found: Outcome) -> str:
-    return "\n    ".join(ExpectedState([usual.state]).differences(found.state)[:20])
+    return "\n    ".join(map(str, ExpectedState([usual.state]).compare(found.state).differences[:20]))
 
 
 class LongFault(NamedTuple):

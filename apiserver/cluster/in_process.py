@@ -156,9 +156,12 @@ class InProcessCluster:
 
         authority = KeyPair(*self._listener.signing_key_pair)
         issued = issue_client(authority, user, groups, key=key or make_kubeconfig_key())
-        return build_kubeconfig(
-            self.url, self.credentials._replace(token="", certificate=issued.certificate, key=issued.key)
-        )
+        return build_kubeconfig(self.url, self.trust._replace(certificate=issued.certificate, key=issued.key))
+
+    @property
+    def trust(self) -> Credentials:
+        """The part of the credentials with which a client verifies the API server."""
+        return self._listener.trust
 
     @property
     def credentials(self) -> Credentials:

@@ -233,7 +233,7 @@ class StateRecorder:
 
 def _find_own_values(cluster: InProcessCluster) -> dict[str, str]:
     """Returns what differs between the copies of a cluster, and may still agree between references on one copy."""
-    ca = cluster.credentials.ca
+    ca = cluster.trust.ca
     values = {
         urlsplit(cluster.url).netloc: "<address of the API server>",
         ca.decode().strip(): "<CA of the cluster>",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import mmap
 import os
 import re
 import shutil
@@ -119,10 +120,19 @@ def _read_thread_files(pid: int, name: str) -> Iterator[bytes]:
     """Yields a file of /proc for each thread of a process and its descendants. Source of the formats: proc(5)."""
     with suppress(OSError):  # threads and processes can exit at any moment
         for thread in os.listdir(f"/proc/{pid}/task"):
-            if content := Path(f"/proc/{pid}/task/{thread}/{name}").read_bytes():
+            if content := _read_small_file(f"/proc/{pid}/task/{thread}/{name}"):
                 yield content
-        for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+        for child in _read_small_file(f"/proc/{pid}/task/{pid}/children").split():
             yield from _read_thread_files(int(child), name)
+
+
+def _read_small_file(path: str) -> bytes:
+    """Reads a file with three system calls. Each run reads many per second, and each call hands over the GIL."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        return os.read(descriptor, mmap.PAGESIZE)  # /proc returns no more at once
+    finally:
+        os.close(descriptor)
 
 
 def read_last_lines(log: Path) -> list[str]:

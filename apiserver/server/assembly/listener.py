@@ -150,22 +150,30 @@ class Listener:
         return self.identity.authority, self.identity.authority_key
 
     @cached_property
+    def trust(self) -> Credentials:
+        """The part of the credentials with which a client verifies the server. Unlike the rest, it needs no new key."""
+        identity = self.identity
+        if not identity.serving:
+            return Credentials(identity.ca)
+        from kvcluster.security.pki import choose_server_name
+
+        server_name = choose_server_name(identity.serving, urlsplit(self._url).hostname or "")
+        return Credentials(identity.ca, server_name=server_name)
+
+    @cached_property
     def credentials(self) -> Credentials:
         """The administrator's credentials: a client certificate if the server can issue one, otherwise a token.
 
         The certificate is issued on first use, after `bind`.
         """
         identity = self.identity
-        if not identity.serving:
-            return Credentials(identity.ca, self.admin_token)
-        from kvcluster.security.pki import KeyPair, choose_server_name, issue_client, make_kubeconfig_key
+        if not identity.serving or not identity.authority or self._config.access.client_ca_file:
+            return self.trust._replace(token=self.admin_token)
+        from kvcluster.security.pki import KeyPair, issue_client, make_kubeconfig_key
 
-        server_name = choose_server_name(identity.serving, urlsplit(self._url).hostname or "")
-        if not identity.authority or self._config.access.client_ca_file:
-            return Credentials(identity.ca, self.admin_token, server_name=server_name)
         authority = KeyPair(identity.authority, identity.authority_key)
         admin = issue_client(authority, ADMIN_NAME, ADMIN_GROUPS, key=make_kubeconfig_key())
-        return Credentials(identity.ca, "", admin.certificate, admin.key, server_name)
+        return self.trust._replace(certificate=admin.certificate, key=admin.key)
 
     def stop_accepting(self) -> None:
         """Closes the port. Open connections stay. Idempotent."""

@@ -100,6 +100,7 @@ class Supervisor:
         self.is_busy = True
         self._observed_s = monotonic()
         self._cpu_wait_s = 0.0  # of the present process
+        self._owed_s = 0.0  # Linux reports a wait when it is over, so the clock may have to make up for it later
         self._cluster = cluster
         self._command = command
         self._repeats: Counter[tuple[str, str]] = Counter()
@@ -200,9 +201,12 @@ class Supervisor:
         elapsed_s = monotonic() - self._observed_s
         self._observed_s += elapsed_s
         cpu_wait_s = self._cpu_wait_s if process is None else process.read_cpu_wait_s()
-        # If this call is late, so is the cluster, which runs in the same thread.
-        self.now_s += elapsed_s - max(cpu_wait_s - self._cpu_wait_s, elapsed_s - interval_s, 0.0)
+        self._owed_s += cpu_wait_s - self._cpu_wait_s
         self._cpu_wait_s = cpu_wait_s
+        # If this call is late, so is the cluster, which runs in the same thread.
+        paused_s = max(min(self._owed_s, elapsed_s), elapsed_s - interval_s)
+        self._owed_s = max(self._owed_s - paused_s, 0.0)
+        self.now_s += elapsed_s - paused_s
         if self._observed_changes != self.changes:
             self._observed_changes, self.changed_s = self.changes, self.now_s
         if silent_s < elapsed_s:

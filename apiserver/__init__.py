@@ -21,6 +21,7 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.config import AccessConfig, ApiServerConfig, AuditConfig, KubeletConfig
     from apiserver.diagnosis.history import History
     from apiserver.errors import StatusError
+    from apiserver.explore.differences import Difference, NotCompared, ObjectName
     from apiserver.explore.results import (
         Alarm,
         Exploration,
@@ -55,6 +56,7 @@ else:
             "apiserver.config": ["AccessConfig", "ApiServerConfig", "AuditConfig", "KubeletConfig"],
             "apiserver.diagnosis.history": ["History"],
             "apiserver.errors": ["StatusError"],
+            "apiserver.explore.differences": ["Difference", "NotCompared", "ObjectName"],
             "apiserver.explore.results": [
                 "Alarm",
                 "Exploration",
@@ -97,6 +99,7 @@ __all__ = [
     "ClusterSnapshot",
     "Credentials",
     "Device",
+    "Difference",
     "Exploration",
     "ExplorationError",
     "ExplorationInterrupted",
@@ -111,7 +114,9 @@ __all__ = [
     "LoggedRequest",
     "Match",
     "Node",
+    "NotCompared",
     "ObjectCommands",
+    "ObjectName",
     "PlannedFault",
     "Pods",
     "Point",

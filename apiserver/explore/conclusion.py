@@ -11,7 +11,7 @@ from collections.abc import Collection, Sequence
 from apiserver.explore.accepted import Acceptance, find_reason
 from apiserver.explore.artifacts import Artifacts
 from apiserver.explore.causes import group_by_cause
-from apiserver.explore.report import format_report
+from apiserver.explore.report import format_plan, format_report
 from apiserver.explore.results import (
     FAILURES,
     WARNINGS,
@@ -57,6 +57,14 @@ def conclude(
         warnings.warn(warning, stacklevel=_find_callers_level())
     elif check:
         echo(report, file=sys.stderr)  # even a pass has something to say: what was left out, and what was not compared
+    return exploration
+
+
+def conclude_plan(exploration: Exploration, *, check: bool) -> Exploration:
+    """Returns an exploration that has only listed its faults. Raises ExplorationError if `check` is true."""
+    __tracebackhide__ = True  # pytest shows the list without this source
+    if check:  # a forgotten `list_only` must not leave a test that passes
+        raise ExplorationError(f"list_only injects no fault\n\n{format_plan(exploration)}", exploration)
     return exploration
 
 

@@ -11,7 +11,7 @@ from apiserver.explore.accepted import read_accepted
 from apiserver.explore.artifacts import Artifacts
 from apiserver.explore.baseline import Baseline, Reference
 from apiserver.explore.cluster_copy import ClusterCopy
-from apiserver.explore.conclusion import conclude
+from apiserver.explore.conclusion import conclude, conclude_plan
 from apiserver.explore.faster_clock import find_faster_clock, suggest_faster_clock
 from apiserver.explore.masks import Masks
 from apiserver.explore.pool import ClusterPool
@@ -73,7 +73,7 @@ def explore(
             )
             order = order_for_execution(plan.faults, has_budget=budget_s is not None)
             if list_only:
-                return exploration._replace(planned=order, duration_s=monotonic() - began_s)
+                return conclude_plan(exploration._replace(planned=order, duration_s=monotonic() - began_s), check=check)
             progress.say(f"{REFERENCES} runs without a fault have finished; {len(order)} faults are planned")
             is_replay = all(fault.id in plan.exact_ids for fault in order)
             schedule = Schedule(pool, subject, baseline)

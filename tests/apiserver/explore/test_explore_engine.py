@@ -174,7 +174,7 @@ def test_a_wait_gets_the_patience_in_the_references_too(kube: LocalCluster):
             kube.apply(BLOG)
             kube.wait("secret/blog-a", timeout_s=0.01)
 
-    assert kube.explore(wait_briefly, operator=mirror(), list_only=True).planned
+    assert kube.explore(wait_briefly, operator=mirror(), list_only=True, check=False).planned
 
 
 @slow

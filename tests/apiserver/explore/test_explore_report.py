@@ -31,7 +31,7 @@ from apiserver import (
 from apiserver.cli.explore.formats import FORMATS
 from apiserver.explore.accepted import Acceptance, read_accepted
 from apiserver.explore.artifacts import Artifacts
-from apiserver.explore.conclusion import conclude
+from apiserver.explore.conclusion import conclude, conclude_plan
 from apiserver.explore.differences import VALUE_VARIES, Difference, NotCompared, ObjectName
 from apiserver.explore.end_state import EndState
 from apiserver.explore.evidence import describe_failure, format_requests
@@ -197,6 +197,13 @@ def test_an_interrupted_exploration_never_passes(check: bool):
         conclude(Exploration([], [PASSED], 1.0, interrupted=True), check=check)
     assert json.loads(FORMATS["json"](caught.value.exploration))["outcome"] == "interrupted"
     assert junit_results(caught.value.exploration) == ["passed", "failure"]
+
+
+def test_a_list_of_the_faults_does_not_pass_as_a_test():
+    listed = Exploration([], [], 1.0, planned=[fault("kill", "a")])
+    assert conclude_plan(listed, check=False) is listed
+    with pytest.raises(ExplorationError, match="kill:create:configmaps:a:1  killed after"):
+        conclude_plan(listed, check=True)
 
 
 @pytest.mark.parametrize("verdict", WARNINGS)

@@ -20,8 +20,8 @@ from kvcluster.faults.rules import FaultRule
 RETRY_AFTER_S = 1
 """The Retry-After header of status 429, as kube-apiserver sends it when it has too many requests in flight."""
 
-AddRule = Callable[..., FaultRule[Any]]
-"""Adds the rule of a fault for the request that its keyword arguments select."""
+AddRule = Callable[[FaultMatch], FaultRule[Any]]
+"""Adds the rule of a fault for the request that its argument selects."""
 
 
 class Injection:
@@ -76,7 +76,7 @@ class _AtRequest(Injection):
         tracker.on_point(point, self._arm)
 
     def _arm(self, request: FaultMatch) -> None:
-        self._rule = self._add_rule(**request)
+        self._rule = self._add_rule(request)
 
     async def poll(self) -> None:
         if not self.has_begun and self._rule is not None and self._rule.hits:
@@ -193,14 +193,14 @@ def inject(fault: PlannedFault | None, faults: ApiFaults, operator: Supervisor, 
     place = (faults, operator, tracker, fault.at)
     match fault.kind:
         case "kill":
-            return _Kill(*place, faults.fence)
+            return _Kill(*place, lambda request: faults.fence(**request))
         case "stale-cache":
             hold = partial(faults.hold_events, resource=in_any_group(fault.held), user=operator.users)
-            return _StaleCache(*place, lambda **request: hold(after=request))
+            return _StaleCache(*place, lambda request: hold(after=request))
         case "stale-restart":
             return _StaleRestart(*place)
         case "lost-response":
-            return _AtRequest(*place, faults.lose_response)
+            return _AtRequest(*place, lambda request: faults.lose_response(**request))
         case status:
             retry_after = RETRY_AFTER_S if status == "429" else None
-            return _AtRequest(*place, partial(faults.fail, int(status), retry_after=retry_after))
+            return _AtRequest(*place, lambda request: faults.fail(int(status), retry_after=retry_after, **request))

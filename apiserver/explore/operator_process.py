@@ -135,6 +135,11 @@ def _read_small_file(path: str) -> bytes:
         os.close(descriptor)
 
 
+def read_all_lines(log: Path) -> list[str]:
+    """Returns the whole output of the operator."""
+    return log.read_text(errors="replace").splitlines()
+
+
 def read_last_lines(log: Path) -> list[str]:
     """Returns the lines in the last LOG_BYTES of the operator's output."""
     with log.open("rb") as file:

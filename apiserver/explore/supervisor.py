@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from apiserver.explore.durations import SLEEP_S
 from apiserver.explore.faster_clock import FasterClock
-from apiserver.explore.operator_process import OperatorProcess, read_last_lines
+from apiserver.explore.operator_process import OperatorProcess, read_all_lines, read_last_lines
 from apiserver.explore.plan import ChangeFilter
 from apiserver.server.auth.user import MASTERS
 from apiserver.server.fault_injection import ClientActivity, LoggedRequest
@@ -190,7 +190,7 @@ class Supervisor:
 
     def read_whole_log(self) -> list[str]:
         """Returns the output of all processes."""
-        return self._log.read_text(errors="replace").splitlines()
+        return read_all_lines(self._log)
 
     # ---- its activity ----
 

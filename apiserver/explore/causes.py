@@ -5,6 +5,8 @@ Runs are taken from the least damage to the most. A run joins the first group fo
 1. It has all the damage of the group's first run. An earlier crash leaves more undone than a later one.
 2. It shares some damage with a run whose fault is at the same place.
 3. It equals a run but for the names of the objects, with the same kind of fault on the same kind of request.
+4. Like a run of the group, it has only made objects again, after the same step. Which ones depends on a race with the
+   garbage collector, so they would split one cause differently in each exploration.
 
 The first rule looks only at the first run, so a run with the damage of two bugs does not merge their groups. The grouping
 is a guess, and therefore hides nothing: the report shows what each further run has besides.
@@ -58,7 +60,8 @@ def _find_damage(position: int, run: Run) -> _Damage:
 
 def _belongs_to(damage: _Damage, group: Sequence[_Damage]) -> bool:
     return group[0].items <= damage.items or any(
-        _is_at_same_place(damage, other) or _is_analogous(damage, other) for other in group
+        _is_at_same_place(damage, other) or _is_analogous(damage, other) or _recreates_in_same_step(damage, other)
+        for other in group
     )
 
 
@@ -72,3 +75,7 @@ def _is_analogous(one: _Damage, other: _Damage) -> bool:
         (run.fault.kind, run.hit.verb, run.hit.resource_path) for run in (one.run, other.run) if run.fault and run.hit
     ]
     return len(actions) == 2 and actions[0] == actions[1] and one.shape == other.shape
+
+
+def _recreates_in_same_step(one: _Damage, other: _Damage) -> bool:
+    return one.run.verdict == other.run.verdict == "extra creates or deletes" and one.run.step == other.run.step

@@ -162,6 +162,12 @@ def test_the_same_fault_on_equal_writes_of_other_objects_is_one_cause(requests: 
     assert groups(finish(*runs)) == [["500 a", "500 b"], ["kill c"]]
 
 
+def test_objects_that_are_made_again_after_the_same_step_are_one_cause():
+    runs = [failed("kill", name, name)._replace(verdict="extra creates or deletes") for name in "abc"]
+    runs[2] = runs[2]._replace(step=Step(1, "apply site.yaml"))
+    assert groups(finish(*runs)) == [["kill a", "kill b"], ["kill c"]]
+
+
 def test_a_run_with_a_further_symptom_is_never_cut_from_its_group():
     runs = [failed("kill", str(number), "x") for number in range(30)]
     assert "configmap/y is missing" in FORMATS["text"](finish(*runs, failed("500", "z", "xy")))

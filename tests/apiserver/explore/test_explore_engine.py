@@ -40,7 +40,7 @@ def verdicts(result: Exploration) -> dict[str, str]:
     return {run.fault.id: run.verdict for run in result.runs if run.fault}
 
 
-@pytest.mark.process
+@slow
 def test_a_crash_between_two_writes_is_found_and_the_cluster_is_left_alone(kube: LocalCluster):
     with pytest.raises(AssertionError) as caught:
         kube.explore(scenario, operator=mirror("all-or-nothing"), faults=["kill"], patience_s=1)
@@ -209,7 +209,7 @@ def test_a_budget_says_what_it_has_left_out(kube: LocalCluster):
         ({"jobs": 0}, ValueError, "at least 1"),
         ({"patience_s": 0}, ValueError, "above 0"),
         pytest.param(
-            {"operator": ["no-such-operator"]},
+            {"operator": ["no-such-operator"], "jobs": 1},
             ExplorationError,
             "cannot be started: .*no-such-operator",
             marks=pytest.mark.process,
@@ -235,7 +235,7 @@ def test_bad_input_gets_one_sentence(kube: LocalCluster, arguments: dict, error:
 def test_an_operator_that_never_connects_is_quoted(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("apiserver.explore.runs.START_S", 1.0)
     with pytest.raises(ExplorationError, match="(?s)sent no request within .*401 Unauthorized"):
-        kube.explore(scenario, operator=["sh", "-c", "echo 401 Unauthorized; echo; exec sleep 600"])
+        kube.explore(scenario, operator=["sh", "-c", "echo 401 Unauthorized; echo; exec sleep 600"], jobs=1)
 
 
 @slow

@@ -33,7 +33,7 @@ class Pace(NamedTuple):
         requests: The number of the operator's requests.
         duration_s: The duration of the run.
         step_s: The longest time from the start of a step to its last change.
-        pause_s: The longest time without a change while the scenario was not at a checkpoint.
+        pause_s: The longest time for which the operator was quiet while the scenario was not at a checkpoint.
     """
 
     requests: int

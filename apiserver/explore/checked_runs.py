@@ -219,7 +219,7 @@ class FaultRun(CheckedRun):
                 await injection.end()
                 operator.note_change()
         elif not self._awaits_retry:
-            is_late = operator.is_ready and operator.unchanged_s >= self._timers.late_s
+            is_late = operator.idle_s >= QUIET_S and operator.unchanged_s >= self._timers.late_s
             usual_s = self._baseline.pace.step_s + QUIET_S
             self._is_late |= is_late
             self.is_suspect = self._waited_s > usual_s + self.patience_s * SUSPECT_SHARE

@@ -45,7 +45,7 @@ class Timers(NamedTuple):
 
     Attributes:
         rate: How much faster than real time the operator's clock runs.
-        pause_s: The longest time without a change during the scenario of a reference.
+        pause_s: The longest time for which the operator was quiet during the scenario of a reference.
     """
 
     rate: float = 1.0

@@ -72,7 +72,7 @@ class OperatorProcess:
             variables |= clock.build_variables(variables, now_s)
         if (executable := shutil.which(arguments[0], path=variables.get("PATH"))) is None:
             raise ExplorationError(f"the operator cannot be started: there is no executable {arguments[0]!r}")
-        self._cpu_wait_s = 0.0
+        self._cpu_waits_s: dict[str, float] = {}
         with log.open("ab") as output:
             self._process = subprocess.Popen(
                 guard.COMMAND, bufsize=0, stdin=subprocess.PIPE, stdout=output, stderr=output, process_group=0
@@ -100,13 +100,15 @@ class OperatorProcess:
     def is_computing(self) -> bool:
         """Whether a thread of the process or of a child runs or waits for a CPU. Always false without Linux's /proc."""
         stats = _read_thread_files(self._process.pid, "stat")
-        return any(stat.rpartition(b") ")[2].startswith((b"R", b"D")) for stat in stats)
+        return any(stat.rpartition(b") ")[2].startswith((b"R", b"D")) for _, stat in stats)
 
-    def read_cpu_wait_s(self) -> float:
-        """Returns the longest total time that one of its threads has waited for a CPU. Always 0 without Linux's /proc."""
+    def read_cpu_waits_s(self) -> dict[str, float]:
+        """Returns for each thread how long it has waited for a CPU since the last call. Empty without Linux's /proc."""
         stats = _read_thread_files(self._process.pid, "schedstat")
-        self._cpu_wait_s = max([self._cpu_wait_s, *(int(stat.split()[1]) / 1e9 for stat in stats)])
-        return self._cpu_wait_s
+        totals_s = {thread: int(stat.split()[1]) / 1e9 for thread, stat in stats}
+        waits_s = {thread: total_s - self._cpu_waits_s.get(thread, 0.0) for thread, total_s in totals_s.items()}
+        self._cpu_waits_s |= totals_s
+        return waits_s
 
     def kill(self) -> None:
         """Kills the process and its descendants with SIGKILL, and waits for them. This method is idempotent."""
@@ -116,12 +118,12 @@ class OperatorProcess:
         self._process.wait()
 
 
-def _read_thread_files(pid: int, name: str) -> Iterator[bytes]:
-    """Yields a file of /proc for each thread of a process and its descendants. Source of the formats: proc(5)."""
+def _read_thread_files(pid: int, name: str) -> Iterator[tuple[str, bytes]]:
+    """Yields the ID and a file of /proc for each thread of a process and its descendants. Source: proc(5)."""
     with suppress(OSError):  # threads and processes can exit at any moment
         for thread in os.listdir(f"/proc/{pid}/task"):
             if content := _read_small_file(f"/proc/{pid}/task/{thread}/{name}"):
-                yield content
+                yield thread, content
         for child in _read_small_file(f"/proc/{pid}/task/{pid}/children").split():
             yield from _read_thread_files(int(child), name)
 

@@ -278,7 +278,7 @@ class ReferenceRun(BaseRun[Reference]):
         if operator.exit_codes:
             await self._fail_for_exit()
         if self.state is State.PLAYING:
-            pause_s = min(operator.unchanged_s, operator.now_s - self._playing_since_s)
+            pause_s = min(max(operator.quiet_s, operator.idle_s), operator.now_s - self._playing_since_s)
             self._timers = timers._replace(pause_s=max(timers.pause_s, pause_s))
 
     @property

@@ -9,7 +9,7 @@ from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
-from apiserver.explore.durations import SLEEP_S
+from apiserver.explore.durations import QUIET_S, SLEEP_S
 from apiserver.explore.faster_clock import FasterClock
 from apiserver.explore.operator_process import OperatorProcess, read_all_lines, read_last_lines
 from apiserver.explore.plan import ChangeFilter
@@ -99,8 +99,8 @@ class Supervisor:
         self.changes = self._observed_changes = 0
         self.is_busy = True
         self._observed_s = monotonic()
-        self._cpu_wait_s = 0.0  # of the present process
-        self._owed_s = 0.0  # Linux reports a wait when it is over, so the clock may have to make up for it later
+        self._computed_s = 0.0  # how long the operator has needed a CPU since its last visible activity
+        self._owed_s: dict[str, float] = {}  # the waits of its threads that the clock has not made up for yet
         self._cluster = cluster
         self._command = command
         self._repeats: Counter[tuple[str, str]] = Counter()
@@ -159,7 +159,6 @@ class Supervisor:
             clock=clock,
             now_s=self._cluster.clock.now_s(),
         )
-        self._cpu_wait_s = 0.0
         self._restart_s = None
         self.note_change()
 
@@ -200,13 +199,8 @@ class Supervisor:
         silent_s = await activity.idle_s() if activity is not None else SLEEP_S
         elapsed_s = monotonic() - self._observed_s
         self._observed_s += elapsed_s
-        cpu_wait_s = self._cpu_wait_s if process is None else process.read_cpu_wait_s()
-        self._owed_s += cpu_wait_s - self._cpu_wait_s
-        self._cpu_wait_s = cpu_wait_s
-        # If this call is late, so is the cluster, which runs in the same thread.
-        paused_s = max(min(self._owed_s, elapsed_s), elapsed_s - interval_s)
-        self._owed_s = max(self._owed_s - paused_s, 0.0)
-        self.now_s += elapsed_s - paused_s
+        passed_s = elapsed_s - self._find_pause_s(elapsed_s, interval_s)
+        self.now_s += passed_s
         if self._observed_changes != self.changes:
             self._observed_changes, self.changed_s = self.changes, self.now_s
         if silent_s < elapsed_s:
@@ -214,11 +208,22 @@ class Supervisor:
         is_computing = process is not None and process.is_computing
         self.is_busy = is_computing or silent_s < elapsed_s
         # Work without any request or change counts only for a while: it may be a busy loop, or an endless series of timers.
-        left_s = SLEEP_S - (self.now_s - max(self._active_s, self.changed_s))
-        if is_computing and left_s > 0:
-            self._computing_s = self.now_s
         if self._has_timer_within(SLEEP_S - self.unchanged_s * self._command.rate):
             self._due_s = self.now_s
+        if is_computing and self._silent_s < SLEEP_S:
+            self._computing_s = self.now_s
+            self._computed_s += passed_s
+        self._computed_s = min(self._computed_s, self._silent_s)
+
+    def _find_pause_s(self, elapsed_s: float, interval_s: float) -> float:
+        """Returns the part of the elapsed time that does not count. Threads that wait together count once."""
+        owed_s = self._owed_s
+        for thread, wait_s in (self._process.read_cpu_waits_s() if self._process else {}).items():
+            owed_s[thread] = owed_s.get(thread, 0.0) + wait_s  # Linux reports a wait only when it is over
+        # If this call is late, so is the cluster, which runs in the same thread.
+        pause_s = max(min(max(owed_s.values(), default=0.0), elapsed_s), elapsed_s - interval_s)
+        self._owed_s = {thread: wait_s - pause_s for thread, wait_s in owed_s.items() if wait_s > pause_s}
+        return pause_s
 
     def _has_timer_within(self, seconds: float) -> bool:
         """Returns whether the cluster will do some work by itself, such as starting a pod."""
@@ -248,9 +253,18 @@ class Supervisor:
         return self.now_s - self.changed_s
 
     @property
+    def _silent_s(self) -> float:
+        return self.now_s - max(self.changed_s, self._active_s, self._due_s)
+
+    @property
     def quiet_s(self) -> float:
-        """The seconds since the last change, request, watch event or computation, and since the cluster had work due."""
-        return self.now_s - max(self.changed_s, self._active_s, self._computing_s, self._due_s)
+        """The seconds without computation since the last change, request or watch event, or work due in the cluster.
+
+        Once a computation has been over for QUIET_S, it has led to nothing, and the time before it counts again. Runtimes
+        wake up periodically, and on a busy host a sample often finds them waiting for a CPU.
+        """
+        resting_s = self.now_s - self._computing_s
+        return self._silent_s - self._computed_s if resting_s >= QUIET_S else min(self._silent_s, resting_s)
 
     @property
     def repeats(self) -> int:

@@ -19,6 +19,7 @@ from apiserver.explore import operator_process, runs, supervisor
 from apiserver.explore.explorer import REFERENCES
 from apiserver.explore.operator_process import OperatorProcess
 from apiserver.explore.supervisor import Command, Supervisor
+from apiserver.server.fault_injection import activity
 from kvcluster.security.pki import make_kubeconfig_key
 
 pytestmark = pytest.mark.process
@@ -39,17 +40,18 @@ class FakeHost:
         self.now_s += seconds
         self.cpu_wait_s.update(dict.fromkeys(waiting_threads, seconds))
 
-    def read_thread_files(self, pid: int, name: str) -> Iterator[bytes]:
+    def read_thread_files(self, pid: int, name: str) -> Iterator[tuple[str, bytes]]:
         if name == "stat":
-            return iter([b"1 (sleep) R" if self.is_runnable else b"1 (sleep) S"])
+            return iter([("main", b"1 (sleep) R" if self.is_runnable else b"1 (sleep) S")])
         # nanoseconds on a CPU, nanoseconds in a run queue, time slices
-        return (f"5000 {seconds * 10**9} 7\n".encode() for seconds in self.cpu_wait_s.values())
+        return ((thread, f"5000 {seconds * 10**9} 7\n".encode()) for thread, seconds in self.cpu_wait_s.items())
 
 
 @pytest.fixture
 def host(monkeypatch: pytest.MonkeyPatch) -> FakeHost:
     host = FakeHost()
-    monkeypatch.setattr(supervisor, "monotonic", lambda: host.now_s)
+    for module in (supervisor, activity):
+        monkeypatch.setattr(module, "monotonic", lambda: host.now_s)
     monkeypatch.setattr(operator_process, "_read_thread_files", host.read_thread_files)
     return host
 
@@ -84,6 +86,13 @@ async def test_threads_that_wait_together_count_once_even_after_they_exit(host: 
     assert await poll_clock(operator) == 0
 
 
+async def test_a_long_wait_of_one_thread_does_not_hide_the_later_waits_of_another(host: FakeHost, operator: Supervisor):
+    host.advance(60, "main")
+    await poll_clock(operator)
+    host.advance(10, "worker")
+    assert await poll_clock(operator) == 0
+
+
 async def test_the_waits_before_and_after_a_restart_add_up(host: FakeHost, operator: Supervisor):
     host.advance(60, "main")
     await poll_clock(operator)
@@ -106,6 +115,18 @@ async def test_an_operator_that_needs_a_cpu_is_not_quiet(host: FakeHost, operato
     host.advance(2)
     await poll_clock(operator)
     assert (operator.unchanged_s, operator.quiet_s) == (2, 0)
+    host.is_runnable = False
+    host.advance(1)
+    await poll_clock(operator)
+    assert operator.quiet_s == 1
+
+
+async def test_a_brief_computation_does_not_erase_the_quiet_time_before_it(host: FakeHost, operator: Supervisor):
+    await poll_clock(operator)
+    for seconds, host.is_runnable in [(3, False), (1, True), (2, False)]:
+        host.advance(seconds)
+        await poll_clock(operator)
+    assert operator.quiet_s == 5
 
 
 class SlowStarts:
@@ -121,19 +142,20 @@ class SlowStarts:
         self.is_enabled = False
         self._waits: Counter[OperatorProcess] = Counter()
         self._jumps: Counter[threading.Thread] = Counter()
-        self._read_real_wait_s = OperatorProcess.read_cpu_wait_s
-        monkeypatch.setattr(OperatorProcess, "read_cpu_wait_s", lambda process: self._read_cpu_wait_s(process))
+        self._read_real_wait_s = OperatorProcess.read_cpu_waits_s
+        monkeypatch.setattr(OperatorProcess, "read_cpu_waits_s", lambda process: self._read_cpu_waits_s(process))
         for module in (runs, supervisor):
             monkeypatch.setattr(module, "monotonic", self._monotonic)
 
     def _monotonic(self) -> float:
         return time.monotonic() + self._jumps[threading.current_thread()] * self.JUMP_S
 
-    def _read_cpu_wait_s(self, process: OperatorProcess) -> float:
+    def _read_cpu_waits_s(self, process: OperatorProcess) -> dict[str, float]:
         if self.is_enabled and self._waits[process] < self.POLLS:
             self._waits[process] += 1
             self._jumps[threading.current_thread()] += 1
-        return self._read_real_wait_s(process) + self._waits[process] * self.JUMP_S
+            return {"slow": self.JUMP_S}
+        return self._read_real_wait_s(process)
 
 
 @pytest.mark.slow

@@ -37,9 +37,13 @@ def plan_faults(traces: Sequence[Trace]) -> dict[PlannedFault, Hashable]:
     all_points = find_points(traces)
     certain = set.intersection(*(set(points.values()) for points in all_points))
     plan: dict[PlannedFault, Hashable] = {}
+    steps = {
+        step.number: step for trace in reversed(traces) for step in trace.steps
+    }  # a title may have a generated name
     for trace, points in zip(traces, all_points, strict=True):
         classes = _classify(trace, points)
-        for fault in (*_plan_requests(trace, points, certain), *_plan_steps(trace)):
+        at_steps = _plan_steps(trace._replace(steps=[steps[step.number] for step in trace.steps]))
+        for fault in (*_plan_requests(trace, points, certain), *at_steps):
             plan.setdefault(fault, (fault.kind, fault.held, classes.get(fault.at, fault.at)))
     return plan
 

@@ -103,6 +103,12 @@ def test_a_change_is_described_without_secrets_and_times(before: dict, after: di
     assert sorted(str(change) for change in find_changes(before, after) if not change.path.endswith("type")) == changes
 
 
+async def test_a_step_that_names_a_generated_object_gets_one_run(bench: Bench):
+    trace = await bench.trace(partial(bench.create, "a"))
+    traces = [trace._replace(steps=[Step(1, f"delete pod/web-{suffix}")]) for suffix in ("x7k2p", "b4n9q")]
+    assert plan(*traces, faults=["down"]) == ["down:step:1"]
+
+
 async def test_a_point_hits_the_same_write_however_many_precede_it(bench: Bench):
     traces = [await bench.trace(partial(bench.report, *progress)) for progress in [(1, 3), (3,), (1, 2, 3)]]
     [fault] = Selection(only=f"{WEB}:status.readyReplicas=3@1:1").choose(traces).faults

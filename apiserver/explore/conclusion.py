@@ -106,6 +106,8 @@ def _find_error(exploration: Exploration, only: Collection[str]) -> str:
     missed = [run.fault.id for run in exploration.runs if run.fault and run.verdict == "not reached"]
     if wanted := [run_id for run_id in missed if run_id in only]:
         return f"the fault {', '.join(wanted)} was not injected, because the run did not reach its point"
+    if wanted := [fault.id for fault, _ in exploration.left_out if fault.id in only]:
+        return f"the fault {', '.join(wanted)} got no result within the budget"
     if not exploration.runs:
         reasons = ", ".join(sorted({left_out.reason for left_out in exploration.left_out}))
         why = f"all were left out ({reasons})" if reasons else "none of these kinds can happen in this scenario"

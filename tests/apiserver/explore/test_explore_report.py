@@ -184,6 +184,11 @@ def test_a_run_with_a_further_symptom_is_never_cut_from_its_group():
         ([], {"left_out": [LeftOut(fault("kill", "a"), "over budget")]}, r"all were left out \(over budget\)"),
         ([Run(fault("kill", "a"), "not reached")], {}, "no run reached its point"),
         ([PASSED, Run(fault("kill", "a"), "not reached")], {"only": [fault("kill", "a").id]}, "a:1 was not injected"),
+        (
+            [PASSED],
+            {"only": [fault("kill", "a").id], "left_out": [LeftOut(fault("kill", "a"), "over budget")]},
+            "a:1 got no result within the budget",
+        ),
     ],
 )
 def test_an_exploration_that_has_not_injected_its_faults_is_an_error(

@@ -16,6 +16,7 @@ from apiserver.explore.runs import POLL_S, BaseRun, Subject
 from apiserver.explore.selection import REQUEST_ERRORS
 from apiserver.explore.states import Event, State
 from apiserver.explore.supervisor import POLLING_ROUNDS, Habits
+from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from kvcluster.process.loop_thread import Effect
 
 HOT_REQUESTS = 500
@@ -143,7 +144,8 @@ class CheckedRun(BaseRun[Outcome]):
 
     async def _compare(self) -> Comparison:
         """Compares the present state with the expected one. Nothing is computed again unless an object has changed."""
-        moment = (self.checkpoint, self._operator.changes)
+        # The requests do not show each change: the removal of the last finalizer returns no new resourceVersion.
+        moment = (self.checkpoint, self._recorder.writes)
         if self._compared is None or self._compared[0] != moment:
             state, expected = await self._read_state(), self._baseline.expected[self.checkpoint]
             self._compared = (moment, expected.compare(state) if expected else Comparison([], [], []))
@@ -269,7 +271,9 @@ class FaultRun(CheckedRun):
                 return QUIET_S
             last_chance = fault.at.step if fault.at.has_step else self._baseline.end
             return self._timers.settled_s if self.checkpoint == last_chance else QUIET_S
-        is_unanswered = fault.kind in REQUEST_ERRORS and any(request.faults for request in requests[-1:])
+        # An Event that reports the error is no retry, and neither is the renewal of a Lease.
+        latest = next((request for request in reversed(requests) if request.resource not in ROUTINE_RESOURCES), None)
+        is_unanswered = fault.kind in REQUEST_ERRORS and latest is not None and bool(latest.faults)
         return self._timers.scale(BACKOFF_S) if is_unanswered else QUIET_S
 
     async def _find_events(self) -> set[Event]:
@@ -307,6 +311,8 @@ class FaultRun(CheckedRun):
 
     async def _finish(self) -> Outcome:
         steps, miss = self._scenario.steps, self._injection.find_miss()
+        if self.state in VERDICTS and self._injection.has_begun:
+            miss = None  # the operator was killed, if not quite as planned, and must recover from that too
         if self.state is State.SCENARIO_FAILED and self._scenario.has_step_failed and len(steps) in self._hurried_steps:
             miss = f"step {len(steps)} cannot start before the operator has finished: {self._describe_scenario_error()}"
         if miss is not None:

@@ -136,9 +136,14 @@ def decode_secret(value: str) -> str:
 
 
 class StateRecorder:
-    """Records the writes to a cluster inside an `async with` block, which must not contain a reset."""
+    """Records the writes to a cluster inside an `async with` block, which must not contain a reset.
+
+    Attributes:
+        writes: The number of writes that it has recorded so far.
+    """
 
     def __init__(self, cluster: InProcessCluster) -> None:
+        self.writes = 0
         self._store = cluster.store.client()
         self._registry = cluster.registry
         self._state = EndState(own_values=_find_own_values(cluster))
@@ -179,6 +184,10 @@ class StateRecorder:
             await self._has_progressed.wait()
         if self._following.done():
             raise RuntimeError("the scenario must not reset or restore the cluster") from self._following.exception()
+        return self.read_recorded()
+
+    def read_recorded(self) -> EndState:
+        """Returns the state at once, even if the newest write has not been recorded yet."""
         self._state.periods = [*map(Period, self._started_s, self._read_clocks())]
         return EndState(**{name: value.copy() for name, value in vars(self._state).items()})
 
@@ -203,6 +212,7 @@ class StateRecorder:
         name, obj = decoded
         state = self._state
         previous = state.objects.get(name)
+        self.writes += 1
         state.written.add(name)
         if resource := self._registry.catalog.find_kind(name.group, obj["apiVersion"].rpartition("/")[2], name.kind):
             state.resources[name.group_kind] = resource

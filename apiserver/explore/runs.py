@@ -242,7 +242,9 @@ class BaseRun(Generic[Result]):
 
     def _save_artifacts(self) -> None:
         if self._last_report is not None and self._subject.artifacts.is_enabled:
-            self._subject.artifacts.save(self._last_report, self.role, self._operator.read_whole_log(), self._states)
+            # A run that is cancelled may have logged the values of Secrets that its last comparison did not know.
+            log, redact = self._operator.read_whole_log(), self._recorder.read_recorded().redact
+            self._subject.artifacts.save(self._last_report, self.role, [*map(redact, log)], self._states)
 
     async def _describe_failure(self, message: str) -> str:
         """Returns the message of an error, with the operator's requests and its log."""

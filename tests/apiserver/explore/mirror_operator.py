@@ -1,8 +1,11 @@
 """A tiny operator for the tests of `explore`: it gives each ConfigMap in `default` that has a label two Secrets.
 
+It removes the finalizers of such a ConfigMap when that is deleted.
 It uses only the standard library, so that it starts fast. Each argument plants a bug, or changes its habits:
 
     all-or-nothing  it takes the first Secret as proof that both exist
+    start-afresh    it deletes the Secret `blog-a` at its start, and after an error
+    event-on-error  it reports an error in an Event
     slow-retry=N    it waits for N seconds after an error
     exit-on-error   it exits after an error, and relies on its restart
     poll            it lists the ConfigMaps twice a second, and does not watch
@@ -57,8 +60,11 @@ def watch() -> None:
     events = send("GET", "configmaps?watch=true&labelSelector=mirror")  # stays open while an error is handled
     for line in events:
         event = json.loads(line)
-        if event["type"] == "ADDED":
-            reconcile(event["object"]["metadata"]["name"])
+        metadata = event["object"]["metadata"]
+        if "deletionTimestamp" in metadata and event["type"] != "DELETED":
+            send("PUT", f"configmaps/{metadata['name']}", {"metadata": {**metadata, "finalizers": []}})
+        elif event["type"] == "ADDED":
+            reconcile(metadata["name"])
 
 
 def poll() -> None:
@@ -80,8 +86,16 @@ if __name__ == "__main__":
         threading.Timer(int(FLAGS.get("scratch-after", 0)), send, scratch).start()
     while True:
         try:
+            if "start-afresh" in FLAGS:
+                send("DELETE", "secrets/blog-a")
             poll() if "poll" in FLAGS else watch()
         except OSError:
             if "exit-on-error" in FLAGS:
                 sys.exit("failed to bind the secret: address already in use")
+            if "event-on-error" in FLAGS:
+                send(
+                    "POST",
+                    "events",
+                    {"metadata": {"generateName": "error-"}, "involvedObject": {"namespace": "default"}},
+                )
             time.sleep(int(FLAGS.get("slow-retry", 0)))

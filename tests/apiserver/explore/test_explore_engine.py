@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
 import signal
 import socket
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from concurrent.futures import CancelledError
 from pathlib import Path
@@ -13,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from apiserver import Exploration, ExplorationError, ExplorationInterrupted, LocalCluster
+from apiserver.explore.explorer import REFERENCES
 from apiserver.explore.progress import Lines
 from tests.waiting import WAIT_S
 
@@ -131,6 +134,65 @@ def test_a_final_deletion_does_not_hide_a_bug(kube: LocalCluster):
     [run] = kube.explore(create_and_delete, operator=operator, only=AFTER_FIRST, patience_s=1, check=False).runs
     assert (run.verdict, run.symptoms) == ("wrong state", ["secret/blog-b is missing"])
     assert str(run.step) == "step 1: apply configmap/blog"
+
+
+@slow
+def test_a_late_removal_of_the_last_finalizer_is_noticed(kube: LocalCluster):
+    """The response to this write has no new resourceVersion."""
+
+    def create_and_delete(kube: LocalCluster) -> None:
+        kube.apply({**BLOG, "metadata": {**BLOG["metadata"], "finalizers": ["example.com/mirror"]}})
+        kube.delete("configmap/blog", wait=False)
+
+    result = kube.explore(
+        create_and_delete, operator=mirror("slow-retry=4"), only="500:update:*", patience_s=10, check=False
+    )
+    assert [run.symptoms for run in result.runs] == [[]]
+
+
+@slow
+def test_an_event_about_an_error_is_not_taken_for_the_retry(kube: LocalCluster):
+    operator = mirror("start-afresh", "event-on-error", "slow-retry=1")
+    result = kube.explore(scenario, operator=operator, only="lost-response:create:secrets:blog-b:1", check=False)
+    assert [alarm.verdict for alarm in result.alarms] == ["extra creates or deletes"]
+
+
+@slow
+def test_a_failure_after_a_restart_counts_even_if_the_rest_of_the_fault_has_missed(kube: LocalCluster):
+    without_stale_reads = mirror("start-afresh")
+    result = kube.explore(
+        scenario, operator=without_stale_reads, only="stale-restart:create:secrets:blog-b:1", check=False
+    )
+    assert [alarm.verdict for alarm in result.alarms] == ["extra creates or deletes"]
+
+
+@slow
+def test_the_artifacts_of_a_run_that_is_cut_off_lack_its_newest_secrets(
+    kube: LocalCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    runs, has_logged = itertools.count(), threading.Event()
+
+    def add_a_password(kube: LocalCluster) -> None:
+        is_reference = next(runs) < REFERENCES
+        scenario(kube)
+        kube.apply(
+            {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "login"}, "stringData": {"a": "hunter22"}}
+        )
+        if not is_reference:
+            has_logged.set()
+            kube.wait("secret/never")
+
+    def press_ctrl_c(self: Lines, *_: object) -> None:
+        if has_logged.is_set():
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(Lines, "__call__", press_ctrl_c)
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: False)
+    operator = ["sh", "-c", 'echo hunter22; exec "$@"', "sh", *mirror("slow-retry=5")]
+    with pytest.raises(ExplorationInterrupted):
+        kube.explore(add_a_password, operator=operator, only="500:create:secrets:blog-a:1", artifacts=tmp_path)
+    [log] = tmp_path.glob("*/500_*/run-1/log.txt")
+    assert log.read_text() == "<secret>\n"
 
 
 @slow

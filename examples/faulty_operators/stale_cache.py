@@ -1,7 +1,7 @@
 """Fault "stale-cache": the operator counts pods in a cache that does not show its own write yet.
 
 It creates a second pod, and deletes one when the cache has caught up. The end state is right, but two servers have run at
-once. Only the number of creates and deletes shows this bug.
+once. Only the number of creates and deletes shows this bug. It is a warning, and an alarm with `strict=True`.
 """
 
 from api import Api, Object, ignoring

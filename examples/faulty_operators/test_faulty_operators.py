@@ -41,7 +41,7 @@ def create_and_upgrade(kube: LocalCluster) -> None:
 
 
 class Bug(NamedTuple):
-    """An operator, the scenario and the id of a run that show its bug, and what the alarm says."""
+    """An operator, the scenario and the id of a run that show its bug, and what the alarm or the warning says."""
 
     module: str
     scenario: Callable[[LocalCluster], None]
@@ -61,13 +61,14 @@ class Bug(NamedTuple):
 
 WRONG, EXTRA, FAILED = "wrong state", "extra creates or deletes", "scenario failed"
 ROUTE = "409:update:configmaps:routes:data.blog=hash-5943@1:1"
+TRANSIENT = "transient object"
 BUGS = [
     Bug("crash", create, "kill:create:secrets:blog:1", WRONG, "configmap/blog is missing"),
     Bug("lost_response", create, "lost-response:create:secrets:blog-database:1", WRONG, "password does not match"),
     Bug("server_error", create_and_delete, "500:delete:configmaps:blog:1", WRONG, "configmap/blog remains"),
     Bug("rate_limit", create, "429:create:configmaps:blog:1", FAILED, "site/blog"),
     Bug("conflict", create, ROUTE, WRONG, "configmap/routes: data is missing"),
-    Bug("stale_cache", create, "stale-cache:create:pods:blog-%:1:pods", EXTRA, "created twice instead of once"),
+    Bug("stale_cache", create, "stale-cache:create:pods:blog-%:1:pods", TRANSIENT, "created once too often"),
     Bug("downtime", create_and_delete, "down:step:2", WRONG, "service/blog remains"),
     Bug("expired_watch", create, "expired:step:1", FAILED, "site/blog"),
     Bug("stale_restart", create_and_upgrade, "stale-restart:delete:pods:blog:1", EXTRA, "pod/blog was deleted twice"),

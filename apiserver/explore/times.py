@@ -81,3 +81,10 @@ def moves_with_run(usual_s: float, reference: Sequence[Period], actual_s: float,
             if least <= shift <= most:
                 return True
     return False
+
+
+def has_similar_distance(usual_s: float, reference: Sequence[Period], actual_s: float, run: Sequence[Period]) -> bool:
+    """Returns whether two times have the same distance from their runs, give or take RECENT_S."""
+    return any(
+        is_near(actual_s - usual_s + before.start_s, [after]) for before, after in zip(reference, run, strict=True)
+    )

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from apiserver.diagnosis.differences import MAX_VALUE_CHARS
 from apiserver.explore.differences import ORDER_VARIES, PART_VARIES, VALUE_VARIES
 from apiserver.explore.fields import Value
-from apiserver.explore.times import Period, moves_with_run
+from apiserver.explore.times import Period, has_similar_distance, moves_with_run
 from apiserver.explore.tokens import Token
 
 MOVING_TIME = "it has a time that may move with the start of the run"
@@ -28,13 +28,17 @@ CONTEXT_CHARS = 30
 
 
 class _Word(NamedTuple):
-    """A word that all references have: `token` with its text, or if `is_literal` is false, with its meaning."""
+    """A word that all references have: `token` with its text, or if `is_literal` is false, with its meaning.
+
+    `is_moving` marks a distant time whose text differs between the references only because their starts do.
+    """
 
     token: Token
     is_literal: bool
+    is_moving: bool = False
 
     def __str__(self) -> str:
-        return self.token.text if self.is_literal else self.token.meaning or "<time>"
+        return self.token.text if self.is_literal or self.is_moving else self.token.meaning or "<time>"
 
 
 _Slot = _Word | None
@@ -55,7 +59,7 @@ class ExpectedValue:
         self._may_be_empty = not all(value.text for value in values)
         self._is_multiline = False
         columns = _align([value.tokens for value in values])
-        self._slots = _drop_chance([_learn_word(column) for column in columns], values)
+        self._slots = _drop_chance([_learn_word(column, values) for column in columns], values)
         self._words = _find_shuffled_words(values) if None in self._slots else None
         self._is_permuted = self._words is not None and all(map(self._has_same_words, values))
         self._is_multiline = any(self._find_mismatch(value) for value in values)
@@ -69,7 +73,7 @@ class ExpectedValue:
             yield PART_VARIES if any(self._slots) or self._words else VALUE_VARIES
         for word in filter(None, self._slots):
             if word.token.time_s is not None:
-                yield MOVING_TIME if word.is_literal else PART_VARIES
+                yield MOVING_TIME if word.is_literal or word.is_moving else PART_VARIES
             elif word.token.loss and not word.is_literal:
                 yield word.token.loss
 
@@ -120,6 +124,8 @@ class ExpectedValue:
         if word.is_literal and token.text == usual.text:
             return True
         if usual.time_s is not None and token.time_s is not None:
+            if word.is_moving:  # the references cannot rule out a jitter that is shorter than their runs
+                return has_similar_distance(usual.time_s, self._first.periods, token.time_s, periods)
             return not word.is_literal or moves_with_run(usual.time_s, self._first.periods, token.time_s, periods)
         return not word.is_literal and bool(usual.meaning) and _key(token) == _key(usual)
 
@@ -172,14 +178,23 @@ def _align(runs: Sequence[Sequence[Token]]) -> list[list[Token] | None]:
     return aligned + [None] * (len(first) in insertions)
 
 
-def _learn_word(column: Sequence[Token] | None) -> _Slot:
+def _learn_word(column: Sequence[Token] | None, values: Sequence[Value]) -> _Slot:
     if column is None:
         return None
     is_same_thing = len({*map(_key, column)}) == 1
     if len({token.text for token in column}) == 1:
         is_incidental = is_same_thing and all(token.is_incidental for token in column)
         return _Word(column[0], is_literal=not is_incidental)
-    return _Word(column[0], is_literal=False) if is_same_thing else None
+    return _Word(column[0], is_literal=False, is_moving=_is_moving(column, values)) if is_same_thing else None
+
+
+def _is_moving(column: Sequence[Token], values: Sequence[Value]) -> bool:
+    """Returns whether each reference has a time at the same distance from its run."""
+    usual_s = column[0].time_s
+    return usual_s is not None and all(
+        token.time_s is not None and moves_with_run(usual_s, values[0].periods, token.time_s, value.periods)
+        for token, value in zip(column, values, strict=True)
+    )
 
 
 def _drop_chance(slots: list[_Slot], values: Sequence[Value]) -> list[_Slot]:

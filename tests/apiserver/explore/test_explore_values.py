@@ -94,6 +94,23 @@ def test_a_time_is_incidental_if_it_moves_with_the_start_of_the_run(usual: objec
     assert (compare([site(at=usual)] * 3, site(at=actual)) == []) == is_equal
 
 
+@pytest.mark.parametrize(
+    ("actual", "is_equal"),
+    [
+        ("2026-04-02T03:14:09Z", True),
+        ("2026-04-02T04:00:00Z", True),
+        ("2026-02-01T03:14:09Z", False),
+        ("2025-10-04T03:14:09Z", False),
+    ],
+)
+def test_a_lifetime_is_compared_if_the_references_start_at_different_times(actual: str, is_equal: bool):
+    references = [
+        state_with(site(expires=f"2026-04-02T03:0{4 + minutes}:07Z"), START_S + 60 * minutes) for minutes in range(3)
+    ]
+    comparison = ExpectedState(references).compare(state_with(site(expires=actual), LATER_S))
+    assert (not comparison.differences) == is_equal
+
+
 def pem(body: str) -> str:
     return f"-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n"
 

@@ -13,6 +13,7 @@ from apiserver.explore.baseline import Baseline, Reference
 from apiserver.explore.cluster_copy import ClusterCopy
 from apiserver.explore.conclusion import conclude, conclude_plan
 from apiserver.explore.faster_clock import find_faster_clock, suggest_faster_clock
+from apiserver.explore.layout import pluralize
 from apiserver.explore.masks import Masks
 from apiserver.explore.pool import ClusterPool
 from apiserver.explore.progress import show_progress
@@ -74,7 +75,9 @@ def explore(
             order = order_for_execution(plan.faults, has_budget=budget_s is not None)
             if list_only:
                 return conclude_plan(exploration._replace(planned=order, duration_s=monotonic() - began_s), check=check)
-            progress.say(f"{REFERENCES} runs without a fault have finished; {len(order)} faults are planned")
+            progress.say(
+                f"{REFERENCES} runs without a fault have finished; the plan has {pluralize(len(order), 'fault')}"
+            )
             is_replay = all(fault.id in plan.exact_ids for fault in order)
             schedule = Schedule(pool, subject, baseline)
             schedule.run(order, inf if budget_s is None or is_replay else began_s + budget_s, progress)

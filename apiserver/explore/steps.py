@@ -22,8 +22,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from apiserver.client import ManifestError, Object, load_manifests
+from apiserver.errors import StatusError
 from apiserver.explore.list_files import read_list
 from apiserver.nodes.simulated.annotations import EXIT_CODE, SIMULATE
+from apiserver.objects.meta import parse_label_selector
 
 
 class _Type(NamedTuple):
@@ -105,6 +107,8 @@ def _parse_step(step: Any, directory: Path) -> list[Call]:
             raise ValueError(f'{method} has no key "{key}": expected {", ".join(list(types)[1:])}')
         if not types[key].accepts(value):
             raise ValueError(f"{key}: expected {types[key].description}")
+    if "label_selector" in step:
+        _check_selection(method, step)
     options = dict(step)
     arguments = [options.pop(method)]
     for key in POSITIONAL:
@@ -124,6 +128,15 @@ def _parse_step(step: Any, directory: Path) -> list[Call]:
     selection = {key: options[key] for key in (*SELECTION, "namespace", "timeout_s") if key in options}
     options.pop("count", None)
     return [Call("wait", arguments[:1], selection), Call(method, arguments, options)]
+
+
+def _check_selection(method: str, step: Object) -> None:
+    try:
+        parse_label_selector(step["label_selector"])
+    except StatusError as error:
+        raise ValueError(f"label_selector: {error}") from None
+    if method != "wait" and step.get("count") == 0:
+        raise ValueError(f"count: expected at least 1, or {method} would apply to no object")
 
 
 def _build_failure(reference: str, exit_code: int) -> Object:

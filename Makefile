@@ -119,8 +119,8 @@ bench-envtest: $(TEST_STAMP)  ## Measure the start and stop of `apiserver envtes
 	@$(BIN)/python tools/binaries kube-apiserver
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.envtest $(PAIRS)
 
-bench-explore: $(TEST_STAMP)  ## Measure a run of kube.explore against an ordinary test, and two jobs against one (PAIRS=3)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.explore $(PAIRS)
+bench-explore: $(TEST_STAMP)  ## Measure explorations and their first alarm, beside an older commit (BEFORE=184bbf75; PAIRS=1)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.explore $(if $(BEFORE),--before $(BEFORE)) $(if $(PAIRS),--pairs $(PAIRS))
 
 bench-growth: $(TEST_STAMP)  ## Measure how costs grow with keys and watchers, and draw docs/growth.png
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.growth

@@ -1,115 +1,199 @@
-"""Benchmarks `kube.explore` against an ordinary test of the same scenario: `make bench-explore`.
+"""Benchmarks `apiserver explore` against an older commit: `make bench-explore`.
 
-    python -m benchmarks.explore [PAIRS [OPERATOR…]]
+    python -m benchmarks.explore [--before COMMIT] [--pairs N] [--rows ROW…]
 
-An ordinary test resets the cluster, starts the operator, runs the scenario and kills the operator. Each pair compares it
-with the runs of one exploration with all faults, and that exploration with one of two jobs. The operators are "kopf" and
-"minimal". The results are written to results/explore.json, and to the table in README.md.
+Each version runs the same command with its own defaults, on a terminal. An exploration counts until the command exits.
+The first alarm counts until the progress bar shows a failed run. The results are written to results/explore.json, and to
+the table in README.md.
 """
 
 from __future__ import annotations
 
-import platform
+import argparse
+import json
+import os
+import pty
+import re
+import signal
 import statistics
 import subprocess
 import sys
+import tarfile
+import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from importlib.metadata import version
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from apiserver import LocalCluster
-from benchmarks.pairs import write, write_table
+from benchmarks.pairs import describe_run, write, write_table
+from benchmarks.resets import ROOT, find_packages
 
-EXAMPLES = Path(__file__).resolve().parents[1] / "examples"
-ORDINARY_TESTS = 5
-"""The number of ordinary tests in each pair, whose median counts."""
+BEFORE = "184bbf75"
+"""The last commit that compared only end states, and had no faster clock."""
+FASTER_CLOCK = "--clock-rate=10"
+FAULTY, KOPF_OPERATOR = ROOT / "examples/faulty_operators", ROOT / "examples/kopf_operator"
+RUN_KOPF = ("-m", "kopf", "run", "--standalone", "--namespace=default")
+FAULTY_AT_ONCE = 3
+"""These explorations mostly wait for the patience to end. One at a time, a pair would take three quarters of an hour."""
 
-
-class Operator(NamedTuple):
-    """An operator of Sites: its directory in examples/, the arguments of Python, and what it creates for a Site."""
-
-    directory: Path
-    arguments: Sequence[str | Path]
-    child: str
-
-    @property
-    def command(self) -> list[str | Path]:
-        return [sys.executable, *self.arguments]
-
-    def scenario(self, kube: LocalCluster) -> None:
-        kube.apply(MINIMAL / "site.yaml")
-        kube.wait("site/blog", lambda site: "status" in site)
-        kube.wait(self.child)
-        kube.delete("site/blog")
-        kube.wait(self.child, "deleted")
-
-
-KOPF, MINIMAL = EXAMPLES / "kopf_operator", EXAMPLES / "faulty_operators"
-OPERATORS = {
-    "kopf": Operator(
-        KOPF, ["-m", "kopf", "run", "--standalone", "--namespace=default", KOPF / "sites.py"], "deploy/blog"
-    ),
-    "minimal": Operator(MINIMAL, [MINIMAL / "server_error.py", "corrected"], "configmap/blog"),
+CREATE = [{"apply": str(FAULTY / "site.yaml")}, {"wait": "site/blog", "until": "Ready"}]
+DELETE = [*CREATE, {"delete": "site/blog"}]
+UPGRADE = [
+    *CREATE,
+    {"patch": "site/blog", "with": {"spec": {"image": "nginx:1.29"}}},
+    {"wait": "site/blog", "until": {"status": {"observedGeneration": 2}}},
+]
+FAULTY_STEPS: dict[str, Sequence[Any]] = {
+    "crash": CREATE,
+    "lost_response": CREATE,
+    "server_error": DELETE,
+    "rate_limit": CREATE,
+    "conflict": CREATE,
+    "stale_cache": CREATE,
+    "downtime": DELETE,
+    "expired_watch": CREATE,
+    "stale_restart": UPGRADE,
 }
+"""The scenarios of examples/faulty_operators/test_faulty_operators.py."""
 ROWS = {
-    "runs": "runs with a fault",
-    "test_s": "an ordinary test, s",
-    "run_s": "the median run with a fault, s",
-    "run_ratio": "**the median run, relative to the test**",
-    "mean_ratio": "the mean run, with waits for retry timers, relative to the test",
-    "one_job_s": "the exploration with one job, s",
-    "two_jobs_s": "the exploration with two jobs, s",
-    "speedup": "**the speed with two jobs, relative to one**",
+    "kopf-operator": "`examples/kopf_operator`, the whole exploration",
+    "kopf-example": "kopf's example 02, the whole exploration",
+    "first-alarm": "the first alarm, mean of the nine faulty examples",
 }
 
 
-def time_ordinary_test(kube: LocalCluster, operator: Operator) -> float:
-    """Returns the duration of the scenario as a test without faults, in seconds."""
-    started_s = time.perf_counter()
-    kube.reset()
-    with kube.env(), subprocess.Popen(operator.command, stdout=subprocess.DEVNULL, stderr=subprocess.STDOUT) as process:
-        try:
-            operator.scenario(kube)
-        finally:
-            process.kill()
-    return time.perf_counter() - started_s
+class Work(NamedTuple):
+    """An exploration: the operator's CRD, the steps, the arguments of Python, and whether to stop at the first alarm."""
+
+    crd: Path
+    steps: Sequence[Any]
+    arguments: Sequence[str | Path]
+    until_first_alarm: bool = False
 
 
-def measure(operator: Operator) -> dict[str, float]:
-    """Measures one pair, and returns a figure for each row. Raises AssertionError if there is an alarm."""
-    with LocalCluster(nodes=1, tls=True, apply=[operator.directory / "site-crd.yaml"]) as kube:
-        test_s = statistics.median(time_ordinary_test(kube, operator) for _ in range(ORDINARY_TESTS))
-        kube.reset()
-        one, two = (kube.explore(operator.scenario, operator=operator.command, jobs=jobs) for jobs in (1, 2))
-    runs_s = [run.duration_s for run in one.runs]
-    return {
-        "runs": len(runs_s),
-        "test_s": test_s,
-        "run_s": statistics.median(runs_s),
-        "run_ratio": statistics.median(runs_s) / test_s,
-        "mean_ratio": statistics.mean(runs_s) / test_s,
-        "one_job_s": one.duration_s,
-        "two_jobs_s": two.duration_s,
-        "speedup": one.duration_s / two.duration_s,
-    }
+class Result(NamedTuple):
+    """The wall time of an exploration, and its exit code: 0 without alarms, 1 with alarms."""
+
+    duration_s: float
+    exit_code: int
 
 
-def main(pairs: str = "3", *names: str) -> None:
-    if not pairs.isdecimal() or not int(pairs) or not set(names) <= set(OPERATORS):
-        sys.exit(f"usage: python -m benchmarks.explore [PAIRS [{'|'.join(OPERATORS)}]…]")
-    results = {}
-    for name in names or OPERATORS:
-        measured = [measure(OPERATORS[name]) for _ in range(int(pairs))]
-        results[name] = {row: round(statistics.median(each[row] for each in measured), 2) for row in ROWS}
-    lines = [f"| pairs: {pairs} | {' | '.join(results)} |", "|---|" + "---|" * len(results)]
-    lines += [
-        f"| {title} | {' | '.join(f'{each[row]:g}' for each in results.values())} |" for row, title in ROWS.items()
+def download_kopf_examples(directory: Path) -> Path:
+    """Returns the examples of the installed version of kopf, which only its source distribution has."""
+    release = f"kopf=={version('kopf')}"
+    pip = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary=kopf", f"--dest={directory}"]
+    subprocess.run([*pip, release], check=True)
+    with tarfile.open(next(directory.glob("kopf-*.tar.gz"))) as archive:
+        archive.extractall(directory, filter="data")
+    return next(directory.glob("kopf-*/examples"))
+
+
+def list_work(row: str, directory: Path) -> list[Work]:
+    """Returns the explorations of a row."""
+    steps: list[Any]
+    if row == "kopf-operator":
+        steps = [
+            {"apply": str(FAULTY / "site.yaml")},
+            {"wait": "deployment/blog", "until": "Available"},
+            {"patch": "site/blog", "with": {"spec": {"servers": 3}}},
+            {"wait": "site/blog", "until": {"status": {"servers": 3}}},
+        ]
+        return [Work(KOPF_OPERATOR / "site-crd.yaml", steps, [*RUN_KOPF, KOPF_OPERATOR / "sites.py"])]
+    if row == "kopf-example":
+        examples, name = download_kopf_examples(directory), "kopfexample/kopf-example-1"
+        steps = [{"apply": str(examples / "obj.yaml")}, {"wait": name, "until": {"status": {"create_fn": {}}}}]
+        return [Work(examples / "crd.yaml", steps, [*RUN_KOPF, examples / "02-children/example.py"])]
+    return [
+        Work(FAULTY / "site-crd.yaml", steps, [FAULTY / f"{module}.py", "faulty"], until_first_alarm=True)
+        for module, steps in FAULTY_STEPS.items()
     ]
-    write("explore", {"work": "explore", "python": platform.python_version(), "pairs": int(pairs), **results})
-    write_table("explore", "\n".join(lines))
-    print("\n".join(lines))
+
+
+def read_terminal(descriptor: int) -> Iterator[bytes]:
+    """Yields what a process writes to its terminal, until it exits."""
+    with suppress(OSError):  # Linux reports the end as EIO
+        yield from iter(partial(os.read, descriptor, 65536), b"")
+
+
+def measure(packages: Path, flags: Sequence[str], work: Work) -> Result:
+    """Runs one exploration with the packages in a directory. Raises RuntimeError if it ends without a verdict."""
+    environment = {**os.environ, "PYTHONPATH": str(packages), "TERM": "xterm", "COLUMNS": "120"}
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)  # an installed package has its bytecode
+    screen, terminal = pty.openpty()
+    output, alarm_s = b"", None
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory, "steps.yaml").write_text(json.dumps(work.steps))
+        command = [sys.executable, "-m", "apiserver", "explore", f"--setup={work.crd}", "--steps=steps.yaml", *flags]
+        command += ["--", sys.executable, *map(str, work.arguments)]
+        started_s = time.perf_counter()
+        with subprocess.Popen(command, cwd=directory, env=environment, stdout=terminal, stderr=terminal) as process:
+            os.close(terminal)
+            for chunk in read_terminal(screen):
+                output = output[-4000:] + chunk
+                if work.until_first_alarm and alarm_s is None and re.search(rb"runs, \d+ failed", output):
+                    alarm_s = time.perf_counter() - started_s
+                    process.send_signal(signal.SIGINT)
+        duration_s = time.perf_counter() - started_s
+    os.close(screen)
+    if alarm_s is not None:
+        return Result(alarm_s, 1)
+    if process.returncode not in ((1,) if work.until_first_alarm else (0, 1)):
+        raise RuntimeError(f"{command} has exited with {process.returncode}:\n{output.decode(errors='replace')}")
+    return Result(duration_s, process.returncode)
+
+
+def measure_pair(work: Sequence[Work], before: Path, *, is_reversed: bool) -> dict[str, list[float]]:
+    """Returns the durations of each version. Raises RuntimeError if only some versions have an alarm."""
+    versions = [("before", before, []), ("now", ROOT, []), ("faster clock", ROOT, [FASTER_CLOCK])]
+    results = {}
+    with ThreadPoolExecutor(FAULTY_AT_ONCE) as threads:
+        for name, packages, flags in reversed(versions) if is_reversed else versions:
+            results[name] = list(threads.map(partial(measure, packages, flags), work))
+            print(f"  {name}: {', '.join(f'{result.duration_s:.1f} s' for result in results[name])}", flush=True)
+    if len({tuple(result.exit_code for result in version) for version in results.values()}) > 1:
+        raise RuntimeError(f"the versions have different verdicts: {results}")
+    return {name: [round(result.duration_s, 1) for result in version] for name, version in results.items()}
+
+
+def format_table(pairs_by_row: dict[str, list[dict[str, list[float]]]], title: str) -> str:
+    """Returns the medians of the pairs, and of their ratios, as a Markdown table."""
+    lines = [f"| {title} | before, s | now, s | ratio | with `{FASTER_CLOCK}`, s | ratio |", "|---" * 6 + "|"]
+    for row, pairs in pairs_by_row.items():
+        means_s = [{name: statistics.mean(durations_s) for name, durations_s in pair.items()} for pair in pairs]
+        cells = [ROWS[row], f"{statistics.median(pair['before'] for pair in means_s):.0f}"]
+        for name in ("now", "faster clock"):
+            cells.append(f"{statistics.median(pair[name] for pair in means_s):.0f}")
+            cells.append(f"**{statistics.median(pair[name] / pair['before'] for pair in means_s):.2f}**")
+        lines.append(f"| {' | '.join(cells)} |")
+    return "\n".join(lines)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Measures the wall time of `apiserver explore`.")
+    parser.add_argument("--before", default=BEFORE, help="a commit, or the directory of a checkout")
+    parser.add_argument("--pairs", type=int, default=1)
+    parser.add_argument("--rows", nargs="+", choices=list(ROWS), default=list(ROWS))
+    options = parser.parse_args()
+    pairs_by_row = {}
+    with tempfile.TemporaryDirectory() as name:
+        before = find_packages(options.before, Path(name, "before"))
+        subprocess.run(
+            [sys.executable, "-m", "compileall", "-q", before / "apiserver", before / "kvcluster"], check=True
+        )
+        for row in options.rows:
+            print(ROWS[row], flush=True)
+            work = list_work(row, Path(name))
+            pairs_by_row[row] = [measure_pair(work, before, is_reversed=bool(n % 2)) for n in range(options.pairs)]
+    table = format_table(pairs_by_row, f"pairs: {options.pairs}")
+    print(table)
+    if options.before == BEFORE and options.rows == list(ROWS):
+        write("explore", {"work": "explore", "run": describe_run(), "before": BEFORE, "durations_s": pairs_by_row})
+        write_table("explore", table)
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main()

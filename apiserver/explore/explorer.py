@@ -7,21 +7,21 @@ from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from time import monotonic
 
-from apiserver.explore.accepted import read_accepted
-from apiserver.explore.artifacts import Artifacts
-from apiserver.explore.baseline import Baseline, Reference
 from apiserver.explore.cluster_copy import ClusterCopy
-from apiserver.explore.conclusion import conclude, conclude_plan
-from apiserver.explore.faster_clock import find_faster_clock, suggest_faster_clock
-from apiserver.explore.layout import pluralize
-from apiserver.explore.masks import Masks
-from apiserver.explore.pool import ClusterPool
-from apiserver.explore.progress import show_progress
+from apiserver.explore.comparing.masks import Masks
+from apiserver.explore.planning.selection import Plan, Selection, order_for_execution
+from apiserver.explore.reporting.accepted import read_accepted
+from apiserver.explore.reporting.artifacts import Artifacts
+from apiserver.explore.reporting.conclusion import conclude, conclude_plan
+from apiserver.explore.reporting.layout import pluralize
+from apiserver.explore.reporting.progress import show_progress
 from apiserver.explore.results import Exploration, LeftOut, Omission
-from apiserver.explore.runs import ReferenceRun, Subject
-from apiserver.explore.schedule import Schedule
-from apiserver.explore.selection import Plan, Selection, order_for_execution
-from apiserver.explore.supervisor import Command
+from apiserver.explore.running.baseline import Baseline, Reference
+from apiserver.explore.running.faster_clock import find_faster_clock, suggest_faster_clock
+from apiserver.explore.running.pool import ClusterPool
+from apiserver.explore.running.runs import ReferenceRun, Subject
+from apiserver.explore.running.schedule import Schedule
+from apiserver.explore.running.supervisor import Command
 from kvcluster.security.pki import make_kubeconfig_key
 
 REFERENCES = 3

@@ -229,7 +229,7 @@ class LocalCluster(FakeCluster):
         """
         __tracebackhide__ = True  # pytest shows the report without this source
         from apiserver.explore.explorer import explore  # noqa: PLC0415 - few tests explore
-        from apiserver.explore.selection import Selection  # noqa: PLC0415 - few tests explore
+        from apiserver.explore.planning.selection import Selection  # noqa: PLC0415 - few tests explore
 
         if not callable(scenario) or inspect.iscoroutinefunction(scenario):
             raise TypeError(

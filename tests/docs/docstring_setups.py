@@ -46,7 +46,7 @@ kube = stack.enter_context(apiserver.LocalCluster(time="manual", devices="h100")
 TABLES = "from apiserver.objects.kinds.tables import AGE, NAME, table_of"
 
 SETUPS = {
-    "apiserver.explore.end_state": CLUSTER,
+    "apiserver.explore.comparing.end_state": CLUSTER,
     "apiserver.testing.handles": HANDLES,
     "apiserver.testing.node_handles": HANDLES,
     "apiserver.client.client": CLUSTER,

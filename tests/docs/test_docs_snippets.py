@@ -15,7 +15,7 @@ import pytest
 import yaml
 
 from apiserver.cli.app import app as apiserver_app
-from apiserver.explore.accepted import KEYS as ACCEPTED_KEYS
+from apiserver.explore.reporting.accepted import KEYS as ACCEPTED_KEYS
 from apiserver.explore.steps import KEYS as STEP_KEYS
 from kvcluster.cli.app import app as kvcluster_app
 from kvcluster.cli.serving import main_serve

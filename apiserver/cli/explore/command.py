@@ -17,7 +17,7 @@ from apiserver.cli.manifest_check import INVALID, NOT_RUN
 from apiserver.cli.running import fail
 from apiserver.client import ManifestError
 from apiserver.explore.rbac import format_roles
-from apiserver.explore.report import find_outcome
+from apiserver.explore.reporting.report import find_outcome
 from apiserver.explore.results import ExplorationError, ExplorationInterrupted
 from apiserver.explore.steps import read_scenario
 from apiserver.features import KubernetesVersion

@@ -6,8 +6,15 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 
 from apiserver.cli.junit import Case, Failure, format_suite
-from apiserver.explore.json_report import format_json, format_plan_json
-from apiserver.explore.report import UNLISTED, format_alarm, format_plan, format_report, replay_in_shell, summarize
+from apiserver.explore.reporting.json_report import format_json, format_plan_json
+from apiserver.explore.reporting.report import (
+    UNLISTED,
+    format_alarm,
+    format_plan,
+    format_report,
+    replay_in_shell,
+    summarize,
+)
 from apiserver.explore.results import Alarm, Exploration, Run
 
 OWN_CLASS = "exploration"

@@ -25,11 +25,11 @@ from typing import Any, NamedTuple
 import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster
-from apiserver.explore.comparison import ExpectedState
-from apiserver.explore.end_state import EndState, StateRecorder
-from apiserver.explore.points import generalize_names
+from apiserver.explore.comparing.comparison import ExpectedState
+from apiserver.explore.comparing.end_state import EndState, StateRecorder
+from apiserver.explore.planning.points import generalize_names
+from apiserver.explore.planning.tracker import match_target
 from apiserver.explore.results import Point
-from apiserver.explore.tracker import match_target
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from kvcluster.faults.rules import FaultRule

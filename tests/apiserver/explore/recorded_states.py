@@ -11,8 +11,8 @@ from typing import Any
 
 from apiserver import AsyncLocalCluster
 from apiserver.client import Object
-from apiserver.explore.end_state import EndState, StateRecorder
-from apiserver.explore.variation import reset_varied
+from apiserver.explore.comparing.end_state import EndState, StateRecorder
+from apiserver.explore.running.variation import reset_varied
 from kvcluster.timing.virtual_clock import VirtualClock
 
 Action = Object | str | Callable[[Object], Object]

@@ -10,10 +10,10 @@ from dataclasses import replace
 import pytest
 
 from apiserver.client import Object
-from apiserver.explore.comparison import Comparison, ExpectedState, ReferencesDisagreeError
+from apiserver.explore.comparing.comparison import Comparison, ExpectedState, ReferencesDisagreeError
+from apiserver.explore.comparing.end_state import EndState
+from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.differences import ObjectName
-from apiserver.explore.end_state import EndState
-from apiserver.explore.masks import Masks
 from tests.apiserver.explore.recorded_states import (
     Action,
     Play,

@@ -16,7 +16,7 @@ import pytest
 
 from apiserver import Exploration, ExplorationError, ExplorationInterrupted, LocalCluster
 from apiserver.explore.explorer import REFERENCES
-from apiserver.explore.progress import Lines
+from apiserver.explore.reporting.progress import Lines
 from tests.waiting import WAIT_S
 
 slow = pytest.mark.slow
@@ -295,7 +295,7 @@ def test_bad_input_gets_one_sentence(kube: LocalCluster, arguments: dict, error:
 
 @pytest.mark.process
 def test_an_operator_that_never_connects_is_quoted(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("apiserver.explore.runs.START_S", 1.0)
+    monkeypatch.setattr("apiserver.explore.running.runs.START_S", 1.0)
     with pytest.raises(ExplorationError, match="(?s)sent no request within .*401 Unauthorized"):
         kube.explore(scenario, operator=["sh", "-c", "echo 401 Unauthorized; echo; exec sleep 600"], jobs=1)
 

@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 
 from apiserver.client import Object
 from apiserver.diagnosis.differences import join_path
-from apiserver.explore.comparison import ExpectedState
+from apiserver.explore.comparing.comparison import ExpectedState
+from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import DERIVED_KINDS, ObjectName
-from apiserver.explore.end_state import EndState
 from tests.apiserver.explore.recorded_states import network_policy, player, random_word, role, secret, site
 from tests.builders import config_map, container, deployment, job, pvc, service
 

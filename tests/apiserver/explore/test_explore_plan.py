@@ -12,11 +12,11 @@ import pytest
 from apiserver import AsyncLocalCluster, Client, ExplorationError
 from apiserver.client import ResourceName
 from apiserver.errors import StatusError
-from apiserver.explore.effects import find_changes
-from apiserver.explore.points import Trace
+from apiserver.explore.planning.effects import find_changes
+from apiserver.explore.planning.points import Trace
+from apiserver.explore.planning.selection import Selection, order_for_execution
+from apiserver.explore.planning.tracker import PointTracker
 from apiserver.explore.results import Point, Step
-from apiserver.explore.selection import Selection, order_for_execution
-from apiserver.explore.tracker import PointTracker
 from apiserver.server.fault_injection import LoggedRequest
 
 REPLICA_SETS = ResourceName("apps", "v1", "replicasets")

@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from apiserver.explore.environment import build_environment
-from apiserver.explore.faster_clock import GO_MARKER, LEFTOVERS, find_faster_clock, suggest_faster_clock
-from apiserver.explore.operator_process import OperatorProcess
 from apiserver.explore.results import Run
+from apiserver.explore.running.environment import build_environment
+from apiserver.explore.running.faster_clock import GO_MARKER, LEFTOVERS, find_faster_clock, suggest_faster_clock
+from apiserver.explore.running.operator_process import OperatorProcess
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.waiting import WAIT_S
 

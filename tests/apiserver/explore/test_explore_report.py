@@ -29,13 +29,13 @@ from apiserver import (
     Step,
 )
 from apiserver.cli.explore.formats import FORMATS
-from apiserver.explore.accepted import Acceptance, read_accepted
-from apiserver.explore.artifacts import Artifacts
-from apiserver.explore.conclusion import conclude, conclude_plan
+from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import VALUE_VARIES, Difference, NotCompared, ObjectName
-from apiserver.explore.end_state import EndState
-from apiserver.explore.evidence import describe_failure, format_requests
-from apiserver.explore.progress import HEARTBEAT_S, Lines, show_progress
+from apiserver.explore.reporting.accepted import Acceptance, read_accepted
+from apiserver.explore.reporting.artifacts import Artifacts
+from apiserver.explore.reporting.conclusion import conclude, conclude_plan
+from apiserver.explore.reporting.evidence import describe_failure, format_requests
+from apiserver.explore.reporting.progress import HEARTBEAT_S, Lines, show_progress
 from apiserver.explore.results import WARNINGS
 from tests.builders import config_map
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.explore.checked_runs import Outcome, Symptoms
-from apiserver.explore.confirmation import ATTEMPTS, Case
 from apiserver.explore.differences import Difference, ObjectName
 from apiserver.explore.results import PlannedFault, Point, Run, Verdict
-from apiserver.explore.states import TRANSITIONS, Event, State, find_next_state
+from apiserver.explore.running.checked_runs import Outcome, Symptoms
+from apiserver.explore.running.confirmation import ATTEMPTS, Case
+from apiserver.explore.running.states import TRANSITIONS, Event, State, find_next_state
 
 FAULT = PlannedFault("kill", Point("create", "secrets", "a"))
 

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from apiserver.client import Object
-from apiserver.explore.comparison import ExpectedState
+from apiserver.explore.comparing.comparison import ExpectedState
+from apiserver.explore.comparing.end_state import EndState
+from apiserver.explore.comparing.masks import Masks
+from apiserver.explore.comparing.times import Period
 from apiserver.explore.differences import ObjectName
-from apiserver.explore.end_state import EndState
-from apiserver.explore.masks import Masks
-from apiserver.explore.times import Period
 from tests.apiserver.explore.recorded_states import site
 from tests.builders import node
 

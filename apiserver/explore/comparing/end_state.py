@@ -1,0 +1,262 @@
+"""The state of a run so far: the objects that exist, their creates and deletes, and what each pod has started with.
+
+    async with StateRecorder(cluster) as recorder:
+        recorder.mark_step()
+        ...  # a step of the scenario
+        state = await recorder.read()
+
+The recorder watches the store, so it sees the writes of all clients, and no fault or compaction hides one from it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import re
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, NamedTuple
+from urllib.parse import urlsplit
+
+from apiserver.client import Object, is_deleting
+from apiserver.explore.comparing.pod_inputs import ContainerStart, update_starts
+from apiserver.explore.comparing.times import Period
+from apiserver.explore.differences import ObjectName
+from apiserver.objects.kinds import Resource
+from kvcluster.client import Event, Watcher
+
+if TYPE_CHECKING:
+    from apiserver.cluster.in_process import InProcessCluster
+
+POD, NODE, SECRET, SERVICE = ("", "Pod"), ("", "Node"), ("", "Secret"), ("", "Service")
+IGNORED_KINDS = frozenset(
+    [("", "Event"), ("events.k8s.io", "Event"), ("coordination.k8s.io", "Lease"),
+     ("coordination.k8s.io", "LeaseCandidate"), ("kopf.dev", "KopfPeering"), ("kopf.dev", "ClusterKopfPeering"),
+     ("zalando.org", "KopfPeering"), ("zalando.org", "ClusterKopfPeering")]
+)  # fmt: skip
+"""The groups and kinds that only record activity or liveness. They are not part of the state."""
+MIN_SECRET_CHARS = 4
+"""Shorter values of Secrets are not redacted in other strings, where they would match by chance."""
+LONG_SECRET_CHARS = 8
+"""A value or line of this length is redacted even inside a word."""
+REDACTED = "<secret>"
+
+
+class Change(NamedTuple):
+    """The create of an object, or the beginning of its deletion. `step` counts the calls of `mark_step` before it."""
+
+    name: ObjectName
+    is_create: bool
+    step: int
+
+
+@dataclass(repr=False)  # pytest prints the arguments of failed calls, and the objects include Secrets
+class EndState:
+    """The state of a cluster at the end of a step or a run.
+
+    Attributes:
+        objects: The objects that exist.
+        deleted: The last version of each object that was deleted during the run, oldest first.
+        written: The objects that were created, changed or deleted during the run.
+        history: The creates and deletes of the run, oldest first.
+        starts: The starts of containers, by the UID of the pod and the name of the container.
+        chosen_nodes: The nodes to which pods were bound during the run.
+        resources: The resources of the written objects, by group and kind.
+        secrets: The values that Secrets have had, both decoded and in base64.
+        own_values: The values that belong to this copy of the cluster, such as its CA, and a name for each.
+        periods: The run's times on the system's clock and on the cluster's.
+    """
+
+    objects: dict[ObjectName, Object] = field(default_factory=dict)
+    deleted: list[tuple[ObjectName, Object]] = field(default_factory=list)
+    written: set[ObjectName] = field(default_factory=set)
+    history: list[Change] = field(default_factory=list)
+    starts: dict[str, dict[str, ContainerStart]] = field(default_factory=dict)
+    chosen_nodes: set[str] = field(default_factory=set)
+    resources: dict[tuple[str, str], Resource] = field(default_factory=dict)
+    secrets: set[str] = field(default_factory=set)
+    own_values: dict[str, str] = field(default_factory=dict)
+    periods: list[Period] = field(default_factory=list)
+
+    def all_objects(self) -> Iterator[tuple[ObjectName, Object]]:
+        """Yields the deleted objects, then those that exist."""
+        yield from self.deleted
+        yield from self.objects.items()
+
+    def redact(self, text: str) -> str:
+        """Replaces the values of this run's Secrets in a string. A short value must be a whole word.
+
+        A value that is also the name of an object, as the name of a database often is, is not treated as a secret.
+        """
+        for secret in self._hidden_values:
+            if secret in text:
+                pattern = (
+                    re.escape(secret) if len(secret) >= LONG_SECRET_CHARS else rf"(?<!\w){re.escape(secret)}(?!\w)"
+                )
+                text = re.sub(pattern, REDACTED, text)
+        return text
+
+    @cached_property
+    def _hidden_values(self) -> list[str]:
+        return sorted(self.secrets - {name.name for name, _ in self.all_objects()}, key=len, reverse=True)
+
+    def to_json(self) -> dict[str, Any]:
+        """Returns the objects that the run has written, without the values of Secrets."""
+        return {
+            "objects": [self._export(name, obj) for name, obj in self.objects.items() if name in self.written],
+            "deleted": [self._export(name, obj) for name, obj in self.deleted],
+        }
+
+    def _export(self, name: ObjectName, obj: Object) -> Any:
+        obj = {**obj, "metadata": {key: value for key, value in obj["metadata"].items() if key != "managedFields"}}
+        if name.group_kind == SECRET:
+            for parent, key in ((obj, "data"), (obj["metadata"], "annotations")):
+                if key in parent:
+                    parent[key] = dict.fromkeys(parent[key], REDACTED)
+        return self._redact_strings(obj)
+
+    def _redact_strings(self, value: Any) -> Any:
+        if isinstance(value, dict):
+            return {self.redact(key): self._redact_strings(member) for key, member in value.items()}
+        if isinstance(value, list):
+            return [self._redact_strings(item) for item in value]
+        return self.redact(value) if isinstance(value, str) else value
+
+
+def decode_secret(value: str) -> str:
+    """Decodes a value in the `data` of a Secret. Binary data stays in base64."""
+    try:
+        return base64.b64decode(value).decode()
+    except ValueError:
+        return value
+
+
+class StateRecorder:
+    """Records the writes to a cluster inside an `async with` block, which must not contain a reset.
+
+    Attributes:
+        writes: The number of writes that it has recorded so far.
+    """
+
+    def __init__(self, cluster: InProcessCluster) -> None:
+        self.writes = 0
+        self._store = cluster.store.client()
+        self._registry = cluster.registry
+        self._state = EndState(own_values=_find_own_values(cluster))
+        self._started_s = self._read_clocks()
+        self._step = 0
+        self._revision = 0
+        self._has_progressed = asyncio.Event()
+
+    async def __aenter__(self) -> StateRecorder:
+        initial = await self._store.range(b"\0", b"\0")
+        objects = filter(None, (_decode(kv.value) for kv in initial.kvs))
+        for name, obj in sorted(objects, key=lambda entry: entry[0].group_kind == POD):  # pods read the others
+            self._put(name, obj)
+        self._revision = initial.revision
+        self._watcher = await self._store.watch(b"\0", b"\0", start_revision=initial.revision + 1, prev_kv=True)
+        self._following = asyncio.create_task(self._follow(self._watcher))
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._following.cancel()
+        await asyncio.gather(self._following, return_exceptions=True)
+        await self._watcher.close()
+        await self._store.close()
+
+    def mark_step(self) -> None:
+        """Notes that the next step of the scenario begins."""
+        self._step += 1
+
+    async def read(self) -> EndState:
+        """Returns the current state. Later writes do not change the result.
+
+        Raises:
+            RuntimeError: The cluster was reset or restored.
+        """
+        newest = (await self._store.get(b"\0")).revision
+        while self._revision < newest and not self._following.done():
+            self._has_progressed.clear()
+            await self._has_progressed.wait()
+        if self._following.done():
+            raise RuntimeError("the scenario must not reset or restore the cluster") from self._following.exception()
+        return self.read_recorded()
+
+    def read_recorded(self) -> EndState:
+        """Returns the state at once, even if the newest write has not been recorded yet."""
+        self._state.periods = [*map(Period, self._started_s, self._read_clocks())]
+        return EndState(**{name: value.copy() for name, value in vars(self._state).items()})
+
+    def _read_clocks(self) -> tuple[float, float]:
+        return time.time(), self._registry.clock.now_s()
+
+    async def _follow(self, watcher: Watcher) -> None:
+        try:
+            async for batch in watcher:
+                for event in batch.events:
+                    self._record(event)
+                    self._revision = event.kv.mod_revision
+                self._has_progressed.set()
+        finally:
+            self._has_progressed.set()
+
+    def _record(self, event: Event) -> None:
+        kv = event.prev_kv if event.is_delete else event.kv
+        decoded = None if kv is None else _decode(kv.value)
+        if decoded is None:
+            return
+        name, obj = decoded
+        state = self._state
+        previous = state.objects.get(name)
+        self.writes += 1
+        state.written.add(name)
+        if resource := self._registry.catalog.find_kind(name.group, obj["apiVersion"].rpartition("/")[2], name.kind):
+            state.resources[name.group_kind] = resource
+        if previous is None:
+            state.history.append(Change(name, is_create=True, step=self._step))
+        elif (event.is_delete or is_deleting(obj)) and not is_deleting(previous):
+            state.history.append(Change(name, is_create=False, step=self._step))
+        if event.is_delete:
+            state.objects.pop(name, None)
+            state.deleted.append(decoded)
+            return
+        if name.group_kind == POD and previous and not previous["spec"].get("nodeName") and obj["spec"].get("nodeName"):
+            state.chosen_nodes.add(obj["spec"]["nodeName"])
+        self._put(name, obj)
+
+    def _put(self, name: ObjectName, obj: Object) -> None:
+        state = self._state
+        state.objects[name] = obj
+        if name.group_kind == POD:
+            uid = obj["metadata"]["uid"]
+            state.starts[uid] = update_starts(state.starts.get(uid, {}), obj, state.objects)
+        elif name.group_kind == SECRET:
+            for encoded in (obj.get("data") or {}).values():
+                if len(value := decode_secret(encoded).strip()) >= MIN_SECRET_CHARS:
+                    lines = [line for line in value.splitlines() if len(line) >= LONG_SECRET_CHARS]
+                    state.secrets.update([encoded, value, *lines])
+
+
+def _find_own_values(cluster: InProcessCluster) -> dict[str, str]:
+    """Returns what differs between the copies of a cluster, and may still agree between references on one copy."""
+    ca = cluster.trust.ca
+    values = {
+        urlsplit(cluster.url).netloc: "<address of the API server>",
+        ca.decode().strip(): "<CA of the cluster>",
+        base64.b64encode(ca).decode(): "<CA of the cluster in base64>",
+    }
+    return {value: name for value, name in values.items() if value}
+
+
+def _decode(value: bytes) -> tuple[ObjectName, Object] | None:
+    """Decodes a stored value. Returns None if it is not an object, or if its kind is ignored."""
+    with suppress(ValueError, LookupError, TypeError):
+        obj = json.loads(value)
+        metadata, group = obj["metadata"], obj["apiVersion"].rpartition("/")[0]
+        if (group, obj["kind"]) not in IGNORED_KINDS:
+            return ObjectName(obj["kind"], metadata.get("namespace", ""), metadata["name"], group), obj
+    return None

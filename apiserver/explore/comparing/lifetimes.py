@@ -1,0 +1,90 @@
+"""Compares how often the objects with one stable name were created and deleted.
+
+Fewer creates and deletes are correct: an operator that was down acts only on the newest state. More of them are of two
+kinds. An object that was deleted and made again has lost its data or was unavailable. A surplus object that is gone again
+has done no such harm.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from apiserver.client import is_deleting
+from apiserver.explore.comparing.fields import StableState
+from apiserver.explore.differences import ObjectName
+
+
+@dataclass
+class Lifetimes:
+    """The creates and deletes of the objects with one stable name in one run.
+
+    Attributes:
+        initial: The number of objects at the start of the run.
+        changes: The step of each create or delete, and the number of objects after it.
+        creates: Those of the changes that are creates.
+    """
+
+    initial: int = 0
+    changes: list[tuple[int, int]] = field(default_factory=list)
+    creates: list[tuple[int, int]] = field(default_factory=list)
+
+    @property
+    def deletes(self) -> int:
+        """The number of deletes."""
+        return len(self.changes) - len(self.creates)
+
+    def find_peak(self, step: int) -> int:
+        """Returns the largest number of objects during a step."""
+        before = [self.initial, *(count for at, count in self.changes if at < step)][-1]
+        return max([before, *(count for at, count in self.changes if at == step)])
+
+
+def read_lifetimes(run: StableState) -> defaultdict[ObjectName, Lifetimes]:
+    """Returns the creates and deletes of a run by stable name."""
+    counts = Counter(run.names[name] for name, obj in run.state.objects.items() if not is_deleting(obj))
+    for change in run.state.history:
+        counts[run.names[change.name]] -= 1 if change.is_create else -1
+    lifetimes = defaultdict(Lifetimes, {name: Lifetimes(count) for name, count in counts.items()})
+    for change in run.state.history:
+        name = run.names[change.name]
+        counts[name] += 1 if change.is_create else -1
+        lifetimes[name].changes.append((change.step, counts[name]))
+        if change.is_create:
+            lifetimes[name].creates.append((change.step, counts[name]))
+    return lifetimes
+
+
+def agree(references: Sequence[Lifetimes]) -> bool:
+    """Returns whether all references have the same numbers of creates and deletes."""
+    return len({(len(reference.creates), reference.deletes) for reference in references}) == 1
+
+
+def describe_extra_writes(run: Lifetimes, usual: Lifetimes) -> Iterator[str]:
+    """Yields predicates such as "was deleted twice instead of once"."""
+    for verb, actual, expected in (
+        ("deleted", run.deletes, usual.deletes),
+        ("created", len(run.creates), len(usual.creates)),
+    ):
+        if actual > expected and expected:
+            yield f"was {verb} {format_count(actual)} instead of {format_count(expected)}"
+        elif actual > expected:
+            yield f"was {verb}, but should not have been"
+
+
+def is_transient(name: ObjectName, run: Lifetimes, references: Sequence[Lifetimes]) -> bool:
+    """Returns whether each extra create has made a surplus object, which was deleted later."""
+    usual = references[0]
+    extra = len(run.creates) - len(usual.creates)
+    if extra <= 0 or run.deletes - usual.deletes != extra:
+        return False
+    if "*" not in name.name:
+        return not usual.initial and not usual.creates
+    surplus = sum(count > max(reference.find_peak(step) for reference in references) for step, count in run.creates)
+    return surplus >= extra
+
+
+def format_count(count: int) -> str:
+    """Returns "once", "twice", or a phrase such as "3 times"."""
+    return {1: "once", 2: "twice"}.get(count, f"{count} times")

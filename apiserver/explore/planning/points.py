@@ -1,0 +1,131 @@
+"""Names the requests of the operator in the reference runs, so that other runs can recognize them.
+
+The number of a request depends on timing: a controller may report its progress in eight status updates or in nine. So a
+point says what its request does. An update or patch is named by one of its changes, preferably one that all references
+have, and that lasts until the end of the step.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from apiserver.explore.planning.effects import Change
+from apiserver.explore.planning.tracker import CONFLICT, Observation
+from apiserver.explore.results import Point, Step
+from apiserver.server.fault_injection import LoggedRequest
+
+
+class Trace(NamedTuple):
+    """The requests and steps of one reference run.
+
+    Attributes:
+        requests: The requests of all clients and components, oldest first.
+        is_operator: Returns whether the operator sent a request.
+        steps: The steps of the scenario.
+        observations: What the operator's requests did, by their numbers.
+    """
+
+    requests: Sequence[LoggedRequest]
+    is_operator: Callable[[LoggedRequest], bool]
+    steps: Sequence[Step]
+    observations: Mapping[int, Observation]
+
+    def observed(self) -> Iterator[tuple[LoggedRequest, Observation]]:
+        """Yields the requests that can be points, with what they did."""
+        for request in self.requests:
+            observation = self.observations.get(request.number)
+            if observation is not None and observation.effect != CONFLICT:
+                yield request, observation
+
+
+def find_points(traces: Sequence[Trace]) -> list[dict[LoggedRequest, Point]]:
+    """Returns for each trace the points of the operator's requests, oldest first."""
+    generalize = generalize_names([trace.requests for trace in traces])
+
+    def find_target(request: LoggedRequest, observation: Observation) -> Point:
+        namespace = observation.namespace and generalize(observation.namespace)
+        return Point(request.verb, observation.resource, generalize(request.name), 1, namespace, step=observation.step)
+
+    histories: defaultdict[Point, _History] = defaultdict(lambda: _History(len(traces)))
+    for index, trace in enumerate(traces):
+        for request, observation in trace.observed():
+            histories[find_target(request, observation)].add(index, observation)
+    all_points = []
+    for index, trace in enumerate(traces):
+        points = {}
+        so_far: defaultdict[tuple[str, str], Counter[Observation]] = defaultdict(Counter)
+        for request, observation in trace.observed():
+            target = find_target(request, observation)
+            point = target._replace(effect=histories[target].name_effect(index, observation))
+            similar = so_far[point.verb, point.resource]
+            similar[observation] += 1
+            occurrence = sum(count for other, count in similar.items() if other.counts_for(point))
+            points[request] = point._replace(occurrence=occurrence, step=point.step if point.has_step else 0)
+        all_points.append(points)
+    return all_points
+
+
+def generalize_names(logs: Sequence[Sequence[LoggedRequest]]) -> Callable[[str], str]:
+    """Returns a function that replaces the name of an object by a pattern that also holds in other runs."""
+    prefixes = [
+        {
+            request.name: prefix
+            for request in log
+            if request.has_generated_name and (prefix := request.written.get("generateName"))
+            if request.name.startswith(prefix)
+        }
+        for log in logs
+    ]
+    stable_prefixes = set.intersection(*(set(of_log.values()) for of_log in prefixes))
+    generated = {name: prefix for of_log in prefixes for name, prefix in of_log.items()}
+    names = ({name for request in log for name in (request.name, request.namespace)} for log in logs)
+    stable = set.intersection(*names) - {""}
+
+    def generalize(name: str) -> str:
+        if name in generated:
+            return f"{generated[name]}*" if generated[name] in stable_prefixes else "*"
+        return name if name in stable else "*"
+
+    return generalize
+
+
+class _History:
+    """The values that the writes with one verb, object and step have given to each field, in each reference."""
+
+    def __init__(self, references: int) -> None:
+        self._quorum = min(2, references)  # what only one of several references has may be random
+        self._values: defaultdict[str, list[list[str]]] = defaultdict(lambda: [[] for _ in range(references)])
+
+    def add(self, reference: int, observation: Observation) -> None:
+        for path, value in observation.changes:
+            self._values[path][reference].append(value)
+
+    def name_effect(self, reference: int, observation: Observation) -> str:
+        """Returns the effect by which other runs can best recognize a request."""
+        names = [self._drop_varying_value(reference, change) for change in observation.changes]
+        repeated = [name for name in names if self._count_references(Change(name.path)) >= self._quorum]
+        return str(min(repeated, key=self._rank)) if repeated else observation.effect
+
+    def _drop_varying_value(self, reference: int, change: Change) -> Change:
+        """Keeps a value that other runs can have too, even if it is an intermediate one that they may skip."""
+        histories = self._values[change.path]
+        final_values = {values[-1] for values in histories if values}
+        if len(final_values) > 1 and change.value == histories[reference][-1]:
+            return Change(change.path)
+
+        def is_unique(value: str) -> bool:
+            return self._count_references(Change(change.path, value)) < self._quorum
+
+        is_random = is_unique(change.value) and all(any(map(is_unique, values)) for values in histories)
+        return Change(change.path) if is_random else change
+
+    def _count_references(self, change: Change) -> int:
+        return sum(change.value in values if change.value else bool(values) for values in self._values[change.path])
+
+    def _rank(self, change: Change) -> tuple[object, ...]:
+        histories = self._values[change.path]
+        is_final = all(values[-1:] == [change.value] for values in histories)
+        counts = {values.count(change.value) if change.value else len(values) for values in histories}
+        return not change.value, 0 in counts, not is_final, len(counts) > 1, change.rank

@@ -1,0 +1,207 @@
+"""Chooses the runs of an exploration from its plan, and the order in which they start."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections import Counter
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+from difflib import get_close_matches
+from fnmatch import fnmatchcase
+from typing import NamedTuple, cast
+
+from apiserver.explore.planning.plan import plan_faults
+from apiserver.explore.planning.points import Trace
+from apiserver.explore.planning.tracker import READS, UPDATES
+from apiserver.explore.results import FAULT_KINDS, ExplorationError, FaultKind, LeftOut, Omission, PlannedFault, Point
+
+REQUEST_ERRORS: tuple[FaultKind, ...] = ("lost-response", "500", "429", "409")
+"""The kinds of faults after which a correct operator may wait for a retry timer."""
+STEP_KINDS: tuple[FaultKind, ...] = ("down", "expired", "early")
+_ID_AT_POINT = re.compile(
+    r"(?P<kind>[^:]+):(?P<verb>[a-z]+):(?P<resource>[^:]+):(?:(?P<namespace>[^:/]+)/)?(?P<name>.+?)"
+    r"(?::(?P<effect>[^:@]*)@(?P<step>\d+))?:(?P<occurrence>[1-9]\d*)(?::(?P<held>[a-z][^:]*))?"
+)
+
+
+class Plan(NamedTuple):
+    """The runs of an exploration.
+
+    Attributes:
+        faults: The faults to inject, in the order of the report.
+        left_out: The other faults that can happen.
+        notes: Remarks about the selection.
+        exact_ids: The ids in `only` that are no patterns. They override all other arguments.
+    """
+
+    faults: list[PlannedFault]
+    left_out: list[LeftOut]
+    notes: list[str]
+    exact_ids: list[str]
+
+
+class Selection:
+    """The arguments of `explore` that select runs. Raises ValueError for one that no scenario could satisfy."""
+
+    def __init__(
+        self,
+        *,
+        faults: Collection[FaultKind] | None = None,
+        only: str | Sequence[str] = (),
+        skip: str | Sequence[str] = (),
+        shard: tuple[int, int] | None = None,
+        all_writes: bool = False,
+    ) -> None:
+        self._kinds = _check_kinds(faults)
+        self._only, self._skip = _check_ids("only", only), _check_ids("skip", skip)
+        self._exact_ids = [wanted for wanted in self._only if "*" not in wanted]
+        self._shard = _check_shard((1, 1) if shard is None else shard)
+        self._all_writes = all_writes
+
+    def choose(self, traces: Sequence[Trace]) -> Plan:
+        """Returns the runs for these references.
+
+        Raises:
+            ExplorationError: An entry of `only` matches nothing, or no run is left.
+        """
+        classes = plan_faults(traces)
+        asked = list(
+            dict.fromkeys(fault for wanted in self._only or ["*"] for fault in self._find(wanted, list(classes)))
+        )
+        reasons = self._find_omissions([fault for fault in asked if fault.id not in self._exact_ids], classes)
+        if len(reasons) == len(asked):
+            counts = ", ".join(f"{reason}: {count}" for reason, count in Counter(reasons.values()).items())
+            raise ExplorationError(f"no run is left, so no fault would be injected ({counts})")
+        chosen = [fault for fault in asked if fault not in reasons]
+        notes = [
+            f"skip {skip} matches no run."
+            for skip in self._skip
+            if not any(fnmatchcase(fault.id, skip) for fault in (*classes, *asked))
+        ]
+        left_out = [LeftOut(fault, reasons.get(fault, "not selected")) for fault in classes if fault not in chosen]
+        return Plan(chosen, left_out, notes, self._exact_ids)
+
+    def _find_omissions(
+        self, faults: Sequence[PlannedFault], classes: Mapping[PlannedFault, Hashable]
+    ) -> dict[PlannedFault, Omission]:
+        reasons: dict[PlannedFault, Omission] = {
+            fault: "skipped" for fault in faults if any(fnmatchcase(fault.id, skip) for skip in self._skip)
+        }
+        if not self._all_writes:
+            for fault in _find_repetitions([fault for fault in faults if fault not in reasons], classes):
+                reasons[fault] = "equal write"
+        for fault in faults:
+            if not self._is_in_shard(fault):
+                reasons.setdefault(fault, "other shard")
+        return reasons
+
+    def _find(self, wanted: str, planned: Sequence[PlannedFault]) -> list[PlannedFault]:
+        """Returns the faults that an id or a pattern names."""
+        if wanted in self._exact_ids:
+            matching = [fault for fault in planned if fault.id == wanted] or _parse_id(wanted, planned)
+        else:
+            matching = [fault for fault in planned if fault.kind in self._kinds and fnmatchcase(fault.id, wanted)]
+        if matching:
+            return matching
+        if not self._only:
+            raise ExplorationError(f"no fault of the kinds {', '.join(self._kinds)} can happen in this scenario")
+        similar = get_close_matches(wanted, [fault.id for fault in planned], n=1)
+        hint = f"; did you mean {similar[0]}?" if similar else ""
+        raise ExplorationError(f"this scenario has no run with the id {wanted}{hint}")
+
+    def _is_in_shard(self, fault: PlannedFault) -> bool:
+        """Decides by the id alone, since the shards have references of their own, and so their plans may differ."""
+        number, count = self._shard
+        return int(hashlib.sha256(fault.id.encode()).hexdigest(), 16) % count == number - 1
+
+
+def _as_list(values: str | Collection[str]) -> list[str]:
+    return list(dict.fromkeys(filter(None, [values] if isinstance(values, str) else values)))
+
+
+def _check_kinds(faults: Collection[FaultKind] | None) -> list[str]:
+    kinds = _as_list(FAULT_KINDS if faults is None else faults)
+    unknown = [kind for kind in kinds if kind not in FAULT_KINDS]
+    if unknown or not kinds:
+        given = unknown[0] if unknown else faults
+        raise ValueError(f"faults {given!r}: expected one or more of {', '.join(map(repr, FAULT_KINDS))}")
+    return kinds
+
+
+def _check_ids(argument: str, values: str | Sequence[str]) -> list[str]:
+    """Rejects malformed ids. The others can be validated only after the reference runs."""
+    ids = _as_list(values)
+    for run_id in ids:
+        kind, _, place = run_id.partition(":")
+        if "*" not in kind and (kind not in FAULT_KINDS or not place):
+            raise ValueError(
+                f"{argument} {run_id!r}: expected the id of a run, such as kill:create:secrets:blog:1, "
+                "or a pattern, such as kill:*"
+            )
+    return ids
+
+
+def _check_shard(shard: object) -> tuple[int, int]:
+    match shard:
+        case (int(number), int(count)) if 1 <= number <= count:
+            return number, count
+    raise ValueError(f"shard {shard!r}: expected the number of this shard, from 1, and the number of all shards")
+
+
+def _parse_id(run_id: str, planned: Sequence[PlannedFault]) -> list[PlannedFault]:
+    """Returns the fault with an id that the plan lacks, if the plan has the same verb on the same object.
+
+    The references of an earlier exploration may have had a write that these have not.
+    """
+    parts = _ID_AT_POINT.fullmatch(run_id)
+    if parts is None or parts["kind"] in STEP_KINDS or (parts["kind"] == "stale-cache") != bool(parts["held"]):
+        return []
+    name, namespace = (parts[field] or "" for field in ("name", "namespace"))
+    point = Point(
+        parts["verb"], parts["resource"], name.replace("%", "*"), int(parts["occurrence"]),
+        namespace.replace("%", "*"), parts["effect"] or "", int(parts["step"] or 0),
+    )  # fmt: skip
+    fault = PlannedFault(cast(FaultKind, parts["kind"]), point, parts["held"] or "")
+    is_known = any(isinstance(other.at, Point) and other.at[:3] == point[:3] for other in planned)
+    return [fault] if is_known and fault.id == run_id else []
+
+
+def _find_repetitions(faults: Iterable[PlannedFault], classes: Mapping[PlannedFault, Hashable]) -> list[PlannedFault]:
+    """Returns all but one member of each class. The choice goes by name, since the order of the requests may vary."""
+    ordered = sorted(
+        faults, key=lambda fault: (at.name, at.namespace, at.occurrence) if isinstance(at := fault.at, Point) else ()
+    )
+    chosen = {classes[fault]: fault for fault in reversed(ordered)}
+    return [fault for fault in ordered if _identify(fault) != _identify(chosen[classes[fault]])]
+
+
+def _identify(fault: PlannedFault) -> object:
+    """Returns what tells the members of a class apart. Writes to one object are stages of its life, and no repetitions."""
+    at = fault.at
+    return (at.namespace, at.name) if isinstance(at, Point) and at.verb not in READS else at
+
+
+def order_for_execution(faults: Sequence[PlannedFault], *, has_budget: bool = False) -> list[PlannedFault]:
+    """Returns the faults in the order in which they should start.
+
+    The kinds take turns, since each reveals other bugs. Without a budget, all runs take place anyway, so REQUEST_ERRORS
+    come first: their retry timers then expire during the other runs.
+    """
+    turns: dict[PlannedFault, int] = {}
+    for kind in FAULT_KINDS:
+        of_kind = [fault for fault in faults if fault.kind == kind]
+        # An operator that drops an error is saved by any later event, so the last writes are the most promising.
+        ordered = _order_by_promise(of_kind[::-1] if kind in REQUEST_ERRORS else of_kind)
+        turns |= {fault: turn for turn, fault in enumerate(ordered)}
+    return sorted(turns, key=lambda fault: (not has_budget and fault.kind not in REQUEST_ERRORS, turns[fault]))
+
+
+def _order_by_promise(faults: Sequence[PlannedFault]) -> list[PlannedFault]:
+    """Puts one fault at each verb and resource before the second. Creates and deletes lead, and reads trail."""
+    so_far: Counter[tuple[str, str]] = Counter()
+    keys = {}
+    for fault in faults:
+        verb, resource = (fault.at.verb, fault.at.resource) if isinstance(fault.at, Point) else ("", "")
+        so_far[verb, resource] += 1
+        keys[fault] = so_far[verb, resource], verb in READS, verb in UPDATES
+    return sorted(faults, key=keys.__getitem__)

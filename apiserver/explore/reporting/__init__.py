@@ -1,0 +1,13 @@
+"""Turns the runs into an outcome, and shows it. `conclusion` is the entry point.
+
+conclusion        decides the outcome: alarms, warnings, or an error if nothing was tested
+accepted          the file of accepted alarms
+causes            groups the failed runs by their probable cause
+progress          the progress bar, or a line for each result
+report            the result as text, with the help of `layout`
+layout            the indentation and the columns of the text
+evidence          the requests and the log of one run
+matrix            the table of what was tried
+json_report       the result as JSON
+artifacts         keeps the logs, requests and states of all runs
+"""

@@ -1,0 +1,192 @@
+"""The report of an exploration as text. It is written for a reader who has nothing but the log of a CI job.
+
+In order: alarms, warnings, accepted alarms, what was not compared, what was left out, the matrix, notes and a summary.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+
+from apiserver.explore.reporting.evidence import format_evidence
+from apiserver.explore.reporting.layout import align, indent, limit, pluralize, section
+from apiserver.explore.reporting.matrix import format_matrix
+from apiserver.explore.results import FAILURES, WARNINGS, Alarm, Exploration, Omission, PlannedFault, Run
+from kvcluster.terminal import sanitize
+
+MAX_SYMPTOMS = 10
+"""This limit and the next three keep each part on one screen. The result and the JSON output have everything."""
+MAX_FURTHER_SYMPTOMS = 3
+MAX_LISTED = 12
+MAX_NAMES = 2
+EXPLANATIONS: Mapping[str, str] = {
+    "unconfirmed": "No second run has confirmed this failure. It may still be a bug, for example one that depends on timing.",
+    "also without a fault": "This also happens without a fault, so the fault is not to blame.",
+    "transient object": "An object existed that the references never had. It is gone again, and the state is right.",
+    "unused entry": "If the bug is fixed, remove the entry from the accepted alarms.",
+}
+"""What each kind of warning means."""
+OMISSIONS: Mapping[Omission, str] = {
+    "interrupted": "interrupted",
+    "over budget": "over the budget",
+    "skipped": "skipped",
+    "equal write": "equal to another write",
+    "other shard": "in other shards",
+    "not selected": "not selected",
+}
+UNLISTED: Sequence[Omission] = ("other shard", "not selected")
+"""These faults are only counted. In a replay, they are the whole plan."""
+
+Replay = Callable[[str], str]
+"""Returns the argument that replays the run with an id."""
+
+
+def replay_in_python(run_id: str) -> str:
+    return f'only="{run_id}"'
+
+
+def replay_in_shell(run_id: str) -> str:
+    return f"--only {shlex.quote(run_id)}"
+
+
+def format_report(exploration: Exploration, replay: Replay = replay_in_python) -> str:
+    """Returns the whole report."""
+    blocks = [
+        f"{title} {number} of {len(alarms)}: {format_alarm(alarm, replay)}"
+        for title, alarms in (("ALARM", exploration.alarms), ("WARNING", exploration.warnings))
+        for number, alarm in enumerate(alarms, 1)
+    ]
+    sections = [
+        *(line for alarm in exploration.accepted for line in _format_accepted(alarm)),
+        *_format_not_reached(exploration),
+        *_format_not_compared(exploration),
+        *_format_left_out(exploration),
+        *section("What was tried:", format_matrix(exploration)),
+    ]
+    blocks.append("\n".join(sections[1:]))
+    blocks += [f"Note: {note}" for note in exploration.notes]
+    return sanitize("\n\n".join(filter(None, [*blocks, summarize(exploration)])))
+
+
+def format_plan(exploration: Exploration) -> str:
+    """Returns the faults that would be tried, each with its id, and those that would not."""
+    lines = align([(fault.id, str(fault)) for fault in exploration.planned])
+    total = f"{pluralize(len(exploration.planned), 'fault')} would be tried, in this order. None was injected."
+    return sanitize("\n".join([*lines, *_format_left_out(exploration), "", total]).lstrip("\n"))
+
+
+def format_alarm(alarm: Alarm, replay: Replay) -> str:
+    """Returns the symptoms and the evidence of the first run, and what the other runs have besides."""
+    lines = limit([line for symptom in alarm.symptoms for line in symptom.splitlines()], MAX_SYMPTOMS)
+    if alarm.verdict in EXPLANATIONS:
+        lines += ["", EXPLANATIONS[alarm.verdict]]
+    if alarm.runs:
+        first, *others = alarm.runs
+        assert first.fault is not None
+        facts = [
+            ("Fault:", str(first.fault)),
+            ("Seen:", f"after {first.step}" if first.step else ""),
+            ("Remark:", first.remark),
+            ("Replay:", replay(first.fault.id)),
+        ]
+        lines += ["", *(f"{label:7} {text}" for label, text in facts if text), *format_evidence(first)]
+        heading = f"Probably the same cause in {pluralize(len(others), 'more run')}:"
+        lines += section(heading, _list_runs(others, first.symptoms))
+    return "\n".join([alarm.verdict, *indent(lines)])
+
+
+def summarize(exploration: Exploration) -> str:
+    """Returns the last line, such as "FAILED: 1 alarm. 24 runs with a fault in 12 s: 21 passed, 3 failed."."""
+    findings = [
+        pluralize(len(alarms), noun)
+        for noun, alarms in (
+            ("alarm", exploration.alarms),
+            ("warning", exploration.warnings),
+            ("accepted alarm", exploration.accepted),
+        )
+        if alarms
+    ]
+    headline = "; ".join(filter(None, [exploration.error, ", ".join(findings)])) or "no alarms"
+    counts = Counter("failed" if run.verdict in FAILURES else run.verdict for run in exploration.runs)
+    order = ("passed", "recovered late", "failed", *WARNINGS, "not reached")
+    verdicts = ", ".join(f"{counts[verdict]} {verdict}" for verdict in order if counts[verdict])
+    runs = f"{pluralize(len(exploration.runs), 'run')} with a fault in {exploration.duration_s:.0f} s"
+    if exploration.clock_rate != 1:
+        runs += f", with a clock {exploration.clock_rate:g} times as fast"
+    sentences = [f"{find_outcome(exploration).upper()}: {headline}", f"{runs}: {verdicts}" if verdicts else runs]
+    if exploration.left_out:
+        sentences.append(f"{pluralize(len(exploration.left_out), 'fault')} left out")
+    return ". ".join(sentences) + "."
+
+
+def find_outcome(exploration: Exploration) -> str:
+    """Returns "interrupted", "error", "failed" or "passed". All formats and the exit code go by it."""
+    if exploration.interrupted:
+        return "interrupted"
+    if exploration.error or not exploration.runs:
+        return "error"
+    return "failed" if exploration.alarms else "passed"
+
+
+def _list_runs(runs: Sequence[Run], known: Sequence[str] = ()) -> list[str]:
+    """Returns a line for each run, and below it the symptoms that no earlier one has. Such a run is never omitted."""
+    rows = align([(str(run.fault), f"[{run.fault.id}]") for run in runs if run.fault is not None])
+    lines, seen, omitted = [], set(known), 0
+    for position, (run, row) in enumerate(zip(runs, rows, strict=True)):
+        further = [symptom for symptom in run.symptoms if symptom not in seen]
+        if further or position < MAX_LISTED:
+            lines += [row, *indent(limit(further, MAX_FURTHER_SYMPTOMS))]
+            seen.update(further)
+        else:
+            omitted += 1
+    return [*lines, f"… and {omitted} more"] if omitted else lines
+
+
+def _format_accepted(alarm: Alarm) -> list[str]:
+    return section(f"Accepted: {alarm.reason}", _list_runs(alarm.runs))
+
+
+def _format_not_reached(exploration: Exploration) -> list[str]:
+    """Most such runs need only their mark in the matrix. The others have a remark, or went wrong without the fault."""
+    lines = []
+    for run in exploration.runs:
+        if run.verdict == "not reached" and (details := [*filter(None, [run.remark]), *run.symptoms]):
+            lines += [*_list_runs([run], run.symptoms), *indent(limit(details, MAX_FURTHER_SYMPTOMS))]
+    return section("Not injected:", limit(lines, 2 * MAX_LISTED))
+
+
+def _format_not_compared(exploration: Exploration) -> list[str]:
+    """Lists what is peculiar to this operator. The hundreds of routine entries get one line for each reason."""
+    by_reason: defaultdict[str, defaultdict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
+    routine: defaultdict[str, list[str]] = defaultdict(list)
+    for item in exploration.not_compared:
+        if item.is_routine:
+            routine[item.reason].append(item.path or str(item.name))
+        else:
+            by_reason[item.reason][item.path].append(str(item.name))
+    lines = []
+    for reason, by_path in by_reason.items():
+        fields = [f"{_name_some(names)}: {path}".removesuffix(": ") for path, names in by_path.items()]
+        lines += [f"{reason}:", *indent(limit(fields, MAX_LISTED))]
+    return section("Not compared:", [*lines, *(f"{reason}: {_name_some(paths)}" for reason, paths in routine.items())])
+
+
+def _name_some(names: Sequence[str]) -> str:
+    return ", ".join(limit(list(dict.fromkeys(names)), MAX_NAMES))
+
+
+def _format_left_out(exploration: Exploration) -> list[str]:
+    lines = []
+    for reason, phrase in OMISSIONS.items():
+        if faults := [left_out.fault for left_out in exploration.left_out if left_out.reason == reason]:
+            listed = [] if reason in UNLISTED else limit(list(_list_by_place(faults)), MAX_LISTED)
+            lines += [f"{phrase}: {pluralize(len(faults), 'fault')}", *indent(listed)]
+    return section("Left out:", lines)
+
+
+def _list_by_place(faults: Sequence[PlannedFault]) -> Iterator[str]:
+    kinds: defaultdict[str, list[str]] = defaultdict(list)
+    for fault in faults:
+        kinds[str(fault.at)].append(fault.kind)
+    return (f"{place}: {', '.join(dict.fromkeys(names))}" for place, names in kinds.items())

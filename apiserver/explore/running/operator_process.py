@@ -1,0 +1,149 @@
+"""The operator as a subprocess. It runs under a guard, so neither it nor a descendant outlives the run."""
+
+from __future__ import annotations
+
+import mmap
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any
+
+from apiserver.explore.results import ExplorationError
+from apiserver.explore.running.environment import build_environment
+from apiserver.explore.running.faster_clock import LEFTOVERS, FasterClock
+from kvcluster.process import guard
+from kvcluster.process.listening import listen_tcp
+
+LOG_BYTES = 16 * 1024
+"""The number of bytes that are read from the end of the operator's output.
+
+It holds a long traceback.
+"""
+
+
+class OperatorProcess:
+    """One process of the operator, with all its children.
+
+    Args:
+        command: The executable and its arguments. `{kubeconfig}` becomes the kubeconfig's path, and each `{port}` a free port.
+        env: Additional environment variables, with the same placeholders.
+        kubeconfig: The credentials of this process.
+        directory: A private directory for temporary files, and for the HOME of each process.
+        log: The file to which the output is appended.
+        clock: A faster clock for the process, or None.
+        now_s: The time at which that clock starts, in seconds since the epoch.
+
+    Raises:
+        ExplorationError: The executable cannot be started.
+    """
+
+    def __init__(
+        self,
+        command: Sequence[str],
+        env: Mapping[str, str],
+        kubeconfig: dict[str, Any],
+        directory: Path,
+        log: Path,
+        *,
+        clock: FasterClock | None = None,
+        now_s: float = 0.0,
+    ) -> None:
+        variables = build_environment(Path(tempfile.mkdtemp(prefix="home-", dir=directory)), kubeconfig)
+        variables["TMPDIR"] = str(directory)  # a killed process does not remove its temporary files
+        kubeconfig_path = variables["KUBECONFIG"]
+        self._ports: list[int] = []
+        with ExitStack() as reserved:  # the ports stay reserved until all are chosen, so that they differ
+
+            def choose_port(_: object) -> str:
+                self._ports.append(reserved.enter_context(listen_tcp("127.0.0.1", 0)).getsockname()[1])
+                return str(self._ports[-1])
+
+            def fill(value: str) -> str:
+                return re.sub(r"\{port\}", choose_port, value).replace("{kubeconfig}", kubeconfig_path)
+
+            arguments = [fill(argument) for argument in command]
+            variables |= {name: fill(value) for name, value in env.items()}
+        if clock is not None:
+            variables |= clock.build_variables(variables, now_s)
+        if (executable := shutil.which(arguments[0], path=variables.get("PATH"))) is None:
+            raise ExplorationError(f"the operator cannot be started: there is no executable {arguments[0]!r}")
+        self._cpu_waits_s: dict[str, float] = {}
+        with log.open("ab") as output:
+            self._process = subprocess.Popen(
+                guard.COMMAND, bufsize=0, stdin=subprocess.PIPE, stdout=output, stderr=output, process_group=0
+            )
+        assert self._process.stdin is not None
+        with suppress(BrokenPipeError):  # `exit_code` reports it
+            self._process.stdin.write(guard.encode_order(executable, arguments, variables, LEFTOVERS if clock else ()))
+
+    @property
+    def exit_code(self) -> int | None:
+        """The exit code, which is 128 + N after signal N; None while the process is running."""
+        return self._process.poll()
+
+    @property
+    def has_lost_port(self) -> bool:
+        """After an exit: whether another process holds one of the ports that were chosen for `{port}`."""
+        try:
+            for port in self._ports:
+                listen_tcp("127.0.0.1", port).close()
+        except OSError:
+            return True
+        return False
+
+    @property
+    def is_computing(self) -> bool:
+        """Whether a thread of the process or of a child runs or waits for a CPU. Always false without Linux's /proc."""
+        stats = _read_thread_files(self._process.pid, "stat")
+        return any(stat.rpartition(b") ")[2].startswith((b"R", b"D")) for _, stat in stats)
+
+    def read_cpu_waits_s(self) -> dict[str, float]:
+        """Returns for each thread how long it has waited for a CPU since the last call. Empty without Linux's /proc."""
+        stats = _read_thread_files(self._process.pid, "schedstat")
+        totals_s = {thread: int(stat.split()[1]) / 1e9 for thread, stat in stats}
+        waits_s = {thread: total_s - self._cpu_waits_s.get(thread, 0.0) for thread, total_s in totals_s.items()}
+        self._cpu_waits_s |= totals_s
+        return waits_s
+
+    def kill(self) -> None:
+        """Kills the process and its descendants with SIGKILL, and waits for them. This method is idempotent."""
+        assert self._process.stdin is not None
+        self._process.stdin.close()
+        self._process.terminate()  # a fork of this process may hold the pipe too
+        self._process.wait()
+
+
+def _read_thread_files(pid: int, name: str) -> Iterator[tuple[str, bytes]]:
+    """Yields the ID and a file of /proc for each thread of a process and its descendants. Source: proc(5)."""
+    with suppress(OSError):  # threads and processes can exit at any moment
+        for thread in os.listdir(f"/proc/{pid}/task"):
+            if content := _read_small_file(f"/proc/{pid}/task/{thread}/{name}"):
+                yield thread, content
+        for child in _read_small_file(f"/proc/{pid}/task/{pid}/children").split():
+            yield from _read_thread_files(int(child), name)
+
+
+def _read_small_file(path: str) -> bytes:
+    """Reads a file with three system calls. Each run reads many per second, and each call hands over the GIL."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        return os.read(descriptor, mmap.PAGESIZE)  # /proc returns no more at once
+    finally:
+        os.close(descriptor)
+
+
+def read_all_lines(log: Path) -> list[str]:
+    """Returns the whole output of the operator."""
+    return log.read_text(errors="replace").splitlines()
+
+
+def read_last_lines(log: Path) -> list[str]:
+    """Returns the lines in the last LOG_BYTES of the operator's output."""
+    with log.open("rb") as file:
+        file.seek(max(0, log.stat().st_size - LOG_BYTES))
+        return file.read().decode(errors="replace").splitlines()

@@ -1,0 +1,289 @@
+"""Keeps the operator of one run alive, as a kubelet would. It has the run's clock, and the one definition of idle."""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from time import monotonic
+from typing import TYPE_CHECKING, NamedTuple
+
+from apiserver.explore.planning.plan import ChangeFilter
+from apiserver.explore.running.durations import QUIET_S, SLEEP_S
+from apiserver.explore.running.faster_clock import FasterClock
+from apiserver.explore.running.operator_process import OperatorProcess, read_all_lines, read_last_lines
+from apiserver.server.auth.user import MASTERS
+from apiserver.server.fault_injection import ClientActivity, LoggedRequest
+from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from kvcluster.process.private_dir import PrivateDir
+from kvcluster.security.pki import PrivateKey
+from kvcluster.terminal import sanitize
+
+if TYPE_CHECKING:
+    from apiserver.cluster.in_process import InProcessCluster
+
+MAX_BACKOFF_S = 5.0
+"""The longest delay before an operator that keeps exiting is restarted.
+
+A kubelet's limit of five minutes would outlast the patience.
+"""
+POLLING_ROUNDS = 3
+"""An operator that has repeated a request this often without changing anything is polling.
+
+Two can be a retry; each further round makes every run of a polling operator longer.
+"""
+
+_run_numbers = itertools.count(1)
+
+
+class Command(NamedTuple):
+    """How to start the operator.
+
+    Attributes:
+        arguments: The executable and its arguments.
+        env: Additional environment variables.
+        key: The private key of all its client certificates. A new one costs 45 ms of CPU time.
+        clock: Its faster clock; None for normal speed.
+    """
+
+    arguments: Sequence[str]
+    env: Mapping[str, str]
+    key: PrivateKey
+    clock: FasterClock | None = None
+
+    @property
+    def rate(self) -> float:
+        """How much faster than real time the operator's clock runs."""
+        return 1.0 if self.clock is None else self.clock.rate
+
+
+class Habits(NamedTuple):
+    """What the operator does when it has no work.
+
+    Attributes:
+        watched: The resources that it watches.
+        may_poll: Whether it may keep sending requests.
+        sleep_s: How long it may be silent between two polls.
+    """
+
+    watched: frozenset[str] = frozenset()
+    may_poll: bool = False
+    sleep_s: float = 0.0
+
+
+class Supervisor:
+    """The processes of the operator in one run. Each has its own user, so that a fence stops only one.
+
+    Attributes:
+        users: A pattern that matches the users of all these processes.
+        requests: The requests of all clients and components since the start of the run.
+        own_requests: Those of the operator.
+        exit_codes: The codes with which the operator has exited by itself.
+        habits: What does not count as work.
+        now_s: The run's clock: the seconds until the last `observe`, without those in which the operator or its cluster
+            waited for a CPU. So a busy host changes no verdict.
+        changed_s: When an object last changed, or `note_change` was called.
+        changes: How often that has happened.
+        is_busy: Whether the operator needed a CPU at the last `observe`.
+    """
+
+    def __init__(self, cluster: InProcessCluster, command: Command) -> None:
+        self._prefix = f"operator-{next(_run_numbers)}-"
+        self.users = f"{self._prefix}*"
+        self.requests: list[LoggedRequest] = []
+        self.own_requests: list[LoggedRequest] = []
+        self.exit_codes: list[int] = []
+        self.habits = Habits()
+        self.now_s = self.changed_s = self._active_s = self._computing_s = self._due_s = 0.0
+        self.changes = self._observed_changes = 0
+        self.is_busy = True
+        self._observed_s = monotonic()
+        self._computed_s = 0.0  # how long the operator has needed a CPU since its last visible activity
+        self._owed_s: dict[str, float] = {}  # the waits of its threads that the clock has not made up for yet
+        self._cluster = cluster
+        self._command = command
+        self._repeats: Counter[tuple[str, str]] = Counter()
+        self._is_change = ChangeFilter()
+        self._process_numbers = itertools.count(1)
+        self._process: OperatorProcess | None = None
+        self._activity: ClientActivity | None = None
+        self._restart_s: float | None = None
+        self._directory = PrivateDir()
+        self._log = Path(self._directory.name) / "log"
+        self._log.touch()
+        cluster.fault_injector.requests.on_request = self._record
+
+    def close(self) -> None:
+        """Kills the operator and removes its files."""
+        self._cluster.fault_injector.requests.on_request = None
+        if self._process is not None:
+            self._process.kill()
+        self._directory.cleanup()
+
+    def is_operator(self, request: LoggedRequest) -> bool:
+        """Returns whether a request comes from the operator."""
+        return request.user.startswith(self._prefix)
+
+    def _record(self, request: LoggedRequest) -> None:
+        self.requests.append(request)
+        if self.is_operator(request):
+            self.own_requests.append(request)
+            if request.resource not in ("", *ROUTINE_RESOURCES):
+                self._repeats[request.verb, request.path] += 1
+        if self._is_change(request):
+            self.note_change()
+
+    def note_change(self) -> None:
+        """Records that the operator may have new work: an object has changed, it has started, or a fault has ended."""
+        self.changed_s = self.now_s
+        self.changes += 1
+        self._repeats.clear()
+
+    # ---- the process ----
+
+    def start(self) -> None:
+        """Starts a new process of the operator, unless one is running."""
+        if self._process is not None:
+            return
+        user = f"{self._prefix}{next(self._process_numbers)}"
+        self._activity = self._cluster.fault_injector.track(user)
+        arguments, env, key, clock = self._command
+        kubeconfig = self._cluster.issue_kubeconfig(user, [MASTERS], key)
+        self._process = OperatorProcess(
+            arguments,
+            env,
+            kubeconfig,
+            Path(self._directory.name),
+            self._log,
+            clock=clock,
+            now_s=self._cluster.clock.now_s(),
+        )
+        self._restart_s = None
+        self.note_change()
+
+    async def kill(self) -> None:
+        """Kills the operator, and releases its Leases. It stays down until `start`."""
+        process, activity = self._process, self._activity
+        self._process = self._activity = self._restart_s = None
+        if process is not None and activity is not None:
+            process.kill()
+            await activity.release_leases()
+
+    async def restart_if_exited(self) -> None:
+        """Restarts an operator that has exited, with a backoff."""
+        if self._restart_s is not None and self.now_s >= self._restart_s:
+            self.start()
+        process = self._process
+        if process is None or (code := process.exit_code) is None:
+            return
+        await self.kill()
+        backoff_s = min(0.1 * (2 ** min(len(self.exit_codes), 10) - 1), MAX_BACKOFF_S)
+        self._restart_s = self.now_s + backoff_s / self._command.rate
+        if not process.has_lost_port:
+            self.exit_codes.append(code)
+
+    def read_last_lines(self) -> list[str]:
+        """Returns the last lines of the output of all processes."""
+        return [sanitize(line) for line in read_last_lines(self._log)]
+
+    def read_whole_log(self) -> list[str]:
+        """Returns the output of all processes."""
+        return read_all_lines(self._log)
+
+    # ---- its activity ----
+
+    async def observe(self, interval_s: float) -> None:
+        """Advances the clock, and samples the activity. The last call should have been at most `interval_s` ago."""
+        process, activity = self._process, self._activity
+        silent_s = await activity.idle_s() if activity is not None else SLEEP_S
+        elapsed_s = monotonic() - self._observed_s
+        self._observed_s += elapsed_s
+        passed_s = elapsed_s - self._find_pause_s(elapsed_s, interval_s)
+        self.now_s += passed_s
+        if self._observed_changes != self.changes:
+            self._observed_changes, self.changed_s = self.changes, self.now_s
+        if silent_s < elapsed_s:
+            self._active_s = self.now_s
+        is_computing = process is not None and process.is_computing
+        self.is_busy = is_computing or silent_s < elapsed_s
+        # Work without any request or change counts only for a while: it may be a busy loop, or an endless series of timers.
+        if self._has_timer_within(SLEEP_S - self.unchanged_s * self._command.rate):
+            self._due_s = self.now_s
+        if is_computing and self._silent_s < SLEEP_S:
+            self._computing_s = self.now_s
+            self._computed_s += passed_s
+        self._computed_s = min(self._computed_s, self._silent_s)
+
+    def _find_pause_s(self, elapsed_s: float, interval_s: float) -> float:
+        """Returns the part of the elapsed time that does not count. Threads that wait together count once."""
+        owed_s = self._owed_s
+        for thread, wait_s in (self._process.read_cpu_waits_s() if self._process else {}).items():
+            owed_s[thread] = owed_s.get(thread, 0.0) + wait_s  # Linux reports a wait only when it is over
+        # If this call is late, so is the cluster, which runs in the same thread.
+        pause_s = max(min(max(owed_s.values(), default=0.0), elapsed_s), elapsed_s - interval_s)
+        self._owed_s = {thread: wait_s - pause_s for thread, wait_s in owed_s.items() if wait_s > pause_s}
+        return pause_s
+
+    def _has_timer_within(self, seconds: float) -> bool:
+        """Returns whether the cluster will do some work by itself, such as starting a pod."""
+        clock = self._cluster.clock
+        due_s = clock.next_due_s()
+        return clock.mode != "manual" and due_s is not None and due_s - clock.monotonic_s() < seconds
+
+    @property
+    def has_connected(self) -> bool:
+        """Whether the operator is running and has sent a request."""
+        return self._activity is not None and self._activity.requests > 0
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the operator has connected and opened its usual watches, or has had enough time for them."""
+        return self.has_connected and (self.watched >= self.habits.watched or self.unchanged_s > SLEEP_S)
+
+    @property
+    def watched(self) -> frozenset[str]:
+        """The resources that the operator is watching."""
+        watches = () if self._activity is None else self._activity.watches
+        return frozenset(watch.request.info.resource for watch in watches).difference(ROUTINE_RESOURCES)
+
+    @property
+    def unchanged_s(self) -> float:
+        """The seconds since `changed_s`."""
+        return self.now_s - self.changed_s
+
+    @property
+    def _silent_s(self) -> float:
+        return self.now_s - max(self.changed_s, self._active_s, self._due_s)
+
+    @property
+    def quiet_s(self) -> float:
+        """The seconds without computation since the last change, request or watch event, or work due in the cluster.
+
+        Once a computation has been over for QUIET_S, it has led to nothing, and the time before it counts again. Runtimes
+        wake up periodically, and on a busy host a sample often finds them waiting for a CPU.
+        """
+        resting_s = self.now_s - self._computing_s
+        return self._silent_s - self._computed_s if resting_s >= QUIET_S else min(self._silent_s, resting_s)
+
+    @property
+    def repeats(self) -> int:
+        """How often the operator has sent its most frequent request since `changed_s`."""
+        return max(self._repeats.values(), default=0)
+
+    @property
+    def idle_s(self) -> float:
+        """The seconds for which there has been no work. Every wait of a run goes by this.
+
+        The operator is idle if it is ready, or was stopped on purpose, and is quiet: no object changes, it sends no
+        request, gets no event and needs no CPU, and the cluster has no work due. An operator that polls is never quiet.
+        Its time counts half, which tells polling from the last requests after a change.
+        """
+        is_stopped = self._process is None and self._restart_s is None
+        if is_stopped:
+            return self.quiet_s
+        if not self.is_ready:
+            return 0.0
+        quiet_s = self.quiet_s if self.quiet_s >= self.habits.sleep_s else 0.0
+        is_polling = self.habits.may_poll and self.repeats >= POLLING_ROUNDS
+        return max(quiet_s, (self.now_s - max(self.changed_s, self._due_s)) / 2 if is_polling else 0.0)

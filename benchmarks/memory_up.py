@@ -87,7 +87,7 @@ async def measure_pods(count: int) -> float:
 async def measure_events(count: int) -> float:
     """Returns the memory in kB that each of `count` events needs."""
     async with AsyncLocalCluster(nodes=0, tune_gc=True) as cluster:
-        client = cluster.client()
+        client = cluster.client(user_agent="kube-scheduler")  # the events of other clients have managedFields
         await create_all(client, "events", [_event(number) for number in range(1000)])
         before_kb = resident_kb()
         for first in range(1000, count, 1000):

@@ -69,9 +69,18 @@ def decode_body(
 def decode_options(body: bytes, kind: str = "DeleteOptions", *, yaml: bool = False) -> dict[str, Any]:
     """Decodes the options of a request, such as DeleteOptions. Their apiVersion may be that of any group. Raises BadRequest."""
     obj = (decode_yaml if yaml else decode_json)(body, kind).obj
-    api_version = str(obj.get("apiVersion") or "v1")
+    for (
+        name,
+        value,
+    ) in obj.items():  # Go finds the type with a decoder that ignores case; the status codes are upstream's
+        if name.lower() in ("kind", "apiversion") and not isinstance(value, str | None):
+            why = f"json: cannot unmarshal into Go struct field .{name} of type string"
+            raise StatusError(500, "", f"couldn't get version/kind; json parse error: {why}")
+    api_version = obj.get("apiVersion") or "v1"
     version = split_api_version(api_version)[1]
-    if obj.get("kind") not in (None, "", kind):  # the status code is upstream's
+    if not version and api_version != "/":
+        raise StatusError(500, "", f"Object 'apiVersion' is missing in '{body.decode(errors='replace')}'")
+    if obj.get("kind") not in (None, "", kind):
         raise StatusError(500, "", f'no kind "{obj.get("kind")}" is registered for version "{api_version}"')
     _decode(obj, find_type(f"meta.v1.{kind}"), version, kind)
     return obj

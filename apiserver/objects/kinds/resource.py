@@ -110,6 +110,18 @@ class SubresourceStrategy(NamedTuple):
     check_supported: Callable[[Object, Object], list[Cause]] = strategy.no_update_causes
 
 
+class RawField(NamedTuple):
+    """A field with arbitrary JSON, which is stored and compared as text.
+
+    Attributes:
+        path: Its path, in which "*" stands for all items of a list.
+        immutable: The top-level field that contains it, if that is immutable. Otherwise a new text raises the generation.
+    """
+
+    path: str
+    immutable: str = ""
+
+
 class HubConversion(NamedTuple):
     """The resource that stores the objects of a view, and the functions that convert them.
 
@@ -174,7 +186,7 @@ class Resource:
     create_on_update: bool = False  # a PUT of a missing object creates it
     shares_fields: bool = False  # an update shares unchanged fields with the stored object, which saves copying them
     validates_annotations: bool = False  # `validate` reads metadata, so it also runs if only that changes
-    has_raw_data: bool = False  # `data` is immutable, and is stored and compared as text (ControllerRevisions)
+    raw_field: RawField | None = None
     is_stored_as_json: bool = False  # in Kubernetes, where an empty list then stays one (CRDs)
     has_spec_finalizers: bool = False  # spec.finalizers also delay the deletion (namespaces)
     is_deleted_by_uid: bool = False  # a delete checks its preconditions itself, and adds the UID to them

@@ -159,7 +159,8 @@ def is_always_changed(attributes: Attributes) -> bool:
         return _has_own_kind(attributes)
     managers = [entry.get("manager") for entry in obj["metadata"].get("managedFields") or ()]
     assert isinstance(attributes.options, WriteOptions)
-    if attributes.options.manager not in managers and not resource.lifetime_s:  # our Events have no managedFields
+    is_untracked = resource.lifetime_s and attributes.options.is_from_component  # an Event without managedFields
+    if attributes.options.manager not in managers and not is_untracked:
         return False
     if old is None:
         return True

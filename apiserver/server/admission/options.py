@@ -21,6 +21,11 @@ def ignore_warning(message: str) -> None:
     """Discards a warning, for writes that have no client to warn."""
 
 
+_COMPONENTS = frozenset(
+    (SERVER_MANAGER, "kube-controller-manager", "cloud-controller-manager", "kube-scheduler", "kubelet", "kube-proxy")
+)
+
+
 class WriteOptions(NamedTuple):
     """The options of a create or update.
 
@@ -37,6 +42,7 @@ class WriteOptions(NamedTuple):
         is_admitted: Whether the write passes admission. One that carries out an admitted request does not.
         content_type: The Content-Type of the request; "" for the server's own writes.
         body: The body of the request.
+        has_effect: Returns false after an apply that has changed nothing. It is set only for kinds with a raw field.
     """
 
     dry_run: bool = False
@@ -51,6 +57,12 @@ class WriteOptions(NamedTuple):
     is_admitted: bool = True
     content_type: str = ""
     body: bytes = b""
+    has_effect: Callable[[], bool] = lambda: True
+
+    @property
+    def is_from_component(self) -> bool:
+        """Whether the field manager is a component of Kubernetes, in this process or another. Any client can claim that."""
+        return self.manager in _COMPONENTS
 
     def describe(self) -> Object:
         """Returns the fields of a CreateOptions or UpdateOptions, as the client has sent them."""

@@ -163,7 +163,7 @@ class InProcessTransport:
         request.shares_objects = shares_objects
         request.is_from_component = self.running is not None
         try:
-            limit = RequestTimeout(request_timeout_s(values))
+            limit = RequestTimeout(request_timeout_s(request.path, values))
         except StatusError as error:
             return error_response(error)
         self._deadlines.add(limit, self.loop)

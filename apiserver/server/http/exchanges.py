@@ -154,7 +154,7 @@ class Exchange:
         """Returns the server's response; status 504 if it takes too long."""
         try:
             url = read_url(self._message.path)
-            self._limit = limit = RequestTimeout(request_timeout_s(url.query))
+            self._limit = limit = RequestTimeout(request_timeout_s(url.path, url.query))
         except ValueError:
             return status_response(bad_request("too many query parameters"))
         except StatusError as error:

@@ -83,7 +83,20 @@ async def apply_object(
 
     options = options._replace(tracks_fields=False)
     write = Write(resource, namespace, name, change, subresource, options, sets_defaults=not resource.is_custom)
-    return await registry.update_or_create(write)
+    return await registry.update_or_create(_with_effect(write) if resource.rules.raw_field else write)
+
+
+def _with_effect(write: Write) -> Write:
+    """Returns a write whose options tell whether the configuration has changed the object, before any field was reset."""
+    has_effect = True
+
+    def change(live: Object) -> Object:
+        nonlocal has_effect
+        obj = write.change(live)
+        has_effect = not (live and has_same_content(obj, live) and has_same_metadata(obj, live))
+        return obj
+
+    return write._replace(change=change, options=write.options._replace(has_effect=lambda: has_effect))
 
 
 def _decode_builtin(resource: Resource, merged: Object, config: Object) -> Object:

@@ -158,20 +158,24 @@ def check_names(resource: Resource, metadata: Object, namespace: str, name: str)
         check_namespace(metadata, namespace)
 
 
-def clear_storage_fields(metadata: Object, options: WriteOptions) -> int:
-    """Removes resourceVersion and selfLink from a new object. Returns that version, which only a dry run shows, or 0.
+def clear_storage_fields(metadata: Object, options: WriteOptions) -> str:
+    """Removes resourceVersion and selfLink from a new object. Returns that version, which only a dry run shows, or "".
 
     Raises a 500 if a create has a resourceVersion. Kubernetes ignores one that is not a number.
     """
     metadata.pop("selfLink", None)
     if "resourceVersion" not in metadata:
-        return 0
-    revision = 0
-    with contextlib.suppress(ValueError):
-        revision = parse_revision(metadata.pop("resourceVersion"))
-    if revision and not options.dry_run and options.verb not in UPDATE_VERBS:
+        return ""
+    version: str = metadata.pop("resourceVersion")
+    if revision_or_zero(version) and not options.dry_run and options.verb not in UPDATE_VERBS:
         raise StatusError(500, "", "resourceVersion should not be set on objects to be created")
-    return revision
+    return version
+
+
+def revision_or_zero(version: str) -> int:
+    with contextlib.suppress(ValueError):
+        return parse_revision(version)
+    return 0
 
 
 def parse_resource_version(metadata: Object) -> int:
@@ -306,10 +310,10 @@ def track_create(
 
     `obj` is in the version of `resource.rules`, and `resource` is in the requested version.
 
-    Objects with a TTL (events) have none, because managedFields would be nearly half of their size.
+    The Events of components have none, because managedFields would be nearly half of their size.
     """
     sent = obj["metadata"].pop("managedFields", None)
-    if resource.lifetime_s or (resource.may_not_fit and not _can_track(resource, obj)):
+    if (resource.lifetime_s and options.is_from_component) or (resource.may_not_fit and not _can_track(resource, obj)):
         return
     view = resource.from_hub(deep_copy(obj)) if resource.uses_hub_hooks else obj
     writer = build_write_context(resource, "", options, now, find_version)

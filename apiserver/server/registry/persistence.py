@@ -15,17 +15,15 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Protocol
 from weakref import WeakValueDictionary
 
-import orjson
-
 from apiserver.errors import conflict, too_large
 from apiserver.features import FeatureSet
 from apiserver.objects.kinds import Catalog, Resource
-from apiserver.objects.meta import Object, check_deadline, deep_copy, without_deadline
+from apiserver.objects.meta import Object, check_deadline, deep_copy, encode, without_deadline
 from apiserver.server.admission import EMPTY_VALUES, Attributes, RelatedUpdate, Step, WriteOptions
 from apiserver.server.registry import deletion
 from apiserver.server.registry.leases import Leases
-from apiserver.server.registry.metadata import clear_storage_fields, is_unchanged
-from apiserver.server.registry.raw_data import encode_data, find_data
+from apiserver.server.registry.metadata import clear_storage_fields, is_unchanged, revision_or_zero
+from apiserver.server.registry.raw_data import RawTexts, choose_texts, find_texts, with_texts
 from apiserver.server.registry.resources import ServedResources
 from apiserver.server.storage import Replacement, Stored, encode_value
 from kvcluster.client import Client
@@ -136,18 +134,18 @@ class Persistence(ServedResources):
                 field: value for field, value in metadata.items() if value not in EMPTY_VALUES
             }
         old = None if before is None else before.origin or before
-        sent_revision = 0 if old is not None else clear_storage_fields(attributes.obj["metadata"], options)
+        sent_version = "" if old is not None else clear_storage_fields(attributes.obj["metadata"], options)
         obj = attributes.obj if resource.hub is None else await self.to_stored(resource, attributes.obj)
         if old is not None and deletion.is_ready_for_removal(resource, obj):
             is_removed = options.dry_run or await self._remove(resource, old, obj) is not None
             return Stored(old.key, encode_value(obj), old.revision) if is_removed else None
         obj = resource.as_stored(obj, attributes.old if old is before else None)
-        raw_data = encode_data(attributes, before) if resource.has_raw_data else ""
+        raw_texts = choose_texts(self, attributes, obj, before) if resource.raw_field else None
         if old is None:
             if options.dry_run:
                 store = self.store(resource)
                 is_taken = await store.find(namespace, name) is not None
-                return None if is_taken else Stored(store.key(namespace, name), encode_value(obj), sent_revision)
+                return None if is_taken else _unstored(store.key(namespace, name), obj, sent_version)
         else:
             decoded = attributes.old if old is before else None  # because `old.obj` may have to decode it again
             # A write would wake every watcher, and a controller that writes on each event would never rest.
@@ -163,7 +161,7 @@ class Persistence(ServedResources):
             obj,
             needs_owners=not options.tracks_fields,
             related=related,
-            raw_data=raw_data,
+            raw_texts=raw_texts,
         )
 
     # ---- delete ----
@@ -177,9 +175,9 @@ class Persistence(ServedResources):
             obj = await self.to_stored(resource, deep_copy(obj))
         if attributes.options.dry_run:
             return Stored(old.key, encode_value(obj), old.revision)
-        raw_data = (find_data(old.value) or "") if resource.has_raw_data else ""
+        raw_texts = find_texts(old.value, resource.raw_field.path) if resource.raw_field else None
         return await self._write(
-            resource, attributes.namespace, attributes.name, old, obj, needs_owners=False, raw_data=raw_data
+            resource, attributes.namespace, attributes.name, old, obj, needs_owners=False, raw_texts=raw_texts
         )
 
     async def _remove(self, resource: Resource, old: Stored, obj: Object) -> Stored | None:
@@ -209,12 +207,12 @@ class Persistence(ServedResources):
         *,
         needs_owners: bool,
         related: Sequence[Replacement] = (),
-        raw_data: str = "",
+        raw_texts: RawTexts | None = None,
     ) -> Stored | None:
         """Stores `obj`, which is read-only afterwards. Returns None if `old` or an object in `related` has changed.
 
         If the object is too large for the store, it is written without managedFields, unless `needs_owners` is true.
-        `raw_data` is the text to store for its field `data`, if any. Raises RequestEntityTooLarge, or 504 after the deadline.
+        `raw_texts` are the texts to store for its raw fields. Raises RequestEntityTooLarge, or 504 after the deadline.
         """
         check_deadline()
         store, lifetime_s = self.store(resource), resource.lifetime_s
@@ -223,7 +221,7 @@ class Persistence(ServedResources):
         if cache is None:  # hot path: the usual case makes no call
             cache = self._find_cache(resource)
         try:
-            value = encode_value({**obj, "data": orjson.Fragment(raw_data)} if raw_data else obj)
+            value = encode_value(with_texts(obj, raw_texts) if raw_texts else obj)
             if cache is not None:
                 # Before the write, because the store watch may deliver the event before the response arrives.
                 cache.expect(key, value, obj)
@@ -236,7 +234,7 @@ class Persistence(ServedResources):
             if needs_owners or not obj["metadata"].pop("managedFields", None):
                 raise too_large(error.message) from None
             return await self._write(
-                resource, namespace, name, old, obj, needs_owners=True, related=related, raw_data=raw_data
+                resource, namespace, name, old, obj, needs_owners=True, related=related, raw_texts=raw_texts
             )
         finally:
             if cache is not None:
@@ -244,3 +242,11 @@ class Persistence(ServedResources):
         if stored is None:
             return None
         return stored if cache is None else cache.add(stored, obj)
+
+
+def _unstored(key: bytes, obj: Object, sent_version: str) -> Stored:
+    """Returns the result of a create in a dry run, which repeats the resourceVersion that was sent, even an invalid one."""
+    revision = revision_or_zero(sent_version)
+    if revision or not sent_version:
+        return Stored(key, encode_value(obj), revision)
+    return Stored(key, encode({**obj, "metadata": {**obj["metadata"], "resourceVersion": sent_version}}), 0)

@@ -204,6 +204,8 @@ class ServedResources:
         version.
         """
         cache = await self.cache(resource)
+        if resource.lifetime_s and request.revision == 0 and request.limit:
+            request = request._replace(revision=None)  # Kubernetes does not cache Events, so it keeps to the limit
         page = await cache.read_page(namespace, accepts, request)
         if resource.hub is None:
             return page

@@ -9,6 +9,7 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import immutable_fields, not_negative
 from apiserver.objects.kinds.metadata import is_new
+from apiserver.objects.kinds.resource import RawField
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, table_of
 from apiserver.objects.meta import Object, missing
 
@@ -41,7 +42,7 @@ RESOURCE = declare(
         column("Revision", "revision", 0),
         AGE,
     ),
-    has_raw_data=True,
+    raw_field=RawField("data", immutable="data"),
     validate=_validate,
     validate_update=immutable_fields("data"),
 )

@@ -16,6 +16,7 @@ from apiserver.objects.kinds.devices.rules import (
     selectors,
     selectors_size,
 )
+from apiserver.objects.kinds.resource import RawField
 from apiserver.objects.kinds.resource_lists import is_extended_name
 from apiserver.objects.kinds.tables import ONLY_AGE, nested
 from apiserver.objects.meta import Object, check_long_name, invalid, too_long
@@ -37,6 +38,7 @@ RESOURCE = declare(
     "resource.k8s.io/v1 deviceclasses",
     table=ONLY_AGE,
     tracks_generation=True,
+    raw_field=RawField("spec.config.*.opaque.parameters"),
     returns_deleted=True,
     check_name=check_long_name,
     validate=_validate,

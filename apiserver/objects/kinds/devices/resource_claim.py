@@ -39,6 +39,7 @@ from apiserver.objects.kinds.fields import (
     too_many,
     unchanged,
 )
+from apiserver.objects.kinds.resource import RawField
 from apiserver.objects.kinds.selectors import node_selector
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
@@ -209,6 +210,7 @@ RESOURCE = declare(
     returns_deleted=True,
     validate=lambda claim: validate_claim(nested(claim, "spec"), "spec"),
     validate_update=immutable_fields("spec"),
+    raw_field=RawField("spec.devices.config.*.opaque.parameters", immutable="spec"),
     validate_status=_validate_status,
     validation_cost=lambda claim: claim_validation_cost(nested(claim, "spec")),
 )

@@ -10,6 +10,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.devices.claim_spec import claim_validation_cost, default_claim, validate_claim
 from apiserver.objects.kinds.fields import immutable_fields
 from apiserver.objects.kinds.metadata import validate_template_metadata
+from apiserver.objects.kinds.resource import RawField
 from apiserver.objects.kinds.tables import ONLY_AGE, nested
 from apiserver.objects.meta import Object
 
@@ -33,5 +34,6 @@ RESOURCE = declare(
     returns_deleted=True,
     validate=_validate,
     validate_update=immutable_fields("spec"),
+    raw_field=RawField("spec.spec.devices.config.*.opaque.parameters", immutable="spec"),
     validation_cost=lambda template: claim_validation_cost(nested(nested(template, "spec"), "spec")),
 )

@@ -9,13 +9,14 @@ from typing import Any, NamedTuple
 
 from apiserver.client import Object
 from tests.apiserver.differential.fields import ABSENT, FieldDifference, differing_fields
-from tests.apiserver.differential.kinds.session import Request, Response
+from tests.apiserver.differential.kinds.session import DYNAMIC_PORT, Request, Response
 
 ACCEPTED, STORED, REPORTED = "accepted", "stored", "reported"
 """What a difference changes: whether a request is accepted, the objects in the response, or only an error or a warning."""
 
 REPEATED_CAUSE = "only real repeats a cause"
 
+_NODE_PORT = re.compile(rf"(?<=:){DYNAMIC_PORT}(?=/)")
 _VARIABLE_PARTS = re.compile(r'"(?:[^"\\]|\\.)*"|\[[^\]]*\]|\{.*\}|\bx?-?\d+\b')
 
 
@@ -82,6 +83,8 @@ def _comparable(value: Any) -> Any:
         result["status"] = {
             key: sorted(inner, key=str) if key.endswith("Rules") else inner for key, inner in value["status"].items()
         }
+    if value.get("cells"):  # each server chooses its own node ports
+        result["cells"] = [_NODE_PORT.sub("<port>", cell) if isinstance(cell, str) else cell for cell in value["cells"]]
     if entries := result.get("managedFields"):
         names = [
             " ".join(entry.get(key, "") for key in ("manager", "operation", "subresource")).strip() for entry in entries

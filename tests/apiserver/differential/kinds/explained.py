@@ -25,23 +25,9 @@ class Explanation(NamedTuple):
 
 
 _ANY = r"\S+ \S+ "
-_APPLY = r"PATCH \S+apply\S+ "
 EXPLAINED = [
     Explanation("kube-apiserver lists the same cause twice", "", f"{_ANY}reported {REPEATED_CAUSE}"),
     Explanation("the descriptions of a Table's columns differ", "", rf"{_ANY}stored columnDefinitions\.description:"),
-    Explanation("Events have no managedFields", "/events/", f"{_ANY}stored managedFields "),
-    Explanation(
-        "apply finds other conflicts in an Event, and removes no field",
-        "/events/",
-        rf"{_APPLY}(.*(real|ours): Apply failed with|stored [^|]*real '\(absent\)')",
-        diverges=True,
-    ),
-    Explanation(
-        "the opaque parameters of devices are compared as JSON, not as text",
-        "/(deviceclasses|resourceclaims|resourceclaimtemplates)/",
-        rf'{_ANY}(accepted only real rejects, 422: .*"Opaque":{{.*field is immutable|stored managedFields f:spec\.f:config:)',
-        diverges=True,
-    ),
     Explanation(
         "kube-apiserver writes again what it has only defaulted on a read",
         "/(jobs|persistentvolumeclaims)/",
@@ -63,6 +49,12 @@ EXPLAINED = [
         "/services/",
         r".*(The range of valid IPs is (10\.20[01]\.|2001:db8:)"
         r'|spec\.clusterIPs?(\[\d\])?: real "(10\.20[01]\.0\.0|2001:db8::)")',
+    ),
+    Explanation(
+        "kube-apiserver allocates from any ServiceCIDR, also from one that an earlier scenario has left",
+        "/services/",
+        rf'{_ANY}stored spec\.clusterIPs?: .*real "(10\.20[01]\.0\.[1-9]\d*|2001:db8::\w+)", ours "<ip [\d.]+>"$',
+        diverges=True,
     ),
     Explanation(
         "admin access to devices is checked only if the claim is otherwise valid",

@@ -26,7 +26,7 @@ GENERATED_PREFIX = "generated-"
 
 _POLL_S = 0.02
 _LONG_AGO = "2020-01-01T00:00:00Z"
-_DYNAMIC_PORT = r"3(?!00[0-7]\d|008[0-5])[0-2]\d{3}"
+DYNAMIC_PORT = r"3(?!00[0-7]\d|008[0-5])[0-2]\d{3}"
 _CHOSEN = re.compile(
     r"""(?P<uid>(?!123e4567)[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12})
     | (?P<name>(?:generated-|kube-api-access-)[a-z0-9]{5})
@@ -34,7 +34,7 @@ _CHOSEN = re.compile(
     | (?P<credential>X509SHA256=[0-9a-f]{64} | eyJhbGci[\w.-]+)
     | (?<=odePort":)(?P<port>PORT)\b
     | (?<="resourceVersion":")(?P<version>(?![01]")\d+)
-    | (?<="continue":")(?P<token>[\w=-]+)""".replace("PORT", _DYNAMIC_PORT),
+    | (?<="continue":")(?P<token>[\w=-]+)""".replace("PORT", DYNAMIC_PORT),
     re.VERBOSE,
 )
 """Scenarios use other values: UIDs that start with 123e4567, the static ranges of Services, and the resourceVersion 1."""
@@ -149,6 +149,8 @@ class Session:
             return Response(reply.status, {}, warnings, content_type)
         elif text.startswith("{\n"):
             text = json.dumps(json.loads(text), separators=(",", ":"))
+        if reply.status == HTTPStatus.NOT_FOUND and request.method == "GET" and request.url in self._created:
+            self._held = ""  # the next create may get no 201, for example because of its Accept header
         if reply.status >= HTTPStatus.MULTIPLE_CHOICES:
             return Response(reply.status, json.loads(text), warnings, content_type)
         if reply.status == HTTPStatus.CREATED:
@@ -227,8 +229,7 @@ def _is_settled(obj: Object) -> bool:
 
 
 def _comparable_cell(cell: str) -> str:
-    cell = _AGE.sub("<age>", _SERVER_TIME.sub("<now>", cell))
-    return re.sub(rf"(?<=:){_DYNAMIC_PORT}(?=/)", "<port>", cell)
+    return _AGE.sub("<age>", _SERVER_TIME.sub("<now>", cell))
 
 
 def _order_within_a_second(entry: Object) -> tuple[Any, ...]:

@@ -35,14 +35,23 @@ async def test_every_write_records_its_manager(api):
     assert (await api.ok("GET", f"{CONFIGMAPS}/c"))["metadata"]["managedFields"] == put["metadata"]["managedFields"]
 
 
-async def test_events_have_managed_fields_only_after_an_apply(api):
+async def test_the_events_of_components_have_managed_fields_only_after_an_apply(api):
     about = {"involvedObject": {"kind": "Pod", "namespace": "default", "name": "p"}}
     path = "/api/v1/namespaces/default/events"
-    assert owners(await api.ok("POST", path, {"metadata": {"name": "e"}, **about})) == {}
+    assert owners(await api.ok("POST", path, {"metadata": {"name": "e"}, **about}, agent="kubelet/v1")) == {}
     assert owners(await api.ok("PATCH", f"{path}/e", {"count": 2}, type=MERGE)) == {}
     applied = {"apiVersion": "v1", "kind": "Event", "metadata": {"name": "e"}, "reason": "Tested"}
     made = await api.ok("PATCH", f"{path}/e?fieldManager=me", applied, type=APPLY)
     assert owners(made)["me", "Apply", ""] == {"f:reason": {}}
+
+
+async def test_an_apply_conflicts_with_the_client_that_has_created_an_event(api):
+    path = "/api/v1/namespaces/default/events"
+    await api.ok("POST", path, {"metadata": {"name": "e"}, "reason": "Made"}, agent="operator")
+    applied = {"apiVersion": "v1", "kind": "Event", "metadata": {"name": "e"}, "reason": "Tested"}
+    code, status = await api.call("PATCH", f"{path}/e?fieldManager=me", applied, type=APPLY)
+    assert code == 409
+    assert 'conflict with "operator"' in status["message"]
 
 
 async def test_creators_own_the_fields_that_they_sent_and_the_defaults(api):

@@ -17,7 +17,7 @@ from apiserver.objects.protobuf import encode_object
 from apiserver.server import ApiServer
 from apiserver.server.registry.registry import NAME_ATTEMPTS
 from kvcluster import AsyncCluster
-from tests.apiserver.server.registry.conftest import CONFIGMAPS, DEPLOYMENTS, MERGE, PODS, Api
+from tests.apiserver.server.registry.conftest import APPLY, CONFIGMAPS, DEPLOYMENTS, MERGE, PODS, Api
 from tests.apiserver.servers import running
 from tests.builders import config_map, pod
 from tests.call_counter import CountedCalls
@@ -359,6 +359,55 @@ async def test_the_data_of_a_controller_revision_is_compared_as_text(api, data: 
     for patch_type in ("merge-patch", "strategic-merge-patch"):
         responses.append(await api.call("PATCH", f"{path}/r", labels, type=f"application/{patch_type}+json"))
     assert [code for code, _ in responses] == codes
+
+
+SPACED_CONFIG = [{"opaque": {"driver": "a.example.com", "parameters": {"b": [1, "}"], "a": 1}}}]
+
+
+async def test_only_a_component_may_respell_the_device_parameters_of_a_claim(api):
+    path, labels = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims", {"metadata": {"labels": {"a": "b"}}}
+    body = json.dumps({"metadata": {"name": "c"}, "spec": {"devices": {"config": SPACED_CONFIG * 2}}}).encode()
+    await api.ok("POST", path, body)
+    code, status = await api.call("PATCH", f"{path}/c", labels, type=MERGE)
+    assert (code, status["details"]["causes"][0]["field"]) == (422, "spec")
+    applied = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim", "metadata": {"name": "c"}}
+    for more, code in (({}, 200), ({"status": {"allocation": {}}}, 422)):  # a change counts even if it is discarded
+        assert (await api.call("PATCH", f"{path}/c?fieldManager=me", applied | more, type=APPLY))[0] == code
+    await api.ok("PATCH", f"{path}/c/status", labels, type=MERGE)
+    await api.ok("PATCH", f"{path}/c", labels, type=MERGE, agent="kube-scheduler/v1")
+    await api.ok("PUT", f"{path}/c", body)  # the text is still the first one
+
+
+async def test_a_new_spelling_of_its_parameters_changes_a_device_class(api):
+    path = "/apis/resource.k8s.io/v1/deviceclasses"
+    await api.ok("POST", path, json.dumps({"metadata": {"name": "c"}, "spec": {"config": SPACED_CONFIG}}).encode())
+    for _ in range(2):
+        metadata = (await api.ok("PATCH", f"{path}/c", {}, type=MERGE, agent="patcher"))["metadata"]
+        assert metadata["generation"] == 2
+        assert [entry["manager"] for entry in metadata["managedFields"]] == ["patcher"]
+
+
+async def test_a_dry_run_repeats_an_invalid_resource_version(api):
+    created = await api.ok("POST", f"{CONFIGMAPS}?dryRun=All", {"metadata": {"name": "c", "resourceVersion": "x"}})
+    assert created["metadata"]["resourceVersion"] == "x"
+
+
+async def test_a_list_of_events_at_any_version_keeps_to_its_limit(api):
+    path = "/api/v1/namespaces/default/events"
+    for name in "ab":
+        await api.ok("POST", path, {"metadata": {"name": name}})
+    assert len((await api.ok("GET", f"{path}?resourceVersion=0&limit=1"))["items"]) == 1
+
+
+@pytest.mark.parametrize("options", [{"apiVersion": "apps/"}, {"Kind": 1}])
+async def test_a_delete_fails_if_the_type_of_its_options_is_unreadable(api, options: dict[str, Any]):
+    await api.ok("POST", CONFIGMAPS, {"metadata": {"name": "c"}})
+    assert (await api.call("DELETE", f"{CONFIGMAPS}/c", options))[0] == 500
+
+
+async def test_a_watch_by_its_path_ignores_an_invalid_timeout(api):
+    assert (await api.call("GET", "/api/v1/unknown?timeout=x"))[0] == 400
+    assert (await api.call("GET", "/api/v1/watch/unknown?timeout=x"))[0] == 404
 
 
 async def test_an_update_validates_a_new_generate_name(api):

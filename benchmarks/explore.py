@@ -22,7 +22,6 @@ import tarfile
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from importlib.metadata import version
@@ -37,8 +36,8 @@ BEFORE = "184bbf75"
 FASTER_CLOCK = "--clock-rate=10"
 FAULTY, KOPF_OPERATOR = ROOT / "examples/faulty_operators", ROOT / "examples/kopf_operator"
 RUN_KOPF = ("-m", "kopf", "run", "--standalone", "--namespace=default")
-FAULTY_AT_ONCE = 3
-"""These explorations mostly wait for the patience to end. One at a time, a pair would take three quarters of an hour."""
+FAULTY_PATIENCE = "--patience=3"
+"""As in the tests of these examples. No version can raise an alarm for a wrong state before the patience is over."""
 
 CREATE = [{"apply": str(FAULTY / "site.yaml")}, {"wait": "site/blog", "until": "Ready"}]
 DELETE = [*CREATE, {"delete": "site/blog"}]
@@ -53,16 +52,15 @@ FAULTY_STEPS: dict[str, Sequence[Any]] = {
     "server_error": DELETE,
     "rate_limit": CREATE,
     "conflict": CREATE,
-    "stale_cache": CREATE,
     "downtime": DELETE,
     "expired_watch": CREATE,
     "stale_restart": UPGRADE,
 }
-"""The scenarios of examples/faulty_operators/test_faulty_operators.py."""
+"""The scenarios of examples/faulty_operators/test_faulty_operators.py. The bug of stale_cache.py is only a warning."""
 ROWS = {
     "kopf-operator": "`examples/kopf_operator`, the whole exploration",
     "kopf-example": "kopf's example 02, the whole exploration",
-    "first-alarm": "the first alarm, mean of the nine faulty examples",
+    "first-alarm": "the first alarm, mean of the eight faulty examples",
 }
 
 
@@ -128,6 +126,7 @@ def measure(packages: Path, flags: Sequence[str], work: Work) -> Result:
     with tempfile.TemporaryDirectory() as directory:
         Path(directory, "steps.yaml").write_text(json.dumps(work.steps))
         command = [sys.executable, "-m", "apiserver", "explore", f"--setup={work.crd}", "--steps=steps.yaml", *flags]
+        command += [FAULTY_PATIENCE] if work.until_first_alarm else []
         command += ["--", sys.executable, *map(str, work.arguments)]
         started_s = time.perf_counter()
         with subprocess.Popen(command, cwd=directory, env=environment, stdout=terminal, stderr=terminal) as process:
@@ -150,10 +149,9 @@ def measure_pair(work: Sequence[Work], before: Path, *, is_reversed: bool) -> di
     """Returns the durations of each version. Raises RuntimeError if only some versions have an alarm."""
     versions = [("before", before, []), ("now", ROOT, []), ("faster clock", ROOT, [FASTER_CLOCK])]
     results = {}
-    with ThreadPoolExecutor(FAULTY_AT_ONCE) as threads:
-        for name, packages, flags in reversed(versions) if is_reversed else versions:
-            results[name] = list(threads.map(partial(measure, packages, flags), work))
-            print(f"  {name}: {', '.join(f'{result.duration_s:.1f} s' for result in results[name])}", flush=True)
+    for name, packages, flags in reversed(versions) if is_reversed else versions:
+        results[name] = [measure(packages, flags, exploration) for exploration in work]
+        print(f"  {name}: {', '.join(f'{result.duration_s:.1f} s' for result in results[name])}", flush=True)
     if len({tuple(result.exit_code for result in version) for version in results.values()}) > 1:
         raise RuntimeError(f"the versions have different verdicts: {results}")
     return {name: [round(result.duration_s, 1) for result in version] for name, version in results.items()}

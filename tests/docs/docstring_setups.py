@@ -39,6 +39,11 @@ url = f"{cluster.url}/apis/apps/v1/namespaces/default/deployments/blog?fieldMana
 async with aiohttp.request("PATCH", url, json=site, headers={"Content-Type": "application/apply-patch+yaml"}):
     pass
 """
+RECORDED_STATES = """
+from apiserver.explore.comparing.end_state import StateRecorder
+async with StateRecorder(cluster) as recorder:
+    state = reference_1 = reference_2 = reference_3 = await recorder.read()
+"""
 HANDLES = """
 import apiserver
 kube = stack.enter_context(apiserver.LocalCluster(time="manual", devices="h100"))
@@ -46,6 +51,7 @@ kube = stack.enter_context(apiserver.LocalCluster(time="manual", devices="h100")
 TABLES = "from apiserver.objects.kinds.tables import AGE, NAME, table_of"
 
 SETUPS = {
+    "apiserver.explore.comparing.comparison": CLUSTER + RECORDED_STATES,
     "apiserver.explore.comparing.end_state": CLUSTER,
     "apiserver.testing.handles": HANDLES,
     "apiserver.testing.node_handles": HANDLES,

@@ -15,8 +15,8 @@ from types import SimpleNamespace
 import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster
-from apiserver.explore.running import operator_process, runs, supervisor
 from apiserver.explore.explorer import REFERENCES
+from apiserver.explore.running import operator_process, runs, supervisor
 from apiserver.explore.running.operator_process import OperatorProcess
 from apiserver.explore.running.supervisor import Command, Supervisor
 from apiserver.server.fault_injection import activity

@@ -26,6 +26,8 @@ HERE = Path(__file__).resolve().parent
 IMAGE = "localhost/shop:1"
 VISITORS = 4
 VISIT_INTERVAL_S = 0.1
+ROLLOUT_S = 120
+"""A rollout starts real processes one after another. On a busy host, the default of 30 s was too short."""
 PODS = 6
 
 
@@ -115,7 +117,7 @@ async def run_demo(cluster: AsyncLocalCluster, directories: Mapping[str, Path]) 
         print("Deploying the shop …")
         await kube.apply(load_shop(directories))
         for name in ("deployment/prices", "deployment/web", "statefulset/orders"):
-            await kube.wait(name, is_rolled_out)
+            await kube.wait(name, is_rolled_out, timeout_s=ROLLOUT_S)
         service = await kube.wait("service/web", lambda service: service["status"]["loadBalancer"].get("ingress"))
         url = await find_url(service)
         await wait_page(session, url)
@@ -129,7 +131,7 @@ async def run_demo(cluster: AsyncLocalCluster, directories: Mapping[str, Path]) 
             web = await kube.get("deployment/web")
             web["spec"]["template"]["spec"]["containers"][0]["env"] = [{"name": "VERSION", "value": "2"}]
             await cluster.client().update("apps/v1/deployments", web)
-            await kube.wait("deployment/web", is_rolled_out)
+            await kube.wait("deployment/web", is_rolled_out, timeout_s=ROLLOUT_S)
         print("Visits:", ", ".join(f"{count} × {what}" for what, count in sorted(seen.items())))
         if set(seen) != {"version 1", "version 2"}:
             raise SystemExit("some requests of the visitors failed")

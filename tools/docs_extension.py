@@ -14,7 +14,9 @@ from typing import Any
 import griffe
 
 INTERNAL = (
+    "apiserver.cluster.in_process.InProcessCluster.admit_process",
     "apiserver.cluster.in_process.InProcessCluster.baseline",
+    "apiserver.cluster.in_process.InProcessCluster.enforce_rbac",
     "apiserver.client.events.EventRecorder.build_first",
     "apiserver.client.informer.InformerFactory.adding_consumer",
     "apiserver.cluster.in_process.InProcessCluster.clock",

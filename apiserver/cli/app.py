@@ -257,7 +257,12 @@ def try_(
     type=PATH,
     multiple=True,
     metavar="PATH",
-    help="Manifests that exist before each run, such as CRDs. Can be repeated.",
+    help="Manifests that exist before each run: the CRDs, or the operator's whole installation. Can be repeated.",
+)
+@option(
+    "--deployment",
+    metavar="NAME",
+    help="The Deployment whose pod the command replaces, or none. Default: the only one that has RBAC rules.",
 )
 @option(
     "--env",

@@ -29,9 +29,10 @@ from apiserver.cluster.kubeconfig import build_kubeconfig
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.cluster.store_access import StoreAccess
 from apiserver.config import ApiServerConfig
+from apiserver.errors import not_found
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.server import Credentials, InProcessTransport, Listener
-from apiserver.server.auth import LOOPBACK_USER, User
+from apiserver.server.auth import LOOPBACK_USER, MASTERS, User
 from apiserver.server.fault_injection import ApiFaultInjector
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
@@ -146,17 +147,53 @@ class InProcessCluster:
         assert self._store is not None, "the cluster is not started, or it uses an external store"
         return self._store
 
-    def issue_kubeconfig(self, user: str, groups: Sequence[str], key: PrivateKey | None = None) -> dict[str, Any]:
-        """Builds the kubeconfig of a user. Users that share a `key` can authenticate as each other."""
+    def issue_kubeconfig(self, user: str, groups: Sequence[str]) -> dict[str, Any]:
+        """Builds the kubeconfig of a user."""
         if self._server_config.access.is_open:
             document = build_kubeconfig(self.url)
             document["users"][0]["user"] = {"as": user, **({"as-groups": list(groups)} if groups else {})}
             return document
+        return build_kubeconfig(self.url, self._add_certificate(self.trust, user, groups))
+
+    def _add_certificate(
+        self, trust: Credentials, user: str, groups: Sequence[str], key: PrivateKey | None = None
+    ) -> Credentials:
         from kvcluster.security.pki import KeyPair, issue_client, make_kubeconfig_key
 
         authority = KeyPair(*self._listener.signing_key_pair)
         issued = issue_client(authority, user, groups, key=key or make_kubeconfig_key())
-        return build_kubeconfig(self.url, self.trust._replace(certificate=issued.certificate, key=issued.key))
+        return trust._replace(certificate=issued.certificate, key=issued.key)
+
+    async def enforce_rbac(self) -> None:
+        """Makes a cluster that allows every request enforce the roles of ServiceAccounts. Snapshots include this."""
+        await self._api_server.enforce_rbac()
+
+    async def admit_process(self, name: str, service_account: str, key: PrivateKey | None = None) -> dict[str, Any]:
+        """Builds the kubeconfig of one process, by which faults and the request log tell it from others.
+
+        Its URL is always HTTPS.
+
+        Args:
+            name: The name of the process, as in `Match.process`.
+            service_account: The ServiceAccount, as "NAMESPACE/NAME", whose token and rights the process gets. With "",
+                it gets the client certificate of an administrator.
+            key: The private key of that certificate. Processes that share it can authenticate as each other.
+
+        Returns:
+            The kubeconfig as a dictionary.
+
+        Raises:
+            StatusError: The ServiceAccount does not exist.
+        """
+        url, trust = await self._listener.open_tls()
+        if not service_account:
+            return build_kubeconfig(url, self._add_certificate(trust, name, [MASTERS], key))
+        namespace, _, account_name = service_account.partition("/")
+        await self.enforce_rbac()
+        if (account := await self.registry.find_cached("serviceaccounts", namespace, account_name)) is None:
+            raise not_found("", "serviceaccounts", account_name)
+        token = self._api_server.issue_process_token(account, name)
+        return build_kubeconfig(url, trust._replace(token=token), namespace)
 
     @property
     def trust(self) -> Credentials:

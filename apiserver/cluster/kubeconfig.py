@@ -16,7 +16,7 @@ IN_CLUSTER_VARIABLES = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT")
 """The in-cluster variables. If they are set, clients assume that they run in a pod, and use that pod's cluster."""
 
 
-def build_kubeconfig(url: str, credentials: Credentials = Credentials()) -> dict[str, Any]:
+def build_kubeconfig(url: str, credentials: Credentials = Credentials(), namespace: str = "default") -> dict[str, Any]:
     """Returns a kubeconfig with one cluster, one user and one context, all of the same name."""
     cluster: dict[str, Any] = {"server": url}
     if url.startswith("http://"):
@@ -37,7 +37,7 @@ def build_kubeconfig(url: str, credentials: Credentials = Credentials()) -> dict
         "current-context": NAME,
         "clusters": [{"name": NAME, "cluster": cluster}],
         "users": [{"name": NAME, "user": user}],
-        "contexts": [{"name": NAME, "context": {"cluster": NAME, "user": NAME, "namespace": "default"}}],
+        "contexts": [{"name": NAME, "context": {"cluster": NAME, "user": NAME, "namespace": namespace}}],
     }
 
 

@@ -7,6 +7,7 @@ running/          the runs: the operator's process, the scenario, the fault and 
 comparing/        the comparison of a run's state with those of the references
 reporting/        alarms, warnings, the report and the artifacts
 cluster_copy      the interface of a copy of the cluster, which reports the calls of the scenario
+deployment        finds the operator's Deployment among those of the cluster
 steps             reads the YAML scenario of `apiserver explore`
 differences       what a comparison returns: differences, and what was not compared
 list_files        reads the steps, and the file of accepted alarms

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from time import monotonic
 
+from apiserver.client import Object
 from apiserver.explore.cluster_copy import ClusterCopy
 from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.planning.selection import Plan, Selection, order_for_execution
@@ -37,6 +38,8 @@ def explore(
     *,
     operator: Sequence[str | os.PathLike[str]],
     env: Mapping[str, str] | None,
+    deployment: Object | None,
+    notes: Sequence[str],
     masks: Sequence[str],
     jobs: int | None,
     patience_s: float,
@@ -52,7 +55,7 @@ def explore(
     __tracebackhide__ = True  # pytest shows the report without this source
     began_s = monotonic()
     command, checked_masks, entries = (
-        _build_command(operator, env or {}, clock_rate),
+        _build_command(operator, env or {}, clock_rate)._replace(deployment=deployment),
         Masks(masks),
         read_accepted(accepted),
     )
@@ -69,7 +72,7 @@ def explore(
             plan = selection.choose([reference.trace for reference in references])
             exploration = exploration._replace(
                 references=[reference.run for reference in references],
-                notes=[*plan.notes, *baseline.list_notes()],
+                notes=[*notes, *plan.notes, *baseline.list_notes()],
                 left_out=plan.left_out,
             )
             order = order_for_execution(plan.faults, has_budget=budget_s is not None)
@@ -84,11 +87,11 @@ def explore(
     except KeyboardInterrupt:
         exploration = exploration._replace(interrupted=True)
     exploration = _add_results(exploration, plan, schedule)._replace(duration_s=monotonic() - began_s)
-    notes = [
+    hints = [
         *pool.list_notes(),
         None if command.clock else suggest_faster_clock(exploration.runs, exploration.duration_s, command.arguments),
     ]
-    exploration = exploration._replace(notes=[*exploration.notes, *filter(None, notes)])
+    exploration = exploration._replace(notes=[*exploration.notes, *filter(None, hints)])
     return conclude(
         exploration, accepted=entries, strict=strict, check=check, only=plan.exact_ids, artifacts=subject.artifacts
     )

@@ -165,6 +165,7 @@ class LocalCluster(FakeCluster):
         *,
         operator: Sequence[str | os.PathLike[str]],
         env: Mapping[str, str] | None = None,
+        deployment: str | None = None,
         faults: Collection[FaultKind] | None = None,
         masks: Sequence[str] = (),
         only: str | Sequence[str] = (),
@@ -194,6 +195,9 @@ class LocalCluster(FakeCluster):
             operator: The command, such as `["python", "operator.py"]`. KUBECONFIG names its credentials. `{kubeconfig}`
                 in an argument becomes that path, and each `{port}` a free port.
             env: Additional environment variables of the operator, with the same placeholders.
+            deployment: The Deployment whose pod the operator replaces, as "NAME" or "NAMESPACE/NAME"; or "none". By
+                default, it is the only one whose ServiceAccount is bound to a role. The operator has the rights of that
+                ServiceAccount; without a Deployment, it is an administrator.
             faults: The kinds of faults to inject: "kill", "lost-response", "500", "429", "409", "stale-cache", "down",
                 "expired", "early" and "stale-restart". The default is all.
             masks: Objects or fields to exclude from the comparison, such as "configmap/scratch-*" or "site/*:status.attempts".
@@ -225,9 +229,11 @@ class LocalCluster(FakeCluster):
                 fault was injected, or an id in `only` is unknown or was not reached.
             ExplorationInterrupted: Ctrl-C has stopped the exploration. It has the results so far.
             TypeError: `scenario` is not a plain function, or `operator` is not a list.
-            ValueError: An argument is invalid, or the cluster has real nodes or an external store.
+            ValueError: An argument is invalid, several Deployments could be the operator's, or the cluster has real
+                nodes or an external store.
         """
         __tracebackhide__ = True  # pytest shows the report without this source
+        from apiserver.explore.deployment import choose_deployment  # noqa: PLC0415 - few tests explore
         from apiserver.explore.explorer import explore  # noqa: PLC0415 - few tests explore
         from apiserver.explore.planning.selection import Selection  # noqa: PLC0415 - few tests explore
 
@@ -238,11 +244,14 @@ class LocalCluster(FakeCluster):
         if self._arguments.get("runtime", "simulated") != "simulated" or self._arguments.get("etcd_servers"):
             raise ValueError("explore needs a cluster with simulated nodes and its own store")
         selection = Selection(faults=faults, only=only, skip=skip, shard=shard, all_writes=all_writes)
-        create_copy = partial(_ClusterCopy, self, self.snapshot(), scenario)
+        snapshot = self.snapshot()
+        chosen = self._call(choose_deployment, self._inner.client(user_agent="test/kvcluster"), deployment)
+        notes = [*filter(None, [chosen.note])]
+        create_copy = partial(_ClusterCopy, self, snapshot, scenario, enforces_rbac=chosen.deployment is not None)
         return explore(
             create_copy, selection, operator=operator, env=env, masks=masks, jobs=jobs, patience_s=patience_s,
             budget_s=budget_s, clock_rate=clock_rate, list_only=list_only, accepted=accepted, strict=strict,
-            artifacts=artifacts, check=check,
+            artifacts=artifacts, check=check, deployment=chosen.deployment, notes=notes,
         )  # fmt: skip
 
 
@@ -250,7 +259,12 @@ class _ClusterCopy(LocalCluster):
     """The `ClusterCopy` for `explore`: it has the arguments of another cluster, and a snapshot's objects and time."""
 
     def __init__(
-        self, original: LocalCluster, snapshot: ClusterSnapshot, scenario: Callable[[LocalCluster], object]
+        self,
+        original: LocalCluster,
+        snapshot: ClusterSnapshot,
+        scenario: Callable[[LocalCluster], object],
+        *,
+        enforces_rbac: bool,
     ) -> None:
         arguments = original._arguments
         changes: dict[str, Any] = {
@@ -265,11 +279,14 @@ class _ClusterCopy(LocalCluster):
         super().__init__(**{**arguments, **changes})
         self._snapshot = snapshot._replace(server=snapshot.server._replace(routes={}))
         self._scenario = scenario
+        self._enforces_rbac = enforces_rbac
 
     async def _start(self) -> None:
         """Makes the snapshot the baseline, once the controllers have adapted it, for example to this cluster's CA."""
         await super()._start()
         await self._inner.restore(self._snapshot)
+        if self._enforces_rbac:  # otherwise each run would create the default roles
+            await self._inner.enforce_rbac()
         await self._inner.settle_briefly()
         await self._inner.set_baseline()
 

@@ -94,18 +94,18 @@ class PointTracker:
 
     Args:
         injector: The faults and the request log of the run's cluster.
-        users: A pattern that matches the users of the operator.
+        processes: A pattern that matches the processes of the operator.
 
     Attributes:
         step: The number of the scenario's latest step; 0 before the first. The run sets it.
         observations: After `record`, what the requests did, by their numbers in the request log.
     """
 
-    def __init__(self, injector: ApiFaultInjector, users: str) -> None:
+    def __init__(self, injector: ApiFaultInjector, processes: str) -> None:
         self.step = 0
         self.observations: dict[int, Observation] = {}
         self._injector = injector
-        self._users = users
+        self._processes = processes
         self._is_recording = False
         self._awaited: tuple[Point, Callable[[FaultMatch], object]] | None = None
         self._count = 0
@@ -136,7 +136,9 @@ class PointTracker:
 
     async def _inspect(self, request: Request, serve: Serve, probe: Serve) -> Response:
         is_needed = self._is_recording or self._awaited is not None
-        if not (is_needed and fnmatchcase(request.user.name, self._users) and (is_write(request) or _is_read(request))):
+        if not (
+            is_needed and fnmatchcase(request.process, self._processes) and (is_write(request) or _is_read(request))
+        ):
             return await serve(request)
         try:
             await read_body(request)
@@ -155,17 +157,17 @@ class PointTracker:
             before = await _read_object(request, probe)
             is_predictable = before is not None and info.verb in UPDATES
             dry_run = await probe(_copy(request, {**request.query, "dryRun": "All"})) if is_predictable else None
-            self._count_request(_add_effect(sent, before, dry_run), number, request.user.name)
+            self._count_request(_add_effect(sent, before, dry_run), number, request.process)
         return await serve(request)
 
-    def _count_request(self, observation: Observation, number: int, user: str) -> None:
+    def _count_request(self, observation: Observation, number: int, process: str) -> None:
         if self._awaited is None:  # a concurrent request was the point
             return
         point, callback = self._awaited
         self._count += observation.counts_for(point)
         if self._count == point.occurrence:
             self._awaited, self._hit_number = None, number
-            callback({**match_target(point), "user": user, "nth": 1})
+            callback({**match_target(point), "process": process, "nth": 1})
 
 
 def match_target(point: Point) -> FaultMatch:

@@ -100,6 +100,7 @@ def _describe(request: LoggedRequest, redact: Callable[[str], str]) -> dict[str,
     entry: dict[str, Any] = {
         "time_s": request.time_s,
         "user": request.user,
+        "process": request.process,
         "verb": request.verb,
         "path": request.path,
         "query": dict(request.query),

@@ -65,15 +65,15 @@ def _tabulate(requests: Sequence[LoggedRequest], marks: Mapping[LoggedRequest, s
     """Returns a row for each request that has a mark, and a line for each gap and each restart between them."""
     rows = iter(align([_list_cells(request, marks[request]) for request in requests if request in marks]))
     lines: list[str] = []
-    user = None
+    process = None
     for is_shown, group in groupby(requests, marks.__contains__):
         if not is_shown:
             lines.append(f"   … {pluralize(len(list(group)), 'request')}")
             continue
         for request in group:
-            if user not in (None, request.user):  # each process of the operator is another user
+            if process not in (None, request.process):
                 lines.append("   after a restart:")
-            user = request.user
+            process = request.process
             lines.append(next(rows))
     return lines
 

@@ -97,7 +97,7 @@ class _Kill(_AtRequest):
     async def _on_hit(self, rule: FaultRule[Any]) -> None:
         await self._operator.kill()
         rule.end()
-        self._operator.start()
+        await self._operator.start()
 
 
 class _StaleCache(_AtRequest):
@@ -140,17 +140,17 @@ class _OperatorDown(_AtStep):
 
     async def end(self) -> None:
         await super().end()
-        self._operator.start()
+        await self._operator.start()
 
 
 class _WatchExpired(_AtStep):
     async def _begin(self) -> None:
-        self._held = self._faults.hold_events(user=self._operator.users)
+        self._held = self._faults.hold_events(process=self._operator.processes)
         self.is_lasting = True
 
     async def end(self) -> None:
         await super().end()
-        await self._faults.expire_watches(user=self._operator.users)  # the held events are lost
+        await self._faults.expire_watches(process=self._operator.processes)  # the held events are lost
         self._held.end()
 
 
@@ -173,8 +173,8 @@ class _StaleRestart(Injection):
     async def after_scenario(self) -> None:
         if self._version and not self.has_begun:
             await self._operator.kill()
-            self._lag = self._faults.lag(self._version, user=self._operator.users)
-            self._operator.start()
+            self._lag = self._faults.lag(self._version, process=self._operator.processes)
+            await self._operator.start()
             self.has_begun = self.is_lasting = True
 
     async def end(self) -> None:
@@ -195,7 +195,7 @@ def inject(fault: PlannedFault | None, faults: ApiFaults, operator: Supervisor, 
         case "kill":
             return _Kill(*place, lambda request: faults.fence(**request))
         case "stale-cache":
-            hold = partial(faults.hold_events, resource=in_any_group(fault.held), user=operator.users)
+            hold = partial(faults.hold_events, resource=in_any_group(fault.held), process=operator.processes)
             return _StaleCache(*place, lambda request: hold(after=request))
         case "stale-restart":
             return _StaleRestart(*place)

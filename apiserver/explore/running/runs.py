@@ -109,13 +109,13 @@ class BaseRun(Generic[Result]):
         async with StateRecorder(cluster) as self._recorder:
             with (
                 closing(Supervisor(cluster, self._subject.command)) as self._operator,
-                closing(PointTracker(cluster.fault_injector, self._operator.users)) as self._tracker,
+                closing(PointTracker(cluster.fault_injector, self._operator.processes)) as self._tracker,
                 closing(Scenario(seat.kube, self)) as self._scenario,
             ):
                 try:
                     self._injection = inject(self._fault, self._faults, self._operator, self._tracker)
                     self._prepare()
-                    self._operator.start()
+                    await self._operator.start()
                     while self.state in TRANSITIONS:
                         await self._sample()
                         await self._advance()

@@ -9,11 +9,12 @@ from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
+from apiserver.client import Object
+from apiserver.explore.deployment import find_service_account
 from apiserver.explore.planning.plan import ChangeFilter
 from apiserver.explore.running.durations import QUIET_S, SLEEP_S
 from apiserver.explore.running.faster_clock import FasterClock
 from apiserver.explore.running.operator_process import OperatorProcess, read_all_lines, read_last_lines
-from apiserver.server.auth.user import MASTERS
 from apiserver.server.fault_injection import ClientActivity, LoggedRequest
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from kvcluster.process.private_dir import PrivateDir
@@ -45,12 +46,14 @@ class Command(NamedTuple):
         env: Additional environment variables.
         key: The private key of all its client certificates. A new one costs 45 ms of CPU time.
         clock: Its faster clock; None for normal speed.
+        deployment: The Deployment whose pod it replaces, as it is stored; or None.
     """
 
     arguments: Sequence[str]
     env: Mapping[str, str]
     key: PrivateKey
     clock: FasterClock | None = None
+    deployment: Object | None = None
 
     @property
     def rate(self) -> float:
@@ -73,10 +76,10 @@ class Habits(NamedTuple):
 
 
 class Supervisor:
-    """The processes of the operator in one run. Each has its own user, so that a fence stops only one.
+    """The processes of the operator in one run. Each has its own credentials, so that a fence stops only one.
 
     Attributes:
-        users: A pattern that matches the users of all these processes.
+        processes: A pattern that matches the names of all these processes.
         requests: The requests of all clients and components since the start of the run.
         own_requests: Those of the operator.
         exit_codes: The codes with which the operator has exited by itself.
@@ -90,7 +93,7 @@ class Supervisor:
 
     def __init__(self, cluster: InProcessCluster, command: Command) -> None:
         self._prefix = f"operator-{next(_run_numbers)}-"
-        self.users = f"{self._prefix}*"
+        self.processes = f"{self._prefix}*"
         self.requests: list[LoggedRequest] = []
         self.own_requests: list[LoggedRequest] = []
         self.exit_codes: list[int] = []
@@ -112,18 +115,18 @@ class Supervisor:
         self._directory = PrivateDir()
         self._log = Path(self._directory.name) / "log"
         self._log.touch()
-        cluster.fault_injector.requests.on_request = self._record
+        cluster.fault_injector.requests.listeners.append(self._record)
 
     def close(self) -> None:
         """Kills the operator and removes its files."""
-        self._cluster.fault_injector.requests.on_request = None
+        self._cluster.fault_injector.requests.listeners.remove(self._record)
         if self._process is not None:
             self._process.kill()
         self._directory.cleanup()
 
     def is_operator(self, request: LoggedRequest) -> bool:
         """Returns whether a request comes from the operator."""
-        return request.user.startswith(self._prefix)
+        return request.process.startswith(self._prefix)
 
     def _record(self, request: LoggedRequest) -> None:
         self.requests.append(request)
@@ -142,14 +145,14 @@ class Supervisor:
 
     # ---- the process ----
 
-    def start(self) -> None:
+    async def start(self) -> None:
         """Starts a new process of the operator, unless one is running."""
         if self._process is not None:
             return
-        user = f"{self._prefix}{next(self._process_numbers)}"
-        self._activity = self._cluster.fault_injector.track(user)
-        arguments, env, key, clock = self._command
-        kubeconfig = self._cluster.issue_kubeconfig(user, [MASTERS], key)
+        name = f"{self._prefix}{next(self._process_numbers)}"
+        arguments, env, key, clock, deployment = self._command
+        kubeconfig = await self._cluster.admit_process(name, find_service_account(deployment), key)
+        self._activity = self._cluster.fault_injector.track(name)
         self._process = OperatorProcess(
             arguments,
             env,
@@ -173,7 +176,7 @@ class Supervisor:
     async def restart_if_exited(self) -> None:
         """Restarts an operator that has exited, with a backoff."""
         if self._restart_s is not None and self.now_s >= self._restart_s:
-            self.start()
+            await self.start()
         process = self._process
         if process is None or (code := process.exit_code) is None:
             return

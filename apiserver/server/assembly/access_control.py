@@ -30,7 +30,9 @@ from apiserver.server.auth import (
     ALWAYS_ALLOW,
     AuthChain,
     Authenticator,
+    AuthorizationRequest,
     BootstrapTokens,
+    Decision,
     FrontProxies,
     ProxyHeaders,
     ServiceAccountTokens,
@@ -95,6 +97,7 @@ class AccessControl:
         self._registry = registry
         self.authorizer, self._indexes = build_authorizer(config.authorization_modes, registry)
         self._has_roles = "RBAC" in config.authorization_modes and self.authorizer is not ALWAYS_ALLOW
+        self.is_switched = False
         self._allows_node_join = "Node" in config.authorization_modes
         tokens = load_token_file(config.token_auth_file) if config.token_auth_file else {}
         if admin_token:
@@ -126,6 +129,16 @@ class AccessControl:
             bootstrap=BootstrapTokens(registry.find_cached, registry.clock.now_s) if has_bootstrap_tokens else None,
         )
         self.auth = AuthChain(authenticator, self.authorizer, accounts, config.is_open and not config.is_exposed)
+
+    def decide(self, access: AuthorizationRequest) -> Decision:
+        """Asks the present authorizer, which `switch_to_rbac` replaces."""
+        return self.authorizer.decide(access)
+
+    def switch_to_rbac(self) -> None:
+        """Replaces the mode AlwaysAllow by RBAC. Then call `start`, and take `auth` and `plugins` again."""
+        self.authorizer, self._indexes = build_authorizer(["RBAC"], self._registry)
+        self.auth = self.auth._replace(authorizer=self.authorizer)
+        self._has_roles = self.is_switched = True
 
     async def _label_secret(self, secret: Object, labels: dict[str, str]) -> None:
         """Adds labels to a Secret, unless it was replaced. An error is only logged: it must not fail authentication."""
@@ -194,7 +207,7 @@ class AccessControl:
         return None if stored is None else stored.obj.get("rules") or []
 
     def initial_objects(self, network: ServerNetwork, identity: ServerIdentity) -> Iterator[InitialObject]:
-        if self._has_roles:
+        if self._has_roles and not self.is_switched:  # otherwise the store has got them at the switch
             yield from initial_roles(for_node_join=self._allows_node_join)
         if self._allows_node_join and identity.ca:
             yield from node_join_objects(network, identity.ca)

@@ -17,7 +17,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from apiserver.config import ApiServerConfig
+from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.features import using_features
 from apiserver.server.assembly.access_control import check_access_config
 from apiserver.server.assembly.identity import ADMIN_GROUPS, ADMIN_NAME, Credentials, ServerIdentity
@@ -37,7 +37,8 @@ SHUTDOWN_S = 0.5
 
 It is far above the time of a write to a healthy store, and is what a stop costs if the store hangs.
 """
-WILDCARDS = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+LOOPBACK = "127.0.0.1"
+WILDCARDS = {"0.0.0.0": LOOPBACK, "::": "::1"}
 """The address by which local clients reach a server that listens on all interfaces."""
 HANDSHAKE_S = 10.0
 """The TLS handshake timeout of Go's default client, after which nobody waits. Then the connection is closed."""
@@ -76,6 +77,9 @@ class Listener:
         self._socket: socket.socket | None = None
         self._tls: ApiServerTls | None = None
         self._server: asyncio.Server | None = None
+        self._tls_server: asyncio.Server | None = None
+        self._tls_url = ""
+        self._opening = asyncio.Lock()
         self._reloading: list[asyncio.Task[None]] = []
 
     @property
@@ -121,6 +125,26 @@ class Listener:
             self._server = await serve_tcp(self._connect, self._socket, context, handshake_s=HANDSHAKE_S)
         if self._tls is not None:
             self._reloading.append(asyncio.create_task(_reload_certificates(self._tls), name="certificates"))
+
+    async def open_tls(self) -> tuple[str, Credentials]:
+        """Returns an HTTPS URL of the server, and how to verify it. Most clients send no credentials over plain HTTP.
+
+        A server without TLS opens a second port for it, on 127.0.0.1. `signing_key_pair` is its CA. Call it after `serve`.
+        """
+        if self._tls is not None:
+            return self.url, self.trust
+        from apiserver.server.assembly.tls import ApiServerTls
+        from kvcluster.security.pki import KeyPair
+
+        authority = KeyPair(*self.signing_key_pair)
+        async with self._opening:
+            if self._tls_server is None:
+                tls = ApiServerTls(AccessConfig(tls=True), LOOPBACK, [self.network.service_address], authority)
+                listening = listen_tcp(LOOPBACK, 0)
+                self._tls_url = f"https://{LOOPBACK}:{listening.getsockname()[1]}"
+                with using_features(self.switch.pipeline.registry.features):
+                    self._tls_server = await serve_tcp(self._connect, listening, tls.context, handshake_s=HANDSHAKE_S)
+        return self._tls_url, Credentials(authority.certificate)
 
     def _connect(self) -> asyncio.BaseProtocol:
         """Returns the protocol for a new connection.
@@ -177,6 +201,8 @@ class Listener:
 
     def stop_accepting(self) -> None:
         """Closes the port. Open connections stay. Idempotent."""
+        if self._tls_server is not None:
+            self._tls_server.close()
         if self._server is not None:
             self._server.close()
         elif self._socket is not None:

@@ -28,11 +28,11 @@ from apiserver.server.assembly.admission_chain import build_plugins
 from apiserver.server.assembly.bootstrap import bootstrap
 from apiserver.server.assembly.identity import Credentials
 from apiserver.server.assembly.in_process import InProcessTransport
-from apiserver.server.assembly.initial_objects import InitialObject, initial_objects
+from apiserver.server.assembly.initial_objects import InitialObject, initial_objects, initial_roles
 from apiserver.server.assembly.lease_renewals import renew_leases
 from apiserver.server.assembly.listener import SHUTDOWN_S, Listener
 from apiserver.server.assembly.repair import RepairLoop
-from apiserver.server.auth import LOOPBACK_USER, PublicKey, User, issue_for_secret
+from apiserver.server.auth import ALWAYS_ALLOW, EXTENDED_SECONDS, LOOPBACK_USER, PublicKey, User, issue_for_secret
 from apiserver.server.configuration import (
     API_SERVICES,
     ConfigurationWatches,
@@ -88,6 +88,7 @@ class SavedServer(NamedTuple):
         token_keys: The generated keys that have signed ServiceAccount tokens.
         routes: The URLs that override the addresses of Services, by "NAMESPACE/NAME".
         variant: Selects other UIDs, generated names, cluster IPs, node ports and pod IPs for the same seed.
+        enforces_rbac: Whether `enforce_rbac` has replaced the mode AlwaysAllow.
     """
 
     identities: Mapping[str, int]
@@ -95,6 +96,7 @@ class SavedServer(NamedTuple):
     token_keys: tuple[PublicKey, ...]
     routes: Mapping[str, str]
     variant: int = 0
+    enforces_rbac: bool = False
 
 
 class ApiServer:
@@ -130,19 +132,19 @@ class ApiServer:
         self.service_addresses = ServiceAddresses(self.registry, kubelet_socket_path)
         """The addresses of webhooks and aggregated API servers. Tests can set them."""
         self._access = AccessControl(config.access, self.registry, self._listener.admin_token)
+        self._switching = asyncio.Lock()
         self._watches = ConfigurationWatches(self.registry)
-        decide = self._access.authorizer.decide
+        decide = self._access.decide
         self.webhooks = StoredWebhooks(self.registry, self._watches, self.service_addresses, decide)
         self.registry.call_webhook = self.webhooks.call
-        policies = build_policy_plugins(self.registry, self._watches, decide)
-        plugins = build_plugins(config, decide, (*self._access.plugins(), *policies, *self.webhooks.plugins))
-        empty = EmptyResources(self.registry, self._watches, "limitranges", "resourcequotas")
-        allocators: dict[str, Allocator] = {
+        self._policies = build_policy_plugins(self.registry, self._watches, decide)
+        self._empty = EmptyResources(self.registry, self._watches, "limitranges", "resourcequotas")
+        self._allocators: dict[str, Allocator] = {
             ServiceAllocator.storage_prefix: self._services,
             RepairLoop.storage_prefix: self._repair,
             **self._watches.write_hooks(),
         }
-        self.registry.extend(plugins, allocators, empty.is_empty)
+        self._set_up_admission()
         self.custom_resources = CrdController(self.registry, kinds)
         self._aggregator: ApiAggregator | None = None
         self.control: Extension | None = None
@@ -161,6 +163,11 @@ class ApiServer:
 
             with using_features(self.registry.features):
                 self._audit_policy = load_policy(config.audit.policy_file)
+
+    def _set_up_admission(self) -> None:
+        others = (*self._access.plugins(), *self._policies, *self.webhooks.plugins)
+        plugins = build_plugins(self._config, self._access.decide, others)
+        self.registry.extend(plugins, self._allocators, self._empty.is_empty)
 
     @property
     def config(self) -> ApiServerConfig:
@@ -269,7 +276,9 @@ class ApiServer:
         keys = self._access.auth.accounts.keys.rotate()
         identities = self.registry.identities
         routes = dict(self.service_addresses.overrides)
-        return SavedServer(identities.save(), identities.uid_series, keys, routes, identities.variant)
+        return SavedServer(
+            identities.save(), identities.uid_series, keys, routes, identities.variant, self._access.is_switched
+        )
 
     def load(self, saved: SavedServer) -> None:
         """Continues with the state of another server. Call it before `start`."""
@@ -278,6 +287,29 @@ class ApiServer:
         self.registry.identities.variant = saved.variant
         self._access.auth.accounts.keys.trust(saved.token_keys)
         self.service_addresses.overrides.update(saved.routes)
+        if saved.enforces_rbac and self._access.authorizer is ALWAYS_ALLOW:
+            self._access.switch_to_rbac()
+            self._set_up_admission()
+
+    async def enforce_rbac(self) -> None:
+        """Creates the default roles and authorizes by RBAC from now on, if the mode is AlwaysAllow.
+
+        Nothing changes for administrators, nor for the clients of an open server that send no ServiceAccount token.
+        """
+        async with self._switching:
+            if self._access.authorizer is not ALWAYS_ALLOW:
+                return
+            with using_features(self.registry.features):
+                await bootstrap(self.registry, self._kv, initial_roles(for_node_join=False))
+                self._access.switch_to_rbac()
+                await self._access.start()
+            self._set_up_admission()
+            self.pipeline.auth = self._access.auth
+
+    def issue_process_token(self, account: dict[str, Any], process: str) -> str:
+        """Returns a token of a ServiceAccount whose ID is the name of a process. It lasts for a year, as a pod's does."""
+        accounts = self._access.auth.accounts
+        return accounts.issue(account, accounts.audiences, EXTENDED_SECONDS, None, None, process)[0]
 
     def sign_account_token(self, account: dict[str, Any], secret_name: str) -> str:
         """Returns the token for a secret of type kubernetes.io/service-account-token."""

@@ -26,7 +26,7 @@ from apiserver.config import AccessConfig
 from apiserver.server.assembly.cert_dir import FRONT_PROXY_CA, CertDir, generate_ca
 from apiserver.server.assembly.identity import PROXY_NAME, ServerIdentity
 from kvcluster.process.user_files import read_file
-from kvcluster.security.pki import issue_client, issue_serving
+from kvcluster.security.pki import KeyPair, issue_client, issue_serving
 from kvcluster.security.trust import load_ca_bundle, load_certificate, split_certificates
 
 CLUSTER_NAMES = (
@@ -43,20 +43,28 @@ CLUSTER_NAMES = (
 class ApiServerTls:
     """The certificates and TLS settings of a server. `context` is the SSLContext of the listening socket."""
 
-    def __init__(self, config: AccessConfig, host: str, addresses: Sequence[str] = ("10.96.0.1",)) -> None:
+    def __init__(
+        self,
+        config: AccessConfig,
+        host: str,
+        addresses: Sequence[str] = ("10.96.0.1",),
+        authority: KeyPair | None = None,
+    ) -> None:
         """Loads or generates the certificates. `addresses` are the cluster IP and the endpoint of kubernetes.default.
+
+        `authority` is the CA to use if the configuration names no files.
 
         Raises OSError, PkiError or ssl.SSLError for files that cannot be used.
         """
         self._files: tuple[str | Path, str | Path] | None = None
         cert_dir = CertDir(Path(config.cert_dir)) if config.cert_dir else None
-        authority = serving = None
+        serving = None
         if config.tls_cert_file:
             self._files = config.tls_cert_file, config.tls_private_key_file or config.tls_cert_file
             pem, _ = map(read_file, self._files)
             ca = _certificates_only(pem)
         elif cert_dir is None:
-            authority = generate_ca()
+            authority = authority or generate_ca()
             ca, serving = authority.certificate, issue_serving(authority, _serving_names(host, addresses))
         else:
             authority = cert_dir.ensure_ca()

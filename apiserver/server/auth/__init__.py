@@ -30,9 +30,11 @@ from apiserver.server.auth.front_proxy import FrontProxies, ProxyHeaders
 from apiserver.server.auth.impersonation import IMPERSONATION, impersonate
 from apiserver.server.auth.service_account_tokens import (
     DEFAULT_SECONDS,
+    EXTENDED_SECONDS,
     MAX_SECONDS,
     MIN_SECONDS,
     ServiceAccountTokens,
+    find_token_id,
     issue_for_secret,
 )
 from apiserver.server.auth.signing_keys import KeyFileError, PublicKey, SigningKeys

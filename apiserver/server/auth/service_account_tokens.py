@@ -306,6 +306,12 @@ def issue_for_secret(keys: SigningKeys, account: Object, secret_name: str) -> st
     return keys.sign(claims)
 
 
+def find_token_id(user: User) -> str:
+    """Returns the ID (jti) of the token with which a user has authenticated; "" for other credentials."""
+    kind, _, token_id = next(iter(user.extra.get(CREDENTIAL_ID, ())), "").partition("=")
+    return token_id if kind == "JTI" else ""
+
+
 def _subject(namespace: str, name: str) -> str:
     return f"{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}"
 

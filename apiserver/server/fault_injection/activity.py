@@ -1,6 +1,6 @@
 """Tracks the activity of one client: whether it is idle, and which Leases it holds.
 
-    activity = injector.track("system:serviceaccount:shop:operator")
+    activity = injector.track("operator-1")
     if await activity.idle_s() > 0.1:
         ...                              # it has received every event, and has been quiet for 100 ms
     await activity.release_leases()      # after it was killed: its successor becomes the leader at once
@@ -28,21 +28,21 @@ LEASE_GROUP = "coordination.k8s.io"
 
 
 class ClientActivity:
-    """An Interceptor for the requests of one user. Requests and watch events for ROUTINE_RESOURCES do not count as activity.
+    """An Interceptor for the requests of one process. Requests and watch events for ROUTINE_RESOURCES do not count as activity.
 
     Attributes:
-        user: The name of the user.
+        process: Its name, as in `Match.process`.
         requests: The number of requests that have arrived, including those for ROUTINE_RESOURCES.
     """
 
-    def __init__(self, user: str, registry: Registry, watches: WatchFaults) -> None:
-        self.user = user
+    def __init__(self, process: str, registry: Registry, watches: WatchFaults) -> None:
+        self.process = process
         self.requests = 0
         self._registry = registry
         self._watches = watches
         self._in_flight = 0
         self._active_s = self._changed_s = monotonic()
-        self._leases: dict[tuple[str, str], None] = {}  # (namespace, name) of each Lease that the user has written
+        self._leases: dict[tuple[str, str], None] = {}  # (namespace, name) of each Lease that it has written
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
         self.requests += 1
@@ -69,16 +69,16 @@ class ClientActivity:
 
     @property
     def watches(self) -> list[WatchBody]:
-        """The user's open watches."""
-        return [watch for watch in self._watches if watch.request.user.name == self.user]
+        """The process's open watches."""
+        return [watch for watch in self._watches if watch.request.process == self.process]
 
     @property
     def has_held_events(self) -> bool:
-        """Whether a fault is holding back events from the user."""
+        """Whether a fault is holding back events from the process."""
         return any(watch.has_held_events for watch in self.watches)
 
     async def idle_s(self, *, ignore_reads: bool = False) -> float:
-        """Returns the seconds since the user's last request or watch event; 0 while a request is in flight.
+        """Returns the seconds since its last request or watch event; 0 while a request is in flight.
 
         The events of all earlier writes are sent first, except those that a fault holds back (`has_held_events`). With
         `ignore_reads`, only writes and events count: a client that polls never stops reading.
@@ -89,9 +89,9 @@ class ClientActivity:
         return monotonic() - (self._changed_s if ignore_reads else self._active_s)
 
     async def release_leases(self) -> None:
-        """Clears the holder of the Leases that the user has written, as a leader does on graceful shutdown.
+        """Clears the holder of the Leases that the process has written, as a leader does on graceful shutdown.
 
-        The next candidate then need not wait for the lease duration. Call it after the user's process has exited.
+        The next candidate then need not wait for the lease duration. Call it after the process has exited.
         """
         resource = self._registry.catalog.find(LEASE_GROUP, "v1", "leases")
         assert resource is not None

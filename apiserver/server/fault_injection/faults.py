@@ -49,7 +49,7 @@ class ApiFaults:
         self.calls = FaultCalls()
         self._request_rules: tuple[ApiRule, ...] = ()
         self._fences: dict[FaultRule[RequestMatcher], asyncio.Event] = {}  # each event is set when its rule ends
-        self._fenced: dict[str, FaultRule[RequestMatcher]] = {}  # by user
+        self._fenced: dict[str, FaultRule[RequestMatcher]] = {}  # by process
         self.watches = WatchFaults(registry, clock, rules)
 
     @property
@@ -58,7 +58,7 @@ class ApiFaults:
         return bool(self._request_rules)
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
-        if self._fenced and (fence := self._fenced.get(request.user.name)) is not None:
+        if self._fenced and (fence := self._fenced.get(request.process)) is not None:
             request.faults.append("fenced")
             return lost_response(Response(0, {}), self._fences[fence])
         if request.info.verb == "list":
@@ -229,7 +229,7 @@ class ApiFaults:
 
     @recorded
     def fence(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
-        """Serves one request without responding, and then blocks all further requests from its user.
+        """Serves one request without responding, and then blocks all further requests from its process.
 
         Use it to test a crash at an exact point: wait for the rule, and then kill the client. To the cluster, the client
         has died right after this request, however long the kill takes. Its requests hang until the rule ends; then their
@@ -237,7 +237,8 @@ class ApiFaults:
 
         Args:
             **requests: The `FaultMatch` fields, which select the request: the first that matches, or the `nth`. `user`
-                is required. If it has a wildcard, only the user of that request is fenced.
+                or `process` is required. Only the sender of that request is fenced: its ServiceAccount token if it has
+                one, and otherwise its user.
 
         Returns:
             The active rule, which has one hit once the request has been served. Use it as a context manager, or call
@@ -246,13 +247,13 @@ class ApiFaults:
         Raises:
             ValueError: An argument is invalid.
         """
-        if not requests.get("user"):
-            raise ValueError("fence needs user=: the name with which the client authenticates")
+        if not requests.get("user") and not requests.get("process"):
+            raise ValueError("fence needs user=: the name with which the client authenticates; or process=")
         ended = asyncio.Event()
 
         async def action(trigger: ApiRule, request: Request, serve: Serve) -> Response:
-            self._fenced[request.user.name] = fence
-            fence.waive()  # the user is fenced from now on, even if this request is never completed
+            self._fenced[request.process] = fence
+            fence.waive()  # the process is fenced from now on, even if this request is never completed
             try:
                 return lost_response(await serve(request), ended)
             finally:
@@ -265,7 +266,7 @@ class ApiFaults:
         return fence
 
     def _remove_fence(self, fence: FaultRule[RequestMatcher]) -> None:
-        self._fenced = {user: other for user, other in self._fenced.items() if other is not fence}
+        self._fenced = {process: other for process, other in self._fenced.items() if other is not fence}
         self._fences.pop(fence).set()
 
     # ---- watch faults ----

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Protocol
 
+from apiserver.server.auth import find_token_id
 from apiserver.server.fault_injection.activity import ClientActivity
 from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.request_log import RequestLog
@@ -59,7 +60,7 @@ class ApiFaultInjector:
         self.inspector: Inspector | None = None
         self._server = server
         self._before_request = before_request
-        self._tracked: dict[str, ClientActivity] = {}  # by user
+        self._tracked: dict[str, ClientActivity] = {}  # by process
         server.interceptor = self
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
@@ -70,14 +71,16 @@ class ApiFaultInjector:
             return await self.requests(request, serve)
         if self.inspector is not None:
             serve = partial(self.inspector, serve=serve, probe=probe)
-        activity = self._tracked.get((await authenticate_early(request)).name)
+        user = await authenticate_early(request)
+        request.process = find_token_id(user) or user.name
+        activity = self._tracked.get(request.process)
         return await self.requests(request, serve if activity is None else partial(activity, serve=serve))
 
-    def track(self, user: str) -> ClientActivity:
-        """Tracks the requests and watches that a user starts from now on."""
-        if user not in self._tracked:
-            self._tracked[user] = ClientActivity(user, self._server.registry, self.faults.watches)
-        return self._tracked[user]
+    def track(self, process: str) -> ClientActivity:
+        """Tracks the requests and watches that a process starts from now on. It is named as in `Match.process`."""
+        if process not in self._tracked:
+            self._tracked[process] = ClientActivity(process, self._server.registry, self.faults.watches)
+        return self._tracked[process]
 
     def detach(self) -> None:
         """Ends all faults and stops intercepting requests. The request log can still be read."""

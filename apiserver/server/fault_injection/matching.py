@@ -51,6 +51,8 @@ class Match(TypedDict, total=False):
     """The client's User-Agent, with or without its version."""
     user: str
     """The name of the authenticated user, such as "system:serviceaccount:shop:operator"."""
+    process: str
+    """The client's process: `Operator.process`, the ID of a ServiceAccount token, or else the name of the user."""
 
 
 class FaultMatch(Match, FaultFrequency, total=False):
@@ -67,6 +69,7 @@ class Logged(Protocol):
     info: RequestInfo
     user: str
     user_agent: str
+    process: str
 
     @property
     def name(self) -> str: ...
@@ -81,8 +84,8 @@ class RequestMatcher:
     """A compiled `Match`. Raises ValueError for an unknown verb, and for a resource that is not served."""
 
     __slots__ = (
-        "description", "needs_object_name", "_agent", "_fields", "_name", "_namespace", "_resource", "_subresource",
-        "_user", "_verb",
+        "description", "needs_object_name", "_agent", "_fields", "_name", "_namespace", "_process", "_resource",
+        "_subresource", "_user", "_verb",
     )  # fmt: skip
 
     def __init__(
@@ -96,6 +99,7 @@ class RequestMatcher:
         name: str = "",
         user_agent: str = "",
         user: str = "",
+        process: str = "",
     ) -> None:
         plural, _, suffix = resource.partition("/")
         if suffix and subresource:
@@ -106,7 +110,7 @@ class RequestMatcher:
             plural = _find_plural(plural, catalog)
         fields = self._fields = {
             "verb": verb, "resource": resource, "subresource": subresource, "namespace": namespace, "name": name,
-            "user_agent": user_agent, "user": user,
+            "user_agent": user_agent, "user": user, "process": process,
         }  # fmt: skip
         self.description = ", ".join(f"{field}={value!r}" for field, value in fields.items() if value) or "any request"
         self.needs_object_name = bool(name)
@@ -118,12 +122,15 @@ class RequestMatcher:
         self._name = compile_pattern(name)
         self._agent = compile_pattern(user_agent)
         self._user = compile_pattern(user)
+        self._process = compile_pattern(process)
 
     def _find_mismatches(
-        self, info: RequestInfo, user: str, user_agent: str, read_name: Callable[[], str]
+        self, info: RequestInfo, user: str, user_agent: str, process: str, read_name: Callable[[], str]
     ) -> Iterator[tuple[str, str]]:
         """Yields each field that does not match, with the request's value. `read_name` may decode a body, so it is last."""
         yield from self._find_client_mismatches(user, user_agent)
+        if self._process is not None and not self._process(process):
+            yield "process", process
         if self._verb is not None and not (info.version and self._verb(info.verb)):
             yield "verb", info.verb if info.version else "a request for no resource"
         if self._resource is not None and not (
@@ -153,14 +160,16 @@ class RequestMatcher:
 
     def covers_request(self, request: Request) -> bool:
         """Returns whether a request matches. If `needs_object_name` is true, the body of a create must have been read."""
-        agent = request.headers.get("user-agent", "")
-        return not any(self._find_mismatches(request.info, request.user.name, agent, lambda: sent_name(request)))
+        client = request.user.name, request.headers.get("user-agent", ""), request.process
+        return not any(self._find_mismatches(request.info, *client, lambda: sent_name(request)))
 
     def covers_entry(self, entry: Logged) -> bool:
-        return not any(self._find_mismatches(entry.info, entry.user, entry.user_agent, lambda: entry.name))
+        return not any(
+            self._find_mismatches(entry.info, entry.user, entry.user_agent, entry.process, lambda: entry.name)
+        )
 
     def find_differences(self, entry: Logged) -> list[str]:
-        mismatches = self._find_mismatches(entry.info, entry.user, entry.user_agent, lambda: entry.name)
+        mismatches = self._find_mismatches(entry.info, entry.user, entry.user_agent, entry.process, lambda: entry.name)
         return [self._describe_mismatch(field, sent) for field, sent in mismatches]
 
     def _describe_mismatch(self, field: str, sent: str) -> str:

@@ -13,8 +13,10 @@ clients.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from http import HTTPStatus
 from typing import Any, Unpack
 
+from apiserver.errors import StatusError
 from apiserver.features import FeatureSet, using_features
 from apiserver.objects.meta import format_local_time, format_micro_time
 from apiserver.server.fault_injection.contents import find_metadata, object_name
@@ -43,8 +45,10 @@ class LoggedRequest:
         path: The URL path.
         query: The query parameters.
         user: The name of the user.
+        process: The ID of the sender's ServiceAccount token, or else the name of the user who has authenticated.
         user_agent: The User-Agent header.
         status: The HTTP status code; 0 if there was no response.
+        denial: The server's message if the status is 403; otherwise "".
         faults: The faults that were injected, such as "fail 500". For a watch, the list grows while it is open.
 
     Example:
@@ -56,7 +60,7 @@ class LoggedRequest:
     __slots__ = (
         "number", "time_s", "duration_s", "status", "method", "path", "query", "user", "user_agent", "info", "faults",
         "verb", "group", "resource", "namespace", "subresource", "_body", "_media_type", "_response_body",
-        "_features",
+        "_features", "process", "denial",
     )  # fmt: skip
 
     def __init__(
@@ -77,6 +81,7 @@ class LoggedRequest:
         self.path = request.path
         self.query = request.query
         self.user = request.user.name
+        self.process = request.process
         self.user_agent = request.headers.get("user-agent", "")
         self.info = request.info
         self.verb, self.group, _, self.resource, self.namespace, _, self.subresource, *_ = request.info
@@ -86,6 +91,7 @@ class LoggedRequest:
         # Keep the written object. This is cheap, because the watch cache usually holds the same bytes.
         is_write = response is not None and request.method != "GET" and response.status < 300
         self._response_body: bytes | None = response.body if is_write and response is not None else b""
+        self.denial = _read_message(response) if response is not None and self.status == HTTPStatus.FORBIDDEN else ""
 
     @property
     def name(self) -> str:
@@ -178,6 +184,13 @@ class LoggedRequest:
         )
 
 
+def _read_message(response: Response) -> str:
+    try:
+        return str(decode_content(response.body)["message"])
+    except (ValueError, LookupError, TypeError, StatusError):  # a proxied response need not be a Status
+        return ""
+
+
 class RequestLog:
     """An Interceptor that records the requests to an API server.
 
@@ -189,12 +202,12 @@ class RequestLog:
         size: The number of requests that are kept.
 
     Attributes:
-        on_request: A function that is called with each new entry, or None.
+        listeners: The functions that are called with each new entry.
         buffer: The entries.
     """
 
     def __init__(self, registry: Registry, clock: Clock, size: int = MAX_REQUESTS) -> None:
-        self.on_request: Callable[[LoggedRequest], object] | None = None
+        self.listeners: list[Callable[[LoggedRequest], object]] = []
         self._registry = registry
         self._clock = clock
         self._in_flight: dict[int, tuple[float, Request]] = {}  # by number, with the arrival time
@@ -219,8 +232,8 @@ class RequestLog:
 
     def _add(self, logged: LoggedRequest) -> None:
         self.buffer.add(logged, is_builtin_component(logged.user_agent))
-        if self.on_request is not None:
-            self.on_request(logged)
+        for listener in self.listeners:
+            listener(logged)
 
     def find_number(self, request: Request) -> int:
         """Returns the number that the entry of a request in flight will have."""

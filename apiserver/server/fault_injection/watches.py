@@ -38,6 +38,8 @@ class WatchMatch(FaultOptions, total=False):
     """The client's User-Agent, with or without its version."""
     user: str
     """The name of the authenticated user, such as "system:serviceaccount:shop:operator"."""
+    process: str
+    """The client's process: `Operator.process`, the ID of a ServiceAccount token, or else the name of the user."""
 
 
 class WatchFaults:

@@ -100,7 +100,7 @@ class Pipeline:
         self._extension = extension
         self._counts = RequestCounts()
         self._url = f"{scheme}://{address}"
-        self._auth = auth
+        self.auth = auth
         self.registry = registry
         self._handlers = handlers
         self._address = address
@@ -112,7 +112,7 @@ class Pipeline:
         self._routes: dict[tuple[str | bool, ...], tuple[Resource, Handler, dict[Variant, Series]]] = {}
 
     async def handle(self, request: Request) -> Response:
-        request.auth = self._auth
+        request.auth = self.auth
         intercept = self.interceptor
         serve = self._handle if self.auditor is None else self._audit
         token = CURRENT_FEATURES.set(self.registry.features)  # an in-process client calls this in its own task
@@ -133,7 +133,7 @@ class Pipeline:
             return None
         started_s = perf_counter()
         try:
-            if not try_authenticate_and_authorize(request, self._auth) or not self.in_flight.has_capacity(READ_ONLY):
+            if not try_authenticate_and_authorize(request, self.auth) or not self.in_flight.has_capacity(READ_ONLY):
                 return None
             route = self._route(request)
             if route is None or route[0] is not OBJECT_HANDLERS["get"]:
@@ -160,7 +160,7 @@ class Pipeline:
                 raise too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}")
             # This comes first: the seat depends on the user, and a denied client must not use one or have its body
             # read.
-            await authenticate_and_authorize(request, self._auth)
+            await authenticate_and_authorize(request, self.auth)
             seat = self.in_flight.try_acquire_seat(request)
             if seat is not None and request.unread is not None and request.method not in READ_ONLY_METHODS:
                 self.in_flight.release(seat)  # a request is not counted while its body arrives
@@ -294,7 +294,7 @@ class Pipeline:
             or await self._serve_health(request)
             or find_document(request, catalog, self._address)
             or find_openapi_document(request, catalog, self.registry.clock.now_s)
-            or find_openid_document(request, self._auth.accounts, self._url)
+            or find_openid_document(request, self.auth.accounts, self._url)
             or text_response("404 page not found\n", 404)
         )
 

@@ -107,6 +107,7 @@ class Request:
             have all values, separated by newlines.
         unread: A callback that reads a body that has not arrived yet. The pipeline calls it after authorization.
         user: The user, set by authentication or by an in-process caller.
+        process: The ID of the sender's ServiceAccount token, or else its user name. The fault injector sets it.
         impersonation_constraint: The verb that has allowed a constrained impersonation, for the audit log; or "".
         certificate: The client certificate (DER), verified by TLS; b"" without one.
         is_from_pod: Whether a process in a pod on this host sent the request.
@@ -122,7 +123,8 @@ class Request:
 
     __slots__ = (
         "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "auth", "info", "faults",
-        "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "is_from_component", "_url",
+        "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "is_from_component", "process",
+        "_url",
     )  # fmt: skip
 
     def __init__(
@@ -143,6 +145,7 @@ class Request:
         self.headers = headers
         self.body = body
         self.user = user
+        self.process = ""
         self.impersonation_constraint = ""
         self.certificate = certificate
         self.is_from_pod = False

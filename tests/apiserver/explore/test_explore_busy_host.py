@@ -61,7 +61,7 @@ async def operator(host: FakeHost, monkeypatch: pytest.MonkeyPatch) -> AsyncIter
     monkeypatch.setattr(AsyncLocalCluster, "clock", SimpleNamespace(mode="manual", now_s=time.time, next_due_s=float))
     async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
         with closing(Supervisor(cluster, Command(["sleep", "600"], {}, make_kubeconfig_key()))) as operator:
-            operator.start()
+            await operator.start()
             yield operator
 
 

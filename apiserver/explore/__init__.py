@@ -11,5 +11,6 @@ deployment        finds the operator's Deployment among those of the cluster
 steps             reads the YAML scenario of `apiserver explore`
 differences       what a comparison returns: differences, and what was not compared
 list_files        reads the steps, and the file of accepted alarms
+permissions       the RBAC rules that the operator lacks
 rbac              the minimal RBAC roles that allow the requests of all runs
 """

@@ -24,8 +24,15 @@ Verdict = Literal[
     "extra creates or deletes",
     "never idle",
     "scenario failed",
+    "permission denied",
 ]
-FAILURES: tuple[Verdict, ...] = ("wrong state", "extra creates or deletes", "never idle", "scenario failed")
+FAILURES: tuple[Verdict, ...] = (
+    "wrong state",
+    "extra creates or deletes",
+    "never idle",
+    "scenario failed",
+    "permission denied",
+)
 """The verdicts that raise an alarm."""
 WARNINGS: tuple[Verdict, ...] = ("unconfirmed", "also without a fault", "transient object")
 """The verdicts that raise an alarm only in a strict exploration."""
@@ -171,13 +178,14 @@ class Alarm(NamedTuple):
     """The runs that went wrong, probably for one cause. Warnings have this type too.
 
     Attributes:
-        verdict: The verdict of the first run; "unused entry" for an entry of the accepted alarms that matches no run.
+        verdict: The verdict of the first run; "unused entry" for an entry of the accepted alarms that matches no run,
+            and "denied read" for a read that RBAC has denied without a fault.
         symptoms: What went wrong in the first run, in sentences.
         runs: The runs. The first has the fewest differences, and the others may have more.
         reason: Why the alarm is accepted, if it is.
     """
 
-    verdict: Verdict | Literal["unused entry"]
+    verdict: Verdict | Literal["unused entry", "denied read"]
     symptoms: Sequence[str]
     runs: Sequence[Run] = ()
     reason: str = ""

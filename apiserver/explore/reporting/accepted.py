@@ -33,6 +33,10 @@ class Acceptance(NamedTuple):
         """Returns whether the entry names a fault."""
         return fault is not None and _matches(fault.id, self.faults)
 
+    def covers(self, symptom: str) -> bool:
+        """Returns whether the entry accepts a symptom that needs no fault."""
+        return _matches("", self.faults) and _matches(symptom, self.symptoms)
+
     def find_symptoms(self, run: Run) -> set[str]:
         """Returns the symptoms of a run that the entry accepts."""
         return {symptom for symptom in run.symptoms if self.applies_to(run.fault) and _matches(symptom, self.symptoms)}

@@ -47,6 +47,9 @@ def group_by_cause(runs: Sequence[Run]) -> list[Alarm]:
 
 
 def _find_damage(position: int, run: Run) -> _Damage:
+    if run.verdict == "permission denied":  # the cause is known, and all damage may follow from it
+        rules = frozenset(run.error.splitlines())
+        return _Damage(position, run, rules, rules)
     differences = [difference for difference in run.differences if not difference.is_derived] or run.differences
     items: set[Hashable] = {difference.key for difference in differences}
     shape: set[Hashable] = {(difference.kind, difference.name.kind, difference.path) for difference in differences}

@@ -8,6 +8,7 @@ import warnings
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 
+from apiserver.explore.permissions import blame_missing_rules, list_missing_rules
 from apiserver.explore.reporting.accepted import Acceptance, find_reason
 from apiserver.explore.reporting.artifacts import Artifacts
 from apiserver.explore.reporting.causes import group_by_cause
@@ -69,6 +70,8 @@ def conclude_plan(exploration: Exploration, *, check: bool) -> Exploration:
 
 
 def _find_alarms(exploration: Exploration, entries: Sequence[Acceptance], strict: bool) -> Exploration:
+    usual = list_missing_rules(request for run in exploration.references for request in run.requests)
+    exploration = exploration._replace(runs=[blame_missing_rules(run, usual) for run in exploration.runs])
     by_reason: defaultdict[str, list[Run]] = defaultdict(list)
     for run in exploration.runs:
         if run.verdict in (*FAILURES, *WARNINGS):
@@ -81,9 +84,13 @@ def _find_alarms(exploration: Exploration, entries: Sequence[Acceptance], strict
         for warning in group_by_cause([run for run in open_runs if run.verdict == verdict])
     ]
     accepted = [alarm._replace(reason=reason) for reason, runs in by_reason.items() for alarm in group_by_cause(runs)]
+    for missing in usual:
+        reason = next((entry.reason for entry in entries if entry.covers(str(missing))), "")
+        alarm = Alarm("denied read" if missing.is_read else "permission denied", [str(missing)], reason=reason)
+        (accepted if reason else doubts if missing.is_read else alarms).append(alarm)
     notes = list(exploration.notes)
     for entry in entries:
-        if any(entry.find_symptoms(run) for run in exploration.runs):
+        if any(map(entry.find_symptoms, exploration.runs)) or any(entry.covers(str(missing)) for missing in usual):
             continue
         sentence = f"{entry.place} matches no run ({entry.reason})"
         if _has_untried_faults(entry, exploration):

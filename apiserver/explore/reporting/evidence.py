@@ -7,6 +7,7 @@ from fnmatch import fnmatchcase
 from itertools import groupby
 
 from apiserver.explore.differences import Difference
+from apiserver.explore.permissions import find_missing_rule, list_missing_rules
 from apiserver.explore.reporting.layout import align, pluralize, section
 from apiserver.explore.results import LOG_LINES, Run
 from apiserver.server.fault_injection import LoggedRequest
@@ -29,6 +30,7 @@ def describe_failure(message: str, run: Run) -> str:
     requests = requests or list(run.requests)
     table = _tabulate(requests, dict.fromkeys(requests[-LOG_LINES:], " "))
     lines = section("Requests of the operator:", table or ["none"])
+    lines += section("Its denied requests:", [*map(str, list_missing_rules(run.requests))])
     lines += section("Last lines of its log:", format_log(run) or ["no output"])
     return sanitize("\n".join([message, *lines]))
 
@@ -49,8 +51,11 @@ def format_log(run: Run) -> list[str]:
 def format_requests(run: Run) -> list[str]:
     """Returns a table of the requests around the fault, and of the writes of objects that differ. It omits the bodies."""
     touching = {request for request in run.requests if any(_touches(request, one) for one in run.differences)}
-    requests = [request for request in run.requests if request is run.hit or _is_informative(request)]
+    denied = [request for request in run.requests if (rule := find_missing_rule(request)) and rule.rule in run.error]
+    denied = denied[:REQUESTS_BEFORE]
+    requests = [request for request in run.requests if request in (run.hit, *denied) or _is_informative(request)]
     shown = [request for request in requests if request in touching and request.verb not in READS][-MAX_TOUCHING:]
+    shown += denied
     if run.hit in requests:
         position = requests.index(run.hit)
         shown += requests[max(0, position - REQUESTS_BEFORE) : position + REQUESTS_AFTER + 1]

@@ -24,6 +24,7 @@ EXPLANATIONS: Mapping[str, str] = {
     "unconfirmed": "No second run has confirmed this failure. It may still be a bug, for example one that depends on timing.",
     "also without a fault": "This also happens without a fault, so the fault is not to blame.",
     "transient object": "An object existed that the references never had. It is gone again, and the state is right.",
+    "denied read": "This happens without a fault. If the operator only probes for an optional right, accept this warning.",
     "unused entry": "If the bug is fixed, remove the entry from the accepted alarms.",
 }
 """What each kind of warning means."""
@@ -144,7 +145,7 @@ def _list_runs(runs: Sequence[Run], known: Sequence[str] = ()) -> list[str]:
 
 
 def _format_accepted(alarm: Alarm) -> list[str]:
-    return section(f"Accepted: {alarm.reason}", _list_runs(alarm.runs))
+    return section(f"Accepted: {alarm.reason}", _list_runs(alarm.runs) or alarm.symptoms)
 
 
 def _format_not_reached(exploration: Exploration) -> list[str]:

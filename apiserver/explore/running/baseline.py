@@ -9,6 +9,7 @@ from apiserver.explore.comparing.comparison import ExpectedState, ReferencesDisa
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.differences import NotCompared
+from apiserver.explore.permissions import list_missing_rules
 from apiserver.explore.planning.points import Trace
 from apiserver.explore.planning.tracker import is_write
 from apiserver.explore.results import ExplorationError, Run, Step
@@ -69,6 +70,8 @@ class Baseline:
 
     def __init__(self, references: Sequence[Reference], masks: Masks) -> None:
         if not any(is_write(request) for reference in references for request in reference.run.requests):
+            if missing := list_missing_rules(references[0].run.requests):
+                raise ExplorationError(f"the operator wrote nothing, and was denied: {'; '.join(map(str, missing))}")
             raise ExplorationError(
                 "the operator wrote nothing in the reference runs; the scenario must change objects that it manages, "
                 "through the cluster that it receives as its argument"

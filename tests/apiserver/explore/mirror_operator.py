@@ -9,6 +9,7 @@ It uses only the standard library, so that it starts fast. Each argument plants 
     slow-retry=N    it waits for N seconds after an error
     exit-on-error   it exits after an error, and relies on its restart
     poll            it lists the ConfigMaps twice a second, and does not watch
+    probe           it tries to list pods at its start, and ignores the result
     suffixes=abc    it creates a Secret for each of these letters, instead of a and b
     port=N          it listens on this port
     starts=FILE     from its fourth start on, which follows the references, it also creates the Secret `scratch`
@@ -31,16 +32,19 @@ FLAGS = dict(argument.partition("=")[::2] for argument in sys.argv[1:])
 CONFIG = json.loads(Path(os.environ["KUBECONFIG"]).read_text())
 CLUSTER, USER = CONFIG["clusters"][0]["cluster"], CONFIG["users"][0]["user"]
 TLS = ssl.create_default_context(cadata=base64.b64decode(CLUSTER["certificate-authority-data"]).decode())
-with tempfile.NamedTemporaryFile() as pair:
-    pair.write(base64.b64decode(USER["client-certificate-data"]) + base64.b64decode(USER["client-key-data"]))
-    pair.flush()
-    TLS.load_cert_chain(pair.name)
+HEADERS = {"Content-Type": "application/json"}
+if "token" in USER:
+    HEADERS["Authorization"] = f"Bearer {USER['token']}"
+else:
+    with tempfile.NamedTemporaryFile() as pair:
+        pair.write(base64.b64decode(USER["client-certificate-data"]) + base64.b64decode(USER["client-key-data"]))
+        pair.flush()
+        TLS.load_cert_chain(pair.name)
 
 
 def send(method: str, path: str, body: dict | None = None) -> http.client.HTTPResponse:
     connection = http.client.HTTPSConnection(CLUSTER["server"].removeprefix("https://"), context=TLS)
-    headers = {"Content-Type": "application/json"}
-    connection.request(method, f"/api/v1/namespaces/default/{path}", body and json.dumps(body), headers)
+    connection.request(method, f"/api/v1/namespaces/default/{path}", body and json.dumps(body), HEADERS)
     response = connection.getresponse()
     if response.status in (429, 500):
         raise OSError(f"status {response.status}")
@@ -84,6 +88,8 @@ if __name__ == "__main__":
     if "starts" in FLAGS and count_starts() > 3:
         scratch = ["POST", "secrets", {"metadata": {"name": "scratch"}}]
         threading.Timer(int(FLAGS.get("scratch-after", 0)), send, scratch).start()
+    if "probe" in FLAGS:
+        send("GET", "pods")
     while True:
         try:
             if "start-afresh" in FLAGS:

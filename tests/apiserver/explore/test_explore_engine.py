@@ -17,10 +17,10 @@ import pytest
 from apiserver import Exploration, ExplorationError, ExplorationInterrupted, LocalCluster
 from apiserver.explore.explorer import REFERENCES
 from apiserver.explore.reporting.progress import Lines
+from tests.apiserver.explore.installations import BLOG, mirror
 from tests.waiting import WAIT_S
 
 slow = pytest.mark.slow
-BLOG = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "blog", "labels": {"mirror": "yes"}}}
 AFTER_FIRST = "kill:create:secrets:blog-a:1"
 
 
@@ -28,10 +28,6 @@ AFTER_FIRST = "kill:create:secrets:blog-a:1"
 def running() -> Iterator[LocalCluster]:
     with LocalCluster(nodes=0) as cluster:
         yield cluster
-
-
-def mirror(*flags: str) -> list[str]:
-    return [sys.executable, "-S", str(Path(__file__).with_name("mirror_operator.py")), *flags]
 
 
 def scenario(kube: LocalCluster) -> None:

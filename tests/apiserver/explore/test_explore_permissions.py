@@ -1,0 +1,64 @@
+"""The operator has the rights of its Deployment's ServiceAccount, and each denied request is reported."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from apiserver import ExplorationError, LocalCluster
+from apiserver.explore.rbac import format_roles
+from tests.apiserver.explore.installations import BLOG, deployment, installation, mirror
+
+EVENTS = 'missing RBAC rule in the namespace default: {apiGroups: [""], resources: [events], verbs: [create]}'
+PODS = 'missing RBAC rule in the namespace default: {apiGroups: [""], resources: [pods], verbs: [list]}'
+
+
+def scenario(kube: LocalCluster) -> None:
+    kube.apply(BLOG)
+    kube.wait("secret/blog-a")
+
+
+@pytest.mark.process
+def test_a_denial_on_an_error_path_is_an_alarm_and_a_probe_is_a_warning(kube: LocalCluster):
+    kube.apply([*installation(), deployment("unrelated")])
+    operator, only = mirror("event-on-error", "probe"), ["500:create:secrets:blog-a:1", "kill:create:secrets:blog-a:1"]
+    result = kube.explore(scenario, operator=operator, only=only, check=False)
+    assert {run.fault.kind: run.verdict for run in result.runs} == {"500": "permission denied", "kill": "passed"}
+    assert [alarm.symptoms for alarm in result.alarms] == [[EVENTS]]
+    assert [(warning.verdict, warning.symptoms) for warning in result.warnings] == [("denied read", [PODS])]
+    assert "the Deployment ops/mirror, with the rights of the ServiceAccount ops/mirror" in result.notes[0]
+    assert "events" in format_roles(result)
+
+
+@pytest.mark.slow
+def test_a_denied_write_without_a_fault_is_an_alarm_and_denials_can_be_accepted(kube: LocalCluster, tmp_path: Path):
+    kube.apply(installation(secret_verbs=("get",)))
+    accepted = tmp_path / "accepted.yaml"
+    accepted.write_text('[{symptoms: "*resources: [pods]*", reason: It is optional.}]')
+    result = kube.explore(
+        lambda kube: kube.apply(BLOG), operator=mirror("probe"), faults=["down"], accepted=accepted, check=False
+    )
+    assert [alarm.symptoms for alarm in result.alarms] == [[EVENTS.replace("events", "secrets")]]
+    assert ([alarm.symptoms for alarm in result.accepted], result.warnings) == ([[PODS]], [])
+
+
+@pytest.mark.slow
+def test_an_operator_that_cannot_read_is_told_which_rule_it_lacks(kube: LocalCluster):
+    kube.apply(installation(secret_verbs=("create",)))
+    with pytest.raises(ExplorationError, match=r"wrote nothing.*resources: \[secrets\], verbs: \[get\]"):
+        kube.explore(lambda kube: kube.apply(BLOG), operator=mirror())
+
+
+@pytest.mark.parametrize(
+    ("name", "message"),
+    [
+        (None, "several Deployments could be the operator's: ops/mirror, ops/twin; select one with --deployment"),
+        ("manager", "no Deployment is named 'manager'; the cluster has ops/lost, ops/mirror, ops/twin"),
+        ("ops/lost", "the Deployment ops/lost needs the ServiceAccount ops/absent, which is missing"),
+    ],
+)
+def test_an_unclear_deployment_is_rejected_in_one_sentence(kube: LocalCluster, name: str | None, message: str):
+    kube.apply([*installation(), deployment("twin", "mirror"), deployment("lost", "absent")])
+    with pytest.raises(ValueError, match=f"^{message}"):
+        kube.explore(scenario, operator=mirror(), deployment=name)

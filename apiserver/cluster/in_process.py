@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import AbstractAsyncContextManager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
@@ -480,7 +480,7 @@ class InProcessCluster:
             raise RuntimeError("the cluster is not running, or it uses an external store")
         if clock is not None:
             clock.stop_advancing("the cluster was restored while the clock was being advanced")
-        async with self._restoring:
+        async with self._around_restore(), self._restoring:
             with nullcontext() if self.fault_rules is None else self.fault_rules.checking():
                 old, switch = self._started_plane, front.listener.switch
                 switch.suspend()
@@ -494,6 +494,10 @@ class InProcessCluster:
                     await self._plane.start(snapshot, logs_requests=old.builtin.fault_injector is not None)
                 finally:
                     switch.resume(switch.pipeline)  # after a failure, the waiting requests get the old server's errors
+
+    def _around_restore(self) -> AbstractAsyncContextManager[None]:
+        """A part of `restore`, for subclasses that run clients."""
+        return nullcontext()
 
     def _restore_files(self, snapshot: ClusterSnapshot) -> None:
         """A step of `restore`, for subclasses that give files to clients."""

@@ -55,7 +55,7 @@ def explore(
     __tracebackhide__ = True  # pytest shows the report without this source
     began_s = monotonic()
     command, checked_masks, entries = (
-        _build_command(operator, env or {}, clock_rate)._replace(deployment=deployment),
+        build_command(operator, env or {}, clock_rate)._replace(deployment=deployment),
         Masks(masks),
         read_accepted(accepted),
     )
@@ -97,7 +97,10 @@ def explore(
     )
 
 
-def _build_command(operator: Sequence[str | os.PathLike[str]], env: Mapping[str, str], clock_rate: float) -> Command:
+def build_command(
+    operator: Sequence[str | os.PathLike[str]], env: Mapping[str, str], clock_rate: float = 1.0
+) -> Command:
+    """Returns how to start an operator. Raises TypeError or ValueError."""
     if not isinstance(operator, list | tuple) or not operator:
         raise TypeError(
             f'operator {operator!r}: expected an executable and its arguments, such as ["python", "main.py"]'

@@ -10,6 +10,9 @@ session           restores the cluster of `kube_session` after each test
 fixture           the logic of the pytest fixtures `kube` and `kube_session`
 test_api          the methods of LocalCluster over HTTP, for tests in other languages
 objects           the kubectl-like commands, such as apply, patch and wait
+installation      applies an operator's manifests without what they presuppose
+cert_manager      issues their certificates
+operators         runs an operator as a process during a test
 states            the states that `wait` accepts
 waiting           waits until applied workloads have their pods
 pod_logs          chooses a container, and reads its log

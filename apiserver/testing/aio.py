@@ -7,8 +7,9 @@ what only tests need: initial objects, kubectl-like commands, routes of Services
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+import logging
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, cast
 from weakref import WeakKeyDictionary
@@ -42,6 +43,7 @@ from apiserver.nodes.simulated import Devices, DeviceSource
 from apiserver.scheduler import SchedulerConfig
 from apiserver.testing.applied import load_applied, read_crds, store_crds
 from apiserver.testing.client_files import ClientFiles
+from apiserver.testing.installation import InstallingCommands
 from apiserver.testing.kube import Backend
 from apiserver.testing.objects import ObjectCommands
 from kvcluster.configuration.argument_types import checked_except
@@ -50,6 +52,9 @@ from kvcluster.timing.virtual_clock import Time
 
 if TYPE_CHECKING:
     from apiserver.diagnosis.history import History
+    from apiserver.testing.operators import OperatorRunner
+
+log = logging.getLogger(__name__)
 
 SETTLE_S = 2.0
 """The maximum real time that controllers get to process the objects of `apply` before the start returns.
@@ -191,6 +196,12 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         super().__init__(store, server._replace(host=host, port=port, access=access), components, time)
         self._commands: WeakKeyDictionary[ControlPlane, ObjectCommands] = WeakKeyDictionary()
         self._files: ClientFiles | None = None
+        self.is_simulated = runtime == "simulated" and not etcd_servers
+        """Whether the cluster has simulated nodes, if any, and its own store."""
+        self.notes: list[str] = []
+        """How the cluster has deviated from the manifests of operators, in sentences."""
+        self.operators: list[OperatorRunner] = []
+        """The operators that have run since the start or the last restore."""
 
     async def _fill_store(self, plane: ControlPlane) -> None:
         applied, config = self._applied, self._server_config
@@ -229,9 +240,26 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         if self._files is not None:
             self._files.restore(snapshot.kubeconfig)
 
+    @asynccontextmanager
+    async def _around_restore(self) -> AsyncIterator[None]:
+        """Restarts the operators. Their tokens and their caches would not fit the restored state."""
+        for operator in self.operators:
+            await operator.check_exit(is_once=True)
+        await self._close_operators()
+        self.operators = [operator for operator in self.operators if operator.is_running]
+        try:
+            yield
+        finally:
+            for operator in self.operators:
+                await operator.open()
+
+    async def _close_operators(self) -> None:
+        await asyncio.gather(*(operator.close() for operator in self.operators))
+
     async def stop(self) -> None:
         """Stops the components, then the API server, then the store, and removes the kubeconfig file. Idempotent."""
         try:
+            await self._close_operators()
             await super().stop()
         finally:
             self._remove_account_kubeconfigs()
@@ -263,8 +291,18 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         if plane not in self._commands:
             is_manual = self._virtual_clock is not None and self._virtual_clock.mode == "manual"
             client = self.client(user_agent="test/kvcluster")
-            self._commands[plane] = ObjectCommands(client, "test", timeout_hint=MANUAL_TIME_HINT if is_manual else "")
+            self._commands[plane] = InstallingCommands(
+                client,
+                timeout_hint=MANUAL_TIME_HINT if is_manual else "",
+                settle=self.settle_briefly,
+                on_note=self._note,
+            )
         return self._commands[plane]
+
+    def _note(self, sentence: str) -> None:
+        if sentence not in self.notes:
+            self.notes.append(sentence)
+            log.warning("%s", sentence)
 
     def commands_as(self, manager: str, on_warning: Callable[[str], None]) -> ObjectCommands:
         """Creates commands like `objects`, with another field manager. `on_warning` receives the server's warnings."""

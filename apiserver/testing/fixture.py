@@ -95,4 +95,5 @@ def _describe(kube: LocalCluster, context: str) -> str:
         _describe_unready(kube, context)
         + f"Changes:\n{changes}"
         + (f"\nLast requests:\n{requests}" if "\n" in requests else "")
+        + "".join(f"\n\n{kube._call(operator.describe)}" for operator in kube._inner.operators)
     )

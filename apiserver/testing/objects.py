@@ -139,7 +139,8 @@ class ObjectCommands:
         """Creates or updates objects with server-side apply, like `kubectl apply --server-side --force-conflicts`.
 
         Objects are applied in order. After a CRD, it waits until the CRD is established, so custom resources can follow
-        in the same call.
+        in the same call. On a fake cluster, the manifests that install an operator need neither cert-manager nor a
+        monitoring stack, nor a certain order (docs/testing.md).
 
         Args:
             manifests: A file, a directory, a YAML string, an object, or several of these.
@@ -171,9 +172,12 @@ class ObjectCommands:
         return await self._write_all(manifests, namespace, may_update=False)
 
     async def _write_all(self, manifests: Manifests, namespace: str, *, may_update: bool) -> list[Object]:
+        return await self._write_objects(load_manifests(manifests), namespace, may_update=may_update)
+
+    async def _write_objects(self, objects: Sequence[Object], namespace: str, *, may_update: bool) -> list[Object]:
         return [
             await self._resources.retry_if_stale(partial(self._write, obj, namespace, may_update=may_update))
-            for obj in load_manifests(manifests)
+            for obj in objects
         ]
 
     async def _write(self, obj: Object, namespace: str, *, may_update: bool) -> Object:

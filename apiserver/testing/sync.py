@@ -25,6 +25,7 @@ from apiserver.server.fault_injection import ApiFaults
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.handles import Requests
 from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
+from apiserver.testing.objects import WAIT_S
 from kvcluster.configuration.arguments import with_arguments_of
 from kvcluster.faults.handles import FacadeWithFaults, Fault
 from kvcluster.faults.rules import FaultRules
@@ -35,6 +36,7 @@ from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
 if TYPE_CHECKING:
     from apiserver.explore.results import Exploration, FaultKind
     from apiserver.testing.node_handles import NodeMethods
+    from apiserver.testing.operators import AwaitableOperator, Operator, OperatorRunner
 else:
     NodeMethods = lazy_mixin("apiserver.testing.node_handles", "NodeMethods", ["node", "pods", "add_node"])
 
@@ -82,6 +84,26 @@ class FakeCluster(NodeMethods, KubeCluster, FacadeWithFaults):
         return url
 
     service = blocking(AsyncLocalCluster.service)
+
+    def _check_simulated(self, method: str) -> None:
+        if not self._inner.is_simulated:
+            raise ValueError(f"{method} needs a cluster with simulated nodes and its own store")
+
+    def _build_runner(
+        self,
+        command: Sequence[str | os.PathLike[str]],
+        env: Mapping[str, str] | None,
+        deployment: str | None,
+        timeout_s: float,
+    ) -> OperatorRunner:
+        from apiserver.explore.explorer import build_command  # noqa: PLC0415 - few tests run an operator
+        from apiserver.testing.operators import OperatorRunner  # noqa: PLC0415 - few tests run an operator
+
+        self._check_started()
+        self._check_simulated("run_operator")
+        return OperatorRunner(
+            self._inner, build_command(command, env or {}), deployment, timeout_s, self._thread.interrupt
+        )
 
     # -- requests and faults --------------------------------------------------------------------------------------------
 
@@ -158,6 +180,41 @@ class LocalCluster(FakeCluster):
         clock = build_clock(time)
         super().__init__(LoopThread("the cluster", clock.new_event_loop), AsyncLocalCluster(time=clock, **options))
         self._arguments = {**options, "time": clock.mode}
+
+    def run_operator(
+        self,
+        command: Sequence[str | os.PathLike[str]],
+        *,
+        env: Mapping[str, str] | None = None,
+        deployment: str | None = None,
+        timeout_s: float = WAIT_S,
+    ) -> Operator:
+        """Runs an operator as a process during a `with` block, in place of its pod if the cluster has its Deployment.
+
+        The block begins when the operator watches and its webhooks respond. If the operator exits, the test fails at once.
+        With a Deployment, the operator has the rights of its ServiceAccount, and the cluster enforces RBAC from then on.
+
+        Args:
+            command: The executable and its arguments, such as `["./bin/manager"]`. KUBECONFIG names its credentials.
+                `{kubeconfig}` in an argument becomes that path, and each `{port}` a free port.
+            env: Additional environment variables, with the same placeholders.
+            deployment: The operator's Deployment, as "NAME" or "NAMESPACE/NAME"; or "none". By default, it is the only one
+                whose ServiceAccount is bound to a role.
+            timeout_s: How long a start may take, in seconds, without those in which the operator waits for a CPU.
+
+        Returns:
+            The operator, which the `with` statement starts.
+
+        Raises:
+            AssertionError: The operator has exited. The message has its log.
+            TimeoutError: It has not started in time, for example because a webhook does not respond.
+            TypeError: `command` is not a list.
+            ValueError: It cannot be started, several Deployments could be the operator's, or the cluster has real nodes or
+                an external store.
+        """
+        from apiserver.testing.operators import Operator  # noqa: PLC0415 - few tests run an operator
+
+        return Operator(self._thread, self._build_runner(command, env, deployment, timeout_s))
 
     def explore(
         self,
@@ -241,12 +298,11 @@ class LocalCluster(FakeCluster):
             raise TypeError(
                 "the scenario must be a plain function that takes the cluster, and not a coroutine function"
             )
-        if self._arguments.get("runtime", "simulated") != "simulated" or self._arguments.get("etcd_servers"):
-            raise ValueError("explore needs a cluster with simulated nodes and its own store")
+        self._check_simulated("explore")
         selection = Selection(faults=faults, only=only, skip=skip, shard=shard, all_writes=all_writes)
         snapshot = self.snapshot()
         chosen = self._call(choose_deployment, self._inner.client(user_agent="test/kvcluster"), deployment)
-        notes = [*filter(None, [chosen.note])]
+        notes = [*filter(None, [chosen.note]), *self._inner.notes]
         create_copy = partial(_ClusterCopy, self, snapshot, scenario, enforces_rbac=chosen.deployment is not None)
         return explore(
             create_copy, selection, operator=operator, env=env, masks=masks, jobs=jobs, patience_s=patience_s,
@@ -298,7 +354,7 @@ class _ClusterCopy(LocalCluster):
         return self._thread.submit(function)
 
     def play(self, intercept: Intercept) -> None:
-        # The view has every method of LocalCluster but `explore`, so scenarios can share helpers with ordinary tests.
+        # The view lacks only `explore` and `run_operator`, so scenarios can share helpers with ordinary tests.
         self._scenario(cast(LocalCluster, _ScenarioView(self._thread, self._inner, intercept)))
 
 
@@ -331,3 +387,26 @@ class AwaitableLocalCluster(FakeCluster, AwaitableKubeCluster):
         async with LocalCluster(nodes=1) as kube:
             await kube.aio.wait("node/node-0", "Ready")
     """
+
+    def run_operator(
+        self,
+        command: Sequence[str | os.PathLike[str]],
+        *,
+        env: Mapping[str, str] | None = None,
+        deployment: str | None = None,
+        timeout_s: float = WAIT_S,
+    ) -> AwaitableOperator:
+        """Runs an operator during an `async with` block. `LocalCluster.run_operator` has the details and the errors.
+
+        Args:
+            command: The executable and its arguments.
+            env: Additional environment variables.
+            deployment: The operator's Deployment.
+            timeout_s: How long a start may take, in seconds.
+
+        Returns:
+            The operator, whose methods are coroutines.
+        """
+        from apiserver.testing.operators import AwaitableOperator  # noqa: PLC0415 - few tests run an operator
+
+        return AwaitableOperator(self._thread, self._build_runner(command, env, deployment, timeout_s))

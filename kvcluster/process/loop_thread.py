@@ -59,6 +59,7 @@ class LoopThread:
         self._loop_factory = loop_factory
         self._thread: threading.Thread | None = None
         self._pid = 0
+        self._calls: dict[asyncio.Task[Any], Exception | None] = {}  # those in progress, with the error of `interrupt`
         self.loop: asyncio.AbstractEventLoop | None = None
 
     @property
@@ -84,12 +85,21 @@ class LoopThread:
         outcome: Future[Any] = Future()
 
         async def call() -> Any:
+            task = asyncio.current_task()
+            assert task is not None
+            self._calls[task] = None
             try:
                 result = function(*arguments, **options)
                 return await result if inspect.isawaitable(result) else result
             except TypeError:
                 check_call(function, arguments, options)
                 raise
+            except asyncio.CancelledError:
+                if (error := self._calls[task]) is not None:
+                    raise error from None
+                raise
+            finally:
+                del self._calls[task]
 
         def begin() -> None:
             task = loop.create_task(call())
@@ -100,6 +110,13 @@ class LoopThread:
         # never awaited.
         loop.call_soon_threadsafe(begin)
         return outcome
+
+    def interrupt(self, error: Exception) -> bool:
+        """Cancels the calls in progress, which then raise `error`. Returns whether there are any. Call it in the loop."""
+        for task in self._calls:
+            self._calls[task] = error
+            task.cancel()
+        return bool(self._calls)
 
     def run(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
         """Calls a function in the loop and waits for the result. An interrupt (Ctrl-C) cancels the call.

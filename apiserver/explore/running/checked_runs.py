@@ -175,7 +175,7 @@ class CheckedRun(BaseRun[Outcome]):
             return "the operator keeps exiting"
         if not self._operator.has_connected:
             return "the operator sends no request after its restart"
-        return f"the operator keeps sending: {self._find_frequent_request()}"
+        return f"the operator keeps sending: {self._operator.find_frequent_request()}"
 
 
 class FaultRun(CheckedRun):

@@ -6,7 +6,6 @@ A run samples the operator every POLL_S, finds the events that hold, and follows
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from time import monotonic
@@ -21,14 +20,13 @@ from apiserver.explore.reporting.artifacts import Artifacts
 from apiserver.explore.reporting.evidence import describe_failure
 from apiserver.explore.results import LOG_LINES, ExplorationError, PlannedFault, Run, Verdict
 from apiserver.explore.running.baseline import Checkpoint, Pace, Reference
-from apiserver.explore.running.durations import QUIET_S, SETTLED_S, SLEEP_S, START_S, Timers
+from apiserver.explore.running.durations import QUIET_S, SETTLED_S, START_S, Timers
 from apiserver.explore.running.faster_clock import set_cluster_rate
 from apiserver.explore.running.injections import inject
 from apiserver.explore.running.scenario import Scenario, describe_error
 from apiserver.explore.running.states import TRANSITIONS, Event, State, find_next_state
 from apiserver.explore.running.supervisor import Command, Habits, Supervisor
 from apiserver.explore.running.variation import reset_varied
-from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from kvcluster.errors import UnusedFaultError
 from kvcluster.process.loop_thread import Effect
 
@@ -224,12 +222,6 @@ class BaseRun(Generic[Result]):
     def _describe_scenario_error(self) -> str:
         return describe_error(self._scenario.error or TimeoutError("the scenario does not finish"))
 
-    def _find_frequent_request(self) -> str:
-        """Returns the request that the operator has sent most often, such as "update sites/status"."""
-        requests = (request for request in self._operator.own_requests if request.resource not in ROUTINE_RESOURCES)
-        counts = Counter(f"{request.verb} {request.resource_path or request.path}" for request in requests)
-        return max(counts, key=counts.__getitem__, default="none")
-
     def _report(
         self, state: EndState, verdict: Verdict, differences: Sequence[Difference] = (), error: str = ""
     ) -> Run:
@@ -273,7 +265,7 @@ class ReferenceRun(BaseRun[Reference]):
         self._playing_since_s = self._step_s = 0.0
 
     def _find_habits(self) -> Habits:
-        return Habits(may_poll=True, sleep_s=0.0 if self._operator.watched else SLEEP_S)
+        return Habits.assume(self._operator.watched)
 
     async def _update(self) -> None:
         operator, timers = self._operator, self._timers
@@ -344,7 +336,7 @@ class ReferenceRun(BaseRun[Reference]):
         if self._operator.has_connected:
             return (
                 f"without a fault, objects still change after {self.patience_s:g} s; "
-                f"the operator's most frequent request is: {self._find_frequent_request()}"
+                f"the operator's most frequent request is: {self._operator.find_frequent_request()}"
             )
         return (
             f"the operator sent no request within {self._operator.now_s:.0f} s; it must use the kubeconfig that is "

@@ -74,6 +74,11 @@ class Habits(NamedTuple):
     may_poll: bool = False
     sleep_s: float = 0.0
 
+    @classmethod
+    def assume(cls, watched: frozenset[str]) -> Habits:
+        """Returns the habits of an unknown operator, which is watching these resources. Without watches, it must poll."""
+        return cls(may_poll=True, sleep_s=0.0 if watched else SLEEP_S)
+
 
 class Supervisor:
     """The processes of the operator in one run. Each has its own credentials, so that a fence stops only one.
@@ -268,6 +273,12 @@ class Supervisor:
         """
         resting_s = self.now_s - self._computing_s
         return self._silent_s - self._computed_s if resting_s >= QUIET_S else min(self._silent_s, resting_s)
+
+    def find_frequent_request(self) -> str:
+        """Returns the request that the operator has sent most often, such as "update sites/status"."""
+        requests = (request for request in self.own_requests if request.resource not in ROUTINE_RESOURCES)
+        counts = Counter(f"{request.verb} {request.resource_path or request.path}" for request in requests)
+        return max(counts, key=counts.__getitem__, default="none")
 
     @property
     def repeats(self) -> int:

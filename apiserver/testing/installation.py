@@ -1,0 +1,102 @@
+"""Applies the manifests that install an operator, on a fake cluster that lacks what their instructions presuppose.
+
+    cert-manager                  its Secrets and CA bundles are provided (cert_manager.py)
+    a monitoring stack            its objects are ignored, unless their CRDs are installed
+    `helm --create-namespace`     missing namespaces are created
+    an order of the files         what others need comes first, and what calls the operator comes last
+
+All other manifests are applied as they are, so that a test notices what would fail on a real cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+
+from apiserver.client import Client, Manifests, Object, load_manifests
+from apiserver.testing import cert_manager
+from apiserver.testing.objects import PREREQUISITES, ObjectCommands
+
+BINDINGS = ("RoleBinding", "ClusterRoleBinding")
+CALLERS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration", "APIService")
+"""The kinds that make the API server call the operator. Until it runs, they would block other objects."""
+MONITORING_GROUPS = (
+    "monitoring.coreos.com", "monitoring.googleapis.com", "monitoring.grafana.com", "operator.victoriametrics.com",
+    "grafana.integreatly.org",
+)  # fmt: skip
+"""The API groups of scrape targets, alerts and dashboards."""
+
+
+def is_installation(objects: Sequence[Object]) -> bool:
+    """Returns whether objects install an operator: a Deployment gets a role, or cert-manager is to inject a CA."""
+    kinds = {obj["kind"] for obj in objects}
+    return ("Deployment" in kinds and not kinds.isdisjoint(BINDINGS)) or any(map(cert_manager.wants_ca, objects))
+
+
+class InstallingCommands(ObjectCommands):
+    """The commands of a fake cluster.
+
+    Args:
+        client: An administrator's client.
+        timeout_hint: As for `ObjectCommands`.
+        settle: Lets the controllers process what has been written.
+        on_note: Receives a sentence about each deviation from the manifests.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        *,
+        timeout_hint: str,
+        settle: Callable[[], Awaitable[None]],
+        on_note: Callable[[str], None],
+    ) -> None:
+        super().__init__(client, "test", timeout_hint=timeout_hint)
+        self._settle = settle
+        self._on_note = on_note
+
+    async def _write_all(self, manifests: Manifests, namespace: str, *, may_update: bool) -> list[Object]:
+        objects = load_manifests(manifests)
+        if not is_installation(objects):
+            return await self._write_objects(objects, namespace, may_update=may_update)
+        stored: dict[int, Object] = {}
+
+        async def write(is_due: Callable[[Object], bool]) -> None:
+            for position, obj in enumerate(objects):
+                if position not in stored and is_due(obj):
+                    [stored[position]] = await self._write_objects([obj], namespace, may_update=may_update)
+
+        await write(lambda obj: obj["kind"] in ("CustomResourceDefinition", "Namespace"))
+        absent = await self._find_absent(objects)
+        await self._create_namespaces([obj for obj in objects if obj not in absent], namespace)
+        await write(lambda obj: obj["kind"] in (*PREREQUISITES, "Secret"))
+        if secrets := await cert_manager.issue_certificates(self._client, objects, namespace):
+            self._on_note(f"These Secrets were issued in place of cert-manager: {', '.join(secrets)}.")
+        await write(lambda obj: obj["kind"] not in CALLERS and obj not in absent)
+        if any(obj["kind"] in CALLERS for obj in objects):
+            await self._settle()  # a webhook may also cover the operator's own pod
+        await write(lambda obj: obj["kind"] in CALLERS)
+        await cert_manager.inject_ca_bundles(self._client)
+        return [stored[position] for position in sorted(stored)]
+
+    async def _find_absent(self, objects: Sequence[Object]) -> list[Object]:
+        """Returns the objects of cert-manager and of monitoring whose CRDs are not installed."""
+        discovery = await self._resources.refresh()
+        unserved = [obj for obj in objects if not discovery.serves(obj["apiVersion"], obj["kind"])]
+        ignored = [obj for obj in unserved if obj["apiVersion"].partition("/")[0] in MONITORING_GROUPS]
+        if ignored:
+            names = ", ".join(f"{obj['kind']} {_read_metadata(obj).get('name')}" for obj in ignored)
+            self._on_note(f"These monitoring objects were ignored, because their CRDs are not installed: {names}.")
+        return [*ignored, *filter(cert_manager.is_provided, unserved)]
+
+    async def _create_namespaces(self, objects: Sequence[Object], default: str) -> None:
+        existing = {obj["metadata"]["name"] for obj in (await self._client.list_all("namespaces"))[0]}
+        for obj in objects:
+            name = _read_metadata(obj).get("namespace") or default
+            if (await self._resources.resolve_kind(obj)).namespaced and name not in existing:
+                await self._client.create("namespaces", {"metadata": {"name": name}})
+                existing.add(name)
+                self._on_note(f"The namespace {name} was created, because the manifests use it but do not have it.")
+
+
+def _read_metadata(obj: Object) -> Object:
+    return obj.get("metadata") or {}

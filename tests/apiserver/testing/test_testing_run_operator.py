@@ -1,0 +1,77 @@
+"""`kube.run_operator`: an operator's process during an ordinary test."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator
+
+import pytest
+
+from apiserver import LocalCluster
+from tests.apiserver.explore.installations import BLOG, deployment, installation, mirror
+
+pytestmark = pytest.mark.process
+ACCOUNT = "system:serviceaccount:ops:mirror"
+
+
+@pytest.fixture
+def kube() -> Iterator[LocalCluster]:
+    with LocalCluster() as cluster:
+        yield cluster
+
+
+def test_the_operator_is_watching_when_the_block_begins_and_can_be_restarted(kube: LocalCluster):
+    kube.apply(installation())
+    with kube.run_operator(mirror("all-or-nothing")) as operator:
+        assert kube.requests.count(verb="watch", user=ACCOUNT) == 1
+        with kube.fence(process=operator.process, verb="create") as fence:
+            kube.apply(BLOG)
+            fence.wait()
+            operator.restart()  # the new process has another token, so it is not fenced
+            operator.wait_idle()
+        operator.kill()
+    assert operator.logs() == "blog is complete\n"
+    assert [secret["metadata"]["name"] for secret in kube.list("secrets")] == ["blog-a"]
+
+
+def test_an_exit_fails_the_waiting_call_with_the_log_but_without_secrets(kube: LocalCluster):
+    data = {"password": base64.b64encode(b"already in use").decode()}
+    kube.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "login"}, "data": data})
+    kube.fail(verb="create", resource="secrets")
+    message = r"(?s)exited with code 1.*failed to bind the secret: address <secret>"
+    with kube.run_operator(mirror("exit-on-error")), pytest.raises(AssertionError, match=message):
+        kube.apply(BLOG)
+        kube.wait("secret/blog-a", timeout_s=3600)
+
+
+def test_an_operator_that_exits_at_its_start_fails_the_with_statement(kube: LocalCluster):
+    with pytest.raises(AssertionError, match=r"(?s)exited with code 3.*no config"):
+        kube.run_operator(["sh", "-c", "echo no config; exit 3"]).start()
+
+
+def test_an_operator_that_never_connects_times_out(kube: LocalCluster):
+    with pytest.raises(TimeoutError, match="has not started within 0.2 s: it has sent no request"):
+        kube.run_operator(["sleep", "3600"], timeout_s=0.2).start()
+
+
+async def test_a_denied_request_is_a_warning_that_names_the_rule(kube: LocalCluster):
+    await kube.aio.apply(installation())
+    with pytest.warns(UserWarning, match=r"resources: \[pods\], verbs: \[list\]"):
+        async with kube.aio.run_operator(mirror("probe")) as operator:
+            await operator.kill()
+
+
+@pytest.mark.parametrize(("objects", "name"), [(installation(), "none"), ([deployment("unrelated")], None)])
+def test_without_a_deployment_the_operator_is_an_administrator(kube: LocalCluster, objects: list, name: str | None):
+    kube.apply([{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "ops"}}, *objects])
+    with kube.run_operator(mirror("probe"), deployment=name) as operator:
+        assert [request.status for request in kube.requests.filter(process=operator.process, resource="pods")] == [200]
+
+
+def test_a_reset_restarts_the_operator(kube: LocalCluster):
+    kube.apply(installation())
+    kube.set_baseline()
+    with kube.run_operator(mirror()):
+        kube.reset()
+        kube.apply(BLOG)
+        kube.wait("secret/blog-a")

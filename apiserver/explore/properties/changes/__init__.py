@@ -1,0 +1,15 @@
+"""Derives changes of a sample from the schema of its CRD.
+
+derivation   the changes and their order, and the specs that cannot work
+fields       the fields of a sample, and those that its schema adds
+meaning      what the name and the place of a field say about it: a reference, a selector, a part of a pod
+values       plausible values
+validity     whether a changed sample is valid: by its schema, as a pod, and in a dry run
+"""
+
+from __future__ import annotations
+
+from apiserver.explore.properties.changes.derivation import Change, derive_broken, derive_changes, list_unchanged
+from apiserver.explore.properties.changes.validity import find_rejection
+
+__all__ = ["Change", "derive_broken", "derive_changes", "find_rejection", "list_unchanged"]

@@ -1,0 +1,9 @@
+apiVersion: example.com/v1
+kind: Website
+metadata:
+  name: blog
+spec:
+  image: nginx:1.27
+  replicas: 2
+  pages:
+    index.html: Hello

@@ -48,6 +48,7 @@ if TYPE_CHECKING:  # a cluster loads its components when it starts
     from apiserver.nodes.simulated import Fleet
     from apiserver.server import ApiServer
     from apiserver.server.registry import Registry
+    from apiserver.server.upstreams import ServiceAddresses
     from kvcluster import AsyncCluster
     from kvcluster.cluster import MemberStatus
     from kvcluster.security.pki import PrivateKey
@@ -114,6 +115,11 @@ class InProcessCluster:
     def registry(self) -> Registry:
         """The registry of the API server, with its catalog of kinds and its clock. A restore replaces it."""
         return self._api_server.registry
+
+    @property
+    def service_addresses(self) -> ServiceAddresses:
+        """Where the API server's calls of Services lead. A restore replaces it."""
+        return self._api_server.service_addresses
 
     @property
     def _listener(self) -> Listener:

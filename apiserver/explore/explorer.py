@@ -19,6 +19,7 @@ from apiserver.explore.reporting.progress import show_progress
 from apiserver.explore.results import Exploration, LeftOut, Omission
 from apiserver.explore.running.baseline import Baseline, Reference
 from apiserver.explore.running.faster_clock import find_faster_clock, suggest_faster_clock
+from apiserver.explore.running.pod.operator_pod import describe_limitations
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.runs import ReferenceRun, Subject
 from apiserver.explore.running.schedule import Schedule
@@ -88,6 +89,7 @@ def explore(
         exploration = exploration._replace(interrupted=True)
     exploration = _add_results(exploration, plan, schedule)._replace(duration_s=monotonic() - began_s)
     hints = [
+        describe_limitations(deployment),
         *pool.list_notes(),
         None if command.clock else suggest_faster_clock(exploration.runs, exploration.duration_s, command.arguments),
     ]

@@ -322,7 +322,7 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         Raises:
             ValueError: The name or the URL is malformed.
         """
-        self._api_server.service_addresses.set_override(name, url)
+        self.service_addresses.set_override(name, url)
 
     async def history(self, reference: str = "", *, namespace: str = "default") -> History:
         """Returns the changes since the start or the last `restore`, with their times and authors.

@@ -39,7 +39,8 @@ def encode_order(executable: str, arguments: list[str], env: dict[str, str], lef
     return marshal.dumps((executable, arguments, env, leftovers))
 
 
-def _guard() -> int:
+def main() -> int:
+    """Runs the guard in this process, and returns its exit code."""
     try:
         executable, arguments, env, leftovers = marshal.load(sys.stdin.buffer)
     except EOFError:  # the parent is gone
@@ -125,4 +126,4 @@ def _find_children() -> list[int]:
 
 
 if __name__ == "__main__":
-    sys.exit(_guard())
+    sys.exit(main())

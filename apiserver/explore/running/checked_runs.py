@@ -175,7 +175,9 @@ class CheckedRun(BaseRun[Outcome]):
             return "the operator keeps exiting"
         if not self._operator.has_connected:
             return "the operator sends no request after its restart"
-        return f"the operator keeps sending: {self._operator.find_frequent_request()}"
+        return (
+            self._operator.describe_unready() or f"the operator keeps sending: {self._operator.find_frequent_request()}"
+        )
 
 
 class FaultRun(CheckedRun):

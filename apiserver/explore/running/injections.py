@@ -135,7 +135,7 @@ class _EarlyStep(_AtStep):
 
 class _OperatorDown(_AtStep):
     async def _begin(self) -> None:
-        await self._operator.kill()
+        await self._operator.stand_by()
         self.is_lasting = True
 
     async def end(self) -> None:

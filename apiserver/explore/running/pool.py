@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from apiserver.explore.cluster_copy import ClusterCopy
-from apiserver.explore.running.runs import POLL_S, BaseRun, InterferenceError, Seat
+from apiserver.explore.running.runs import POLL_S, BaseRun, InterferenceError, Seat, SharedPortError
 from apiserver.explore.running.states import State
 
 MAX_WAITING = 24
@@ -24,6 +24,7 @@ TURNS_NOTE = (
     "The operator exits when it runs twice at once, so the runs took turns. "
     "If it listens on a fixed port, write {port} in its command instead."
 )
+WEBHOOK_TURNS_NOTE = "The operator's webhooks listen on a fixed port of the host, so the runs took turns."
 
 AnyRun = BaseRun[Any]
 
@@ -63,12 +64,16 @@ class ClusterPool:
     @property
     def takes_turns(self) -> bool:
         """Whether only one operator can run at a time, for example because it has a fixed port."""
-        return len(self._interferences) >= MAX_INTERFERENCES
+        return self._shares_port or len(self._interferences) >= MAX_INTERFERENCES
+
+    @property
+    def _shares_port(self) -> bool:
+        return any(isinstance(error, SharedPortError) for error in self._interferences)
 
     def list_notes(self) -> list[str]:
         """Returns what the user should know about the runs that were repeated."""
         if self.takes_turns:
-            return [TURNS_NOTE]
+            return [WEBHOOK_TURNS_NOTE if self._shares_port else TURNS_NOTE]
         return [f"One run was repeated, because {error}" for error in self._interferences]
 
     @property

@@ -70,6 +70,10 @@ class InterferenceError(ExplorationError):
     """The operator has exited without a fault, perhaps because of another run."""
 
 
+class SharedPortError(InterferenceError):
+    """The operator's webhooks listen on a fixed port of the host, where another run's might respond in their place."""
+
+
 class BaseRun(Generic[Result]):
     """The base class of all runs. Other threads may read its attributes.
 
@@ -104,9 +108,11 @@ class BaseRun(Generic[Result]):
         self._faults = cluster.fault_injector.faults
         # A run need not reach its fault, and that fault may keep the operator from reaching those of the scenario.
         self._faults.rules.are_optional = True
-        async with StateRecorder(cluster) as self._recorder:
+        async with (
+            StateRecorder(cluster) as self._recorder,
+            Supervisor(cluster, self._subject.command) as self._operator,
+        ):
             with (
-                closing(Supervisor(cluster, self._subject.command)) as self._operator,
                 closing(PointTracker(cluster.fault_injector, self._operator.processes)) as self._tracker,
                 closing(Scenario(seat.kube, self)) as self._scenario,
             ):
@@ -114,6 +120,8 @@ class BaseRun(Generic[Result]):
                     self._injection = inject(self._fault, self._faults, self._operator, self._tracker)
                     self._prepare()
                     await self._operator.start()
+                    if self._operator.pod.needs_host_port and not seat.is_alone:
+                        raise SharedPortError("the webhooks need a port of the host")
                     while self.state in TRANSITIONS:
                         await self._sample()
                         await self._advance()
@@ -243,9 +251,15 @@ class BaseRun(Generic[Result]):
         state = await self._read_state()
         return describe_failure(state.redact(message), self._report(state, "scenario failed", error=message))
 
+    def _describe_limitations(self) -> str:
+        """Returns a last paragraph for an error at the operator's start, whose cause it may be."""
+        sentence = "" if self._scenario.steps else self._operator.pod.limitations
+        return f"\n\n{sentence}" if sentence else ""
+
     async def _fail_for_exit(self) -> None:
         when = "without a fault" if self._operator.own_requests else "before its first request"
         message = await self._describe_failure(f"the operator exited with code {self._operator.exit_codes[0]} {when}")
+        message += self._describe_limitations()
         raise ExplorationError(message) if self._seat.is_alone else InterferenceError(message)
 
 
@@ -293,7 +307,7 @@ class ReferenceRun(BaseRun[Reference]):
             return {Event.READY, Event.SETTLED}
         if self._scenario.is_paused:  # the operator may need the next step, or the scenario may be blocking it
             return {Event.UNCHECKED} if self._waited_s > START_S else set()
-        if operator.has_connected:
+        if not operator.describe_unready():
             limit_s = self.patience_s
         else:
             limit_s = START_S + (self.patience_s if operator.is_busy else 0.0)
@@ -315,7 +329,8 @@ class ReferenceRun(BaseRun[Reference]):
     async def _finish(self) -> Reference:
         operator = self._operator
         if self.state is State.NEVER_IDLE:
-            raise ExplorationError(await self._describe_failure(self._describe_restlessness()))
+            message = await self._describe_failure(self._describe_restlessness())
+            raise ExplorationError(message + self._describe_limitations())
         error = self._describe_scenario_error() if self.state is State.SCENARIO_FAILED else self._find_unused_fault()
         if error:
             message = await self._describe_failure(f"the scenario fails without a fault: {error}")
@@ -333,12 +348,7 @@ class ReferenceRun(BaseRun[Reference]):
         return ""
 
     def _describe_restlessness(self) -> str:
-        if self._operator.has_connected:
-            return (
-                f"without a fault, objects still change after {self.patience_s:g} s; "
-                f"the operator's most frequent request is: {self._operator.find_frequent_request()}"
-            )
-        return (
-            f"the operator sent no request within {self._operator.now_s:.0f} s; it must use the kubeconfig that is "
-            "named by $KUBECONFIG, or by {kubeconfig} in its command"
+        return self._operator.describe_unready() or (
+            f"without a fault, objects still change after {self.patience_s:g} s; "
+            f"the operator's most frequent request is: {self._operator.find_frequent_request()}"
         )

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -14,10 +14,10 @@ from apiserver.explore.deployment import find_service_account
 from apiserver.explore.planning.plan import ChangeFilter
 from apiserver.explore.running.durations import QUIET_S, SLEEP_S
 from apiserver.explore.running.faster_clock import FasterClock
-from apiserver.explore.running.operator_process import OperatorProcess, read_all_lines, read_last_lines
+from apiserver.explore.running.pod.operator_pod import OperatorPod
+from apiserver.explore.running.pod.process import OperatorProcess, read_all_lines, read_last_lines
 from apiserver.server.fault_injection import ClientActivity, LoggedRequest
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
-from kvcluster.process.private_dir import PrivateDir
 from kvcluster.security.pki import PrivateKey
 from kvcluster.terminal import sanitize
 
@@ -85,6 +85,7 @@ class Supervisor:
 
     Attributes:
         processes: A pattern that matches the names of all these processes.
+        pod: The pod in which they run.
         requests: The requests of all clients and components since the start of the run.
         own_requests: Those of the operator.
         exit_codes: The codes with which the operator has exited by itself.
@@ -115,19 +116,21 @@ class Supervisor:
         self._is_change = ChangeFilter()
         self._process_numbers = itertools.count(1)
         self._process: OperatorProcess | None = None
+        self._name = ""
         self._activity: ClientActivity | None = None
         self._restart_s: float | None = None
-        self._directory = PrivateDir()
-        self._log = Path(self._directory.name) / "log"
-        self._log.touch()
+        self._switching = asyncio.Lock()  # the scenario's task kills, while the run's task restarts
+        self._awaits_webhooks = False
+        self.pod = OperatorPod(cluster, command.deployment)
         cluster.fault_injector.requests.listeners.append(self._record)
 
-    def close(self) -> None:
+    async def __aenter__(self) -> Supervisor:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
         """Kills the operator and removes its files."""
         self._cluster.fault_injector.requests.listeners.remove(self._record)
-        if self._process is not None:
-            self._process.kill()
-        self._directory.cleanup()
+        await self.pod.close()
 
     def is_operator(self, request: LoggedRequest) -> bool:
         """Returns whether a request comes from the operator."""
@@ -151,31 +154,45 @@ class Supervisor:
     # ---- the process ----
 
     async def start(self) -> None:
-        """Starts a new process of the operator, unless one is running."""
-        if self._process is not None:
-            return
-        name = f"{self._prefix}{next(self._process_numbers)}"
-        arguments, env, key, clock, deployment = self._command
-        kubeconfig = await self._cluster.admit_process(name, find_service_account(deployment), key)
-        self._activity = self._cluster.fault_injector.track(name)
-        self._process = OperatorProcess(
-            arguments,
-            env,
-            kubeconfig,
-            Path(self._directory.name),
-            self._log,
-            clock=clock,
-            now_s=self._cluster.clock.now_s(),
-        )
-        self._restart_s = None
-        self.note_change()
+        """Starts a new process of the operator, unless one is running. Raises ExplorationError."""
+        async with self._switching:
+            if self._process is not None:
+                return
+            name = f"{self._prefix}{next(self._process_numbers)}"
+            arguments, env, key, clock, deployment = self._command
+            kubeconfig = await self._cluster.admit_process(name, find_service_account(deployment), key)
+            activity = self._cluster.fault_injector.track(name)
+            self.pod.kill()  # the process that `stand_by` has left
+            self._process = await self.pod.start(arguments, env, kubeconfig, clock)
+            self._name, self._activity, self._restart_s = name, activity, None
+            self._awaits_webhooks = self.pod.has_webhooks
+            self.note_change()
 
     async def kill(self) -> None:
         """Kills the operator, and releases its Leases. It stays down until `start`."""
-        process, activity = self._process, self._activity
+        async with self._switching:
+            self.pod.kill()
+            await self._forget_process()
+
+    async def stand_by(self) -> None:
+        """Works like `kill`, but a process with webhooks keeps serving them until `start`.
+
+        It gets no events and cannot write, like a replica that is not the leader.
+        """
+        async with self._switching:
+            if self._process is None or not self.pod.has_webhooks:
+                self.pod.kill()
+            else:
+                faults = self._cluster.fault_injector.faults
+                faults.hold_events(process=self._name)
+                for verb in ("create", "update", "patch", "delete*"):
+                    faults.fail(503, verb=verb, process=self._name)
+            await self._forget_process()
+
+    async def _forget_process(self) -> None:
+        activity = self._activity
         self._process = self._activity = self._restart_s = None
-        if process is not None and activity is not None:
-            process.kill()
+        if activity is not None:
             await activity.release_leases()
 
     async def restart_if_exited(self) -> None:
@@ -188,16 +205,17 @@ class Supervisor:
         await self.kill()
         backoff_s = min(0.1 * (2 ** min(len(self.exit_codes), 10) - 1), MAX_BACKOFF_S)
         self._restart_s = self.now_s + backoff_s / self._command.rate
-        if not process.has_lost_port:
+        # An operator that has written its own certificate may exit, to get the files sooner than from a kubelet.
+        if not process.has_lost_port and not (code == 0 and self.pod.has_new_files):
             self.exit_codes.append(code)
 
     def read_last_lines(self) -> list[str]:
         """Returns the last lines of the output of all processes."""
-        return [sanitize(line) for line in read_last_lines(self._log)]
+        return [sanitize(line) for line in read_last_lines(self.pod.log)]
 
     def read_whole_log(self) -> list[str]:
         """Returns the output of all processes."""
-        return read_all_lines(self._log)
+        return read_all_lines(self.pod.log)
 
     # ---- its activity ----
 
@@ -209,6 +227,9 @@ class Supervisor:
         self._observed_s += elapsed_s
         passed_s = elapsed_s - self._find_pause_s(elapsed_s, interval_s)
         self.now_s += passed_s
+        if self._awaits_webhooks and not self.pod.webhook_problem:  # its controllers may have waited for them
+            self._awaits_webhooks = False
+            self.note_change()
         if self._observed_changes != self.changes:
             self._observed_changes, self.changed_s = self.changes, self.now_s
         if silent_s < elapsed_s:
@@ -246,8 +267,18 @@ class Supervisor:
 
     @property
     def is_ready(self) -> bool:
-        """Whether the operator has connected and opened its usual watches, or has had enough time for them."""
-        return self.has_connected and (self.watched >= self.habits.watched or self.unchanged_s > SLEEP_S)
+        """Whether the operator has connected, its webhooks respond, and its usual watches are open or overdue."""
+        has_watches = self.watched >= self.habits.watched or self.unchanged_s > SLEEP_S
+        return self.has_connected and not self._awaits_webhooks and has_watches
+
+    def describe_unready(self) -> str:
+        """Returns a sentence on why the operator does not become ready; "" if it has connected and its webhooks respond."""
+        if not self.has_connected:
+            return (
+                f"the operator sent no request within {self.now_s:.0f} s; it must use the kubeconfig that is "
+                "named by $KUBECONFIG, or by {kubeconfig} in its command"
+            )
+        return self.pod.webhook_problem
 
     @property
     def watched(self) -> frozenset[str]:

@@ -114,7 +114,7 @@ class WebhookClient:
         if index is not None:
             session = self._idle.pop(index)[1]
         else:
-            tls = tls_context(ca_bundle) if upstream.url.startswith("https:") else None
+            tls = tls_context(upstream.ca_bundle or ca_bundle) if upstream.url.startswith("https:") else None
             session = open_session(upstream, tls, keeps_connections=True)
         try:
             try:

@@ -7,5 +7,5 @@ sessions     HTTP over such connections
 Upstream: apiserver/pkg/util/webhook and apiserver/pkg/util/proxy.
 """
 
-from apiserver.server.upstreams.connecting import Upgrade, open_session, tls_context, upgrade
+from apiserver.server.upstreams.connecting import Upgrade, connect, open_session, tls_context, upgrade
 from apiserver.server.upstreams.services import ServiceAddresses, Upstream

@@ -114,6 +114,8 @@ async def connect(
     prefix = f"dial tcp {host}:{port}"
     try:
         async with asyncio.timeout(CONNECT_S):
+            if upstream.dial is not None:
+                return await loop.create_connection(factory, sock=await upstream.dial(port), **tls_options)
             if upstream.socket and not upstream.pod:
                 return await loop.create_connection(factory, sock=await connect_local(upstream.socket))
             if upstream.socket:

@@ -1,15 +1,16 @@
 """The service resolver: finds an endpoint of the Service that a webhook configuration or an APIService names.
 
-    the address that a test has set ─► else a ready endpoint ─┬─ a pod: through the kubelet of its node
-                                                              └─ another server: directly
+    the address that a test has set ─► else a local process ─► else a ready endpoint ─┬─ a pod: through its kubelet
+                                                                                      └─ another server: directly
 
 Upstream: apiserver/pkg/util/proxy, which is also the source of the messages.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from random import SystemRandom
+from socket import socket as Socket
 from typing import NamedTuple, Protocol
 from urllib.parse import urlsplit
 
@@ -36,12 +37,20 @@ class Upstream(NamedTuple):
         server_name: The name that its certificate must have; "" for the host of `url`.
         socket: The Unix socket of the kubelet to connect through; "" to connect directly.
         pod: The pod ("NAMESPACE/NAME") that the kubelet connects to; "" if the kubelet itself is the server.
+        dial: Connects to a port of a local process that takes the place of a pod; None for other servers.
+        ca_bundle: What a webhook's certificate is verified with, instead of its caBundle; "" for that.
     """
 
     url: str
     server_name: str = ""
     socket: str = ""
     pod: str = ""
+    dial: Callable[[int], Awaitable[Socket]] | None = None
+    ca_bundle: str = ""
+
+
+Resolver = Callable[[str, str, Object | None, int | str, str], Upstream | None]
+"""Takes a Service's namespace, name and object (None if it does not exist), a port and a scheme. None passes it on."""
 
 
 class ServiceAddresses:
@@ -52,6 +61,8 @@ class ServiceAddresses:
         self._socket_of = kubelet_socket_path
         self.overrides: dict[str, str] = {}
         """The URLs of `set_override`, by "NAMESPACE/NAME"."""
+        self.resolvers: list[Resolver] = []
+        """Those of the local processes that take the place of pods. They are asked before the endpoints."""
 
     def set_override(self, service: str, url: str) -> None:
         """Overrides the address of the Service "NAMESPACE/NAME", which need not exist.
@@ -87,6 +98,9 @@ class ServiceAddresses:
         if named is not None:
             return named
         service = await self._objects.find_cached("services", namespace, name)
+        for resolver in self.resolvers:
+            if (local := resolver(namespace, name, service, port, scheme)) is not None:
+                return local
         if service is None:
             raise not_found("", "service", name)
         spec = service["spec"]

@@ -7,7 +7,6 @@ import threading
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
-from contextlib import closing
 from math import inf
 from pathlib import Path
 from types import SimpleNamespace
@@ -16,8 +15,9 @@ import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.explore.explorer import REFERENCES
-from apiserver.explore.running import operator_process, runs, supervisor
-from apiserver.explore.running.operator_process import OperatorProcess
+from apiserver.explore.running import runs, supervisor
+from apiserver.explore.running.pod import process as operator_process
+from apiserver.explore.running.pod.process import OperatorProcess
 from apiserver.explore.running.supervisor import Command, Supervisor
 from apiserver.server.fault_injection import activity
 from kvcluster.security.pki import make_kubeconfig_key
@@ -59,10 +59,12 @@ def host(monkeypatch: pytest.MonkeyPatch) -> FakeHost:
 @pytest.fixture
 async def operator(host: FakeHost, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Supervisor]:
     monkeypatch.setattr(AsyncLocalCluster, "clock", SimpleNamespace(mode="manual", now_s=time.time, next_due_s=float))
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
-        with closing(Supervisor(cluster, Command(["sleep", "600"], {}, make_kubeconfig_key()))) as operator:
-            await operator.start()
-            yield operator
+    async with (
+        AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster,
+        Supervisor(cluster, Command(["sleep", "600"], {}, make_kubeconfig_key())) as operator,
+    ):
+        await operator.start()
+        yield operator
 
 
 async def poll_clock(operator: Supervisor, interval_s: float = inf) -> float:
@@ -99,7 +101,7 @@ async def test_the_waits_before_and_after_a_restart_add_up(host: FakeHost, opera
     await operator.kill()
     host.cpu_wait_s.clear()
     host.advance(2)
-    operator.start()
+    await operator.start()
     host.advance(30, "main")
     assert await poll_clock(operator) == 2
 

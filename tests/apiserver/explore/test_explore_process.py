@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 
 from apiserver.explore.results import Run
-from apiserver.explore.running.environment import build_environment
 from apiserver.explore.running.faster_clock import GO_MARKER, LEFTOVERS, find_faster_clock, suggest_faster_clock
-from apiserver.explore.running.operator_process import OperatorProcess
+from apiserver.explore.running.pod.environment import build_environment
+from apiserver.explore.running.pod.process import OperatorProcess
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.waiting import WAIT_S
 

@@ -2,6 +2,7 @@
 
 namespace      a node with namespaces
 bare_node      a node without namespaces, for systems that forbid them
+host_pod       one pod with the host's file system, without a node
 host_ports     the hostPorts of pods
 egress         egress from pods to other networks, such as the internet
 memory_limits  kills containers that exceed their memory limit

@@ -45,10 +45,10 @@ Additional ones are queued in this process. The init process serves one at a tim
 buffer.
 """
 CODE_DIR = str(Path(__file__).resolve().parents[4])
-_IMPORT_PREFIX = f"import os, sys; sys.path.append({CODE_DIR!r}); from apiserver.nodes.runtimes.sandbox."
-_INIT_SCRIPT = _IMPORT_PREFIX + "node_init import main; main()"
+IMPORT_PREFIX = f"import os, sys; sys.path.append({CODE_DIR!r}); from apiserver.nodes.runtimes.sandbox."
+_INIT_SCRIPT = IMPORT_PREFIX + "node_init import main; main()"
 _IN_USER_NAMESPACE = (
-    _IMPORT_PREFIX + "kernel import unshare_users; unshare_users(); os.execvp(sys.argv[1], sys.argv[1:])"
+    IMPORT_PREFIX + "kernel import unshare_users; unshare_users(); os.execvp(sys.argv[1], sys.argv[1:])"
 )
 _CAP_SYS_ADMIN = 21
 _NEW_NAMESPACES = ["unshare", "--net", "--uts", "--ipc", "--pid", "--fork", "--kill-child"]

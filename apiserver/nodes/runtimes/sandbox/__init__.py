@@ -3,6 +3,7 @@
 node_init     PID 1 of the node
 launch        sets up a forked process and executes a container's command
 supervisor    runs one workload on a node without namespaces
+host_pod      sets up one pod with the host's file system, without a node
 rootfs        the root file system of a container
 safe_open     race-free opening of paths that containers can change
 mounts        tmpfs volumes, and mounts that the host adds while containers run

@@ -87,6 +87,19 @@ def unshare_users() -> None:
         raise PermissionError(errno.EPERM, "cannot map user IDs in the user namespace")
 
 
+def unshare_as(user: int, group: int) -> None:
+    """Moves this process into a new user namespace, with these IDs. Files of other users appear to belong to `nobody`."""
+    outer_user, outer_group = os.getuid(), os.getgid()
+    unshare(CLONE_NEWUSER)
+    for name, value in (
+        ("setgroups", "deny"),
+        ("uid_map", f"{user} {outer_user} 1"),
+        ("gid_map", f"{group} {outer_group} 1"),
+    ):
+        with open(f"/proc/self/{name}", "w") as file:
+            file.write(value)
+
+
 def pidfd_open(process: int) -> int:
     """Returns a pidfd."""
     return call(_PIDFD_OPEN, process, 0)

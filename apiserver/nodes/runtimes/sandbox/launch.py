@@ -124,7 +124,7 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | 
             for descriptor in allowed.opened:
                 os.close(descriptor)
         if spec.user or spec.group:
-            _change_user(spec.user, spec.group)
+            kernel.unshare_as(spec.user, spec.group)
         if namespaces:
             ignore_chown_to_unmapped_users()
         with contextlib.suppress(OSError):
@@ -212,16 +212,3 @@ def send_terminal(through: int) -> int:
         socket.send_fds(receiver, [b"terminal"], [master])
     os.close(master)
     return slave
-
-
-def _change_user(user: int, group: int) -> None:
-    """Maps the UID and GID that the process sees. Files of all other users appear to belong to `nobody`."""
-    outer_user, outer_group = os.getuid(), os.getgid()
-    kernel.unshare(kernel.CLONE_NEWUSER)
-    for name, value in (
-        ("setgroups", "deny"),
-        ("uid_map", f"{user} {outer_user} 1"),
-        ("gid_map", f"{group} {outer_group} 1"),
-    ):
-        with open(f"/proc/self/{name}", "w") as file:
-            file.write(value)

@@ -10,15 +10,21 @@ import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from apiserver.explore.results import ExplorationError
-from apiserver.explore.running.environment import build_environment
 from apiserver.explore.running.faster_clock import LEFTOVERS, FasterClock
+from apiserver.explore.running.pod.environment import build_environment
 from kvcluster.process import guard
 from kvcluster.process.listening import listen_tcp
 
+if TYPE_CHECKING:
+    from apiserver.nodes.runtimes.node_network.host_pod import HostPod
+
+HOST_VARIABLES = ("HOME", "KUBECONFIG", "PATH")
+"""The variables that a container cannot set. Its values would name paths in its image."""
 LOG_BYTES = 16 * 1024
 """The number of bytes that are read from the end of the operator's output.
 
@@ -37,6 +43,8 @@ class OperatorProcess:
         log: The file to which the output is appended.
         clock: A faster clock for the process, or None.
         now_s: The time at which that clock starts, in seconds since the epoch.
+        container_env: The variables of its container. They replace those of the host, and `env` replaces them.
+        namespaces: The namespaces in which it runs, or None for those of the host.
 
     Raises:
         ExplorationError: The executable cannot be started.
@@ -52,9 +60,14 @@ class OperatorProcess:
         *,
         clock: FasterClock | None = None,
         now_s: float = 0.0,
+        container_env: Mapping[str, str] = {},
+        namespaces: HostPod | None = None,
     ) -> None:
         variables = build_environment(Path(tempfile.mkdtemp(prefix="home-", dir=directory)), kubeconfig)
         variables["TMPDIR"] = str(directory)  # a killed process does not remove its temporary files
+        if namespaces is not None:  # the host's proxies are out of reach, and clients would send API requests there
+            variables = {name: value for name, value in variables.items() if not name.lower().endswith("_proxy")}
+        variables |= {name: value for name, value in container_env.items() if name not in HOST_VARIABLES}
         kubeconfig_path = variables["KUBECONFIG"]
         self._ports: list[int] = []
         with ExitStack() as reserved:  # the ports stay reserved until all are chosen, so that they differ
@@ -74,8 +87,11 @@ class OperatorProcess:
             raise ExplorationError(f"the operator cannot be started: there is no executable {arguments[0]!r}")
         self._cpu_waits_s: dict[str, float] = {}
         with log.open("ab") as output:
-            self._process = subprocess.Popen(
-                guard.COMMAND, bufsize=0, stdin=subprocess.PIPE, stdout=output, stderr=output, process_group=0
+            start = partial(
+                subprocess.Popen, bufsize=0, stdin=subprocess.PIPE, stdout=output, stderr=output, process_group=0
+            )
+            self._process: subprocess.Popen[bytes] = (
+                start(guard.COMMAND) if namespaces is None else namespaces.spawn(start)
             )
         assert self._process.stdin is not None
         with suppress(BrokenPipeError):  # `exit_code` reports it
@@ -122,10 +138,12 @@ def _read_thread_files(pid: int, name: str) -> Iterator[tuple[str, bytes]]:
     """Yields the ID and a file of /proc for each thread of a process and its descendants. Source: proc(5)."""
     with suppress(OSError):  # threads and processes can exit at any moment
         for thread in os.listdir(f"/proc/{pid}/task"):
-            if content := _read_small_file(f"/proc/{pid}/task/{thread}/{name}"):
-                yield thread, content
-        for child in _read_small_file(f"/proc/{pid}/task/{pid}/children").split():
-            yield from _read_thread_files(int(child), name)
+            with suppress(OSError):
+                if content := _read_small_file(f"/proc/{pid}/task/{thread}/{name}"):
+                    yield thread, content
+                # A child belongs to the thread that has started it, which in Go can be any.
+                for child in _read_small_file(f"/proc/{pid}/task/{thread}/children").split():
+                    yield from _read_thread_files(int(child), name)
 
 
 def _read_small_file(path: str) -> bytes:

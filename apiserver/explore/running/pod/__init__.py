@@ -1,0 +1,11 @@
+"""Lets a local command take the place of the pod of the operator's Deployment. Read `operator_pod` first.
+
+operator_pod  the pod: it starts and kills the process, with namespaces or without
+container     what the Deployment says: the pod, the operator's container, its arguments and mounts
+volumes       the pod's volumes, as files that follow their objects
+services      leads Services to the process, and checks that its webhooks respond
+process       the operator as a subprocess that is never orphaned
+environment   its private HOME, and the variables that it inherits
+
+The pod's object stays on a simulated node. docs/decisions/0042-the-operators-pod.md has the reasons.
+"""

@@ -1,0 +1,84 @@
+"""What the operator's Deployment says about its process. Pure functions."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping, Sequence
+
+from apiserver.client import Object, Objects, is_deleting
+from apiserver.nodes.pods import FILE_KINDS, expand
+
+DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
+_INTERPRETER = re.compile(r"(ba|da|a)?sh|env|python[\d.]*|node|java|ruby|dotnet|tini|dumb-init")
+"""The commands whose arguments name files of the image, or another command."""
+_LEADER_ELECTION = re.compile(r"--?(leader-elect|enable-leader-election)(=true)?")
+"""The flag in Kubebuilder's scaffolding, in its present and its earlier spelling."""
+
+
+def choose_pod(deployment: Object, pods: Objects) -> Object:
+    """Returns the pod whose place the process takes. If the Deployment has none, the result exists only here."""
+    metadata, template = deployment["metadata"], deployment["spec"]["template"]
+    labels = template["metadata"].get("labels") or {}
+    own = [
+        pod
+        for pod in pods
+        if pod["metadata"].get("generateName", "").startswith(metadata["name"][:57])
+        and labels.items() <= (pod["metadata"].get("labels") or {}).items()
+        and not is_deleting(pod)
+    ]
+    identity = {"name": f"{metadata['name']}-0", "namespace": metadata["namespace"], "uid": metadata["uid"]}
+    pod = max(own, key=_age_and_name, default={"metadata": {**template["metadata"], **identity}, "spec": {}})
+    # A rollout may be under way, so the template counts. Admission and the scheduler have added the other fields.
+    return {**pod, "spec": {"serviceAccountName": "default", **pod["spec"], "volumes": [], **template["spec"]}}
+
+
+def _age_and_name(pod: Object) -> tuple[str, str]:
+    return pod["metadata"]["creationTimestamp"], pod["metadata"]["name"]
+
+
+def choose_container(pod: Object) -> Object:
+    """Returns the operator's container in a pod or a template: kubectl's default, "manager", or the first but a proxy."""
+    preferred = (pod["metadata"].get("annotations") or {}).get(DEFAULT_CONTAINER)
+    containers: Objects = pod["spec"]["containers"]
+    return min(containers, key=lambda c: (c["name"] != preferred, c["name"] != "manager", "proxy" in c["name"]))
+
+
+def find_arguments(container: Object, executable: str, variables: Mapping[str, str]) -> list[str]:
+    """Returns the container's arguments for a local executable that takes the place of its command."""
+    words = [*(container.get("command") or [executable]), *(container.get("args") or ())]
+    names = [os.path.basename(word) for word in words]
+    if os.path.basename(executable) in names:
+        first = names.index(os.path.basename(executable)) + 1
+    elif _INTERPRETER.fullmatch(names[0]):
+        first = next((index for index, word in enumerate(words) if word.startswith("--")), len(words))
+    else:
+        first = 1
+    return [expand(word, variables) for word in words[first:]]
+
+
+def omit_leader_election(arguments: Sequence[str]) -> list[str]:
+    """Removes the flag with which controller-runtime exits if there is no file with the pod's namespace."""
+    return [argument for argument in arguments if not _LEADER_ELECTION.fullmatch(argument)]
+
+
+def relocate(value: str, paths: Mapping[str, str]) -> str:
+    """Replaces a mount path at the start of a value, or after "=", by the path of its volume on the host."""
+    for target in sorted(paths, key=len, reverse=True):
+        if match := re.search(rf"(?:^|(?<==)){re.escape(target)}(?=/|$)", value):
+            return value[: match.start()] + paths[target] + value[match.end() :]
+    return value
+
+
+def list_omissions(deployment: Object) -> list[str]:
+    """Returns the parts of the Deployment's pod that the process has to do without."""
+    template = deployment["spec"]["template"]
+    spec, own = template["spec"], choose_container(template)
+    others = [c["name"] for c in (*(spec.get("initContainers") or ()), *spec["containers"]) if c is not own]
+    mounted = {mount["name"] for mount in own.get("volumeMounts") or ()}
+    empty = [
+        volume["name"]
+        for volume in spec.get("volumes") or ()
+        if volume["name"] in mounted and volume.keys().isdisjoint(("emptyDir", *FILE_KINDS))
+    ]
+    return [*(f"container {name} does not run" for name in others), *(f"volume {name} is empty" for name in empty)]

@@ -1,0 +1,302 @@
+"""The operator's pod: a local command with what its Deployment would give it.
+
+                    with namespaces                  without them                   without a Deployment
+variables, flags    the container's                  the container's                none
+volumes             at their mount paths             elsewhere; flags lead there    a certificate in TMPDIR
+credentials         in-cluster, and KUBECONFIG       KUBECONFIG                     KUBECONFIG
+network             its own                          the host's                     the host's
+Services lead to    their target ports               their target ports             port 9443
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import os
+import re
+import socket
+from collections.abc import Coroutine, Mapping, Sequence
+from contextlib import AsyncExitStack, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+from apiserver.client import Object
+from apiserver.explore.results import ExplorationError
+from apiserver.explore.running.faster_clock import FasterClock
+from apiserver.explore.running.pod.container import (
+    choose_container,
+    choose_pod,
+    find_arguments,
+    list_omissions,
+    omit_leader_election,
+    relocate,
+)
+from apiserver.explore.running.pod.process import OperatorProcess
+from apiserver.explore.running.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, PodServices
+from apiserver.explore.running.pod.volumes import Mount, PodVolumes
+from apiserver.nodes.kubelet.atomic_writer import write_files
+from apiserver.nodes.kubelet.configs import ClusterDns, hostname_of, hosts_file
+from apiserver.nodes.pods import DownwardApiSource, File, build_environment
+from apiserver.nodes.runtimes import RuntimeFailure
+from apiserver.nodes.runtimes.node_network.host_pod import HostPod, find_host_pod_obstacle
+from apiserver.nodes.runtimes.sandbox.host_pod import HostPodSpec
+from apiserver.protocols.forwarding import forward, new_local_socket
+from kvcluster.process.private_dir import PrivateDir
+from kvcluster.process.tasks import cancel_tasks
+
+if TYPE_CHECKING:
+    from apiserver.cluster.in_process import InProcessCluster
+
+LOCALHOST = "127.0.0.1"
+ACCOUNT_DIR = "/var/run/secrets/kubernetes.io/serviceaccount"
+API_NAMES = ("kubernetes.default.svc.cluster.local", "kubernetes.default.svc", "kubernetes.default")
+API_PORT = 443
+WEBHOOK_POLL_S = 0.05
+"""The interval between attempts to reach the webhooks of a new process. Each start is delayed by half of it."""
+_LOCAL_URL = re.compile(r"[/@](?:localhost|127\.0\.0\.1):(\d{1,5})\b")
+
+
+def describe_limitations(deployment: Object | None) -> str:
+    """Returns one sentence on what the operator's process lacks, compared with a pod; "" if nothing."""
+    if deployment is None:
+        return (
+            "Without a Deployment, the operator has no ServiceAccount, volumes or in-cluster configuration, and webhooks "
+            f"must listen on port {DEFAULT_PORT} with the certificate in $TMPDIR/{DEFAULT_CERT_DIR}."
+        )
+    omissions = list_omissions(deployment)
+    if obstacle := find_host_pod_obstacle():
+        lacks = (
+            "it shares the host's ports, has no in-cluster configuration, and finds volumes only by flags and variables"
+        )
+        return f"The operator runs without user namespaces ({obstacle}), so {'; '.join([lacks, *omissions])}."
+    return f"In the operator's pod, {', and '.join(omissions)}." if omissions else ""
+
+
+class OperatorPod:
+    """Runs one process of the operator at a time, in the cluster's event loop. It does not survive a restore.
+
+    Args:
+        cluster: The cluster.
+        deployment: The operator's Deployment as it is stored, or None.
+
+    Attributes:
+        log: The file with the output of all processes.
+        process: The process between `start` and `kill`, even if it has exited.
+        webhook_problem: Why the webhooks of the process do not respond yet, as a sentence; "" once they have.
+        has_webhooks: Whether the process serves webhooks. It is valid after the first `start`.
+    """
+
+    def __init__(self, cluster: InProcessCluster, deployment: Object | None) -> None:
+        self.process: OperatorProcess | None = None
+        self.webhook_problem = ""
+        self.has_webhooks = False
+        self._cluster = cluster
+        self._deployment = deployment
+        self._client = cluster.client(user_agent="kubelet/kvcluster/operator")
+        self._cleanup = AsyncExitStack()
+        self._directory = Path(self._cleanup.enter_context(PrivateDir()))
+        self.log = self._directory / "log"
+        self.log.touch()
+        self._is_isolated = False
+        self._address = LOCALHOST
+        self._services: PodServices | None = None
+        self._namespaces: HostPod | None = None
+        self._volumes: PodVolumes | None = None
+        self._changes_at_start = 0
+        self._tasks: list[asyncio.Task[None]] = []  # those of the present process
+        self._cancelled: list[asyncio.Task[None]] = []
+
+    @property
+    def limitations(self) -> str:
+        """One sentence on what the process lacks, compared with a pod; "" if nothing."""
+        return describe_limitations(self._deployment)
+
+    @property
+    def needs_host_port(self) -> bool:
+        """Whether the webhooks listen on a fixed port of the host, so that no other run may take place meanwhile."""
+        return self.has_webhooks and not self._is_isolated
+
+    @property
+    def has_new_files(self) -> bool:
+        """Whether the files of a volume have changed since the last `start`."""
+        return self._volumes is not None and self._volumes.changes > self._changes_at_start
+
+    async def start(
+        self, command: Sequence[str], env: Mapping[str, str], kubeconfig: dict[str, Any], clock: FasterClock | None
+    ) -> OperatorProcess:
+        """Starts a process. `OperatorProcess` documents the arguments. The previous one must have been killed.
+
+        Raises:
+            ExplorationError: There is no such executable, or an object that the container refers to is missing.
+        """
+        services = self._services or await self._open()
+        variables: dict[str, str] = {}
+        if self._volumes is not None:
+            try:
+                command, variables = await self._prepare(self._volumes, command, env, kubeconfig)
+            except RuntimeFailure as error:
+                raise ExplorationError(f"the operator's pod cannot start: {error.message}") from None
+        self.has_webhooks = bool(await services.list_own_webhooks())
+        self.process = OperatorProcess(
+            command, env, kubeconfig, self._directory, self.log, clock=clock, now_s=self._cluster.clock.now_s(),
+            container_env=variables, namespaces=self._namespaces,
+        )  # fmt: skip
+        self.webhook_problem = "its webhooks have not been called yet" if self.has_webhooks else ""
+        self._spawn(self._await_webhooks(services))
+        return self.process
+
+    def kill(self) -> None:
+        """Kills the process with all its descendants. This method is idempotent."""
+        if self.process is not None:
+            self.process.kill()
+        if self._namespaces is not None:
+            self._namespaces.close()
+        for task in self._tasks:
+            task.cancel()
+        self._cancelled = [task for task in (*self._cancelled, *self._tasks) if not task.done()]
+        self.process, self._namespaces, self._tasks = None, None, []
+
+    async def close(self) -> None:
+        """Kills the process, and removes the pod's files."""
+        async with self._cleanup:
+            self.kill()
+            await cancel_tasks(self._cancelled)
+
+    async def _open(self) -> PodServices:
+        pod = None
+        if self._deployment is not None:
+            registry = self._cluster.registry
+            pods = await registry.list_cached("pods", self._deployment["metadata"]["namespace"])
+            pod = choose_pod(self._deployment, pods)
+            self._is_isolated = not await asyncio.to_thread(find_host_pod_obstacle)
+            address = (pod.get("status") or {}).get("podIP", "")
+            self._address = address if self._is_isolated and "." in address else LOCALHOST
+            node = await registry.find_cached("nodes", "", pod["spec"].get("nodeName") or "-")
+            allocatable = {} if node is None else node["status"].get("allocatable") or {}
+            host_address = (pod.get("status") or {}).get("hostIP") or LOCALHOST
+            self._downward = DownwardApiSource(pod, self._address, host_address, allocatable)
+            self._volumes = PodVolumes(
+                self._client, self._cluster.clock, self._downward, choose_container(pod), self._directory / "volumes"
+            )
+            self._cleanup.push_async_callback(self._volumes.close)
+        self._services = PodServices(self._cluster, pod, self._address, self._dial)
+        self._cleanup.callback(self._services.close)
+        await self._services.open(self._directory)
+        return self._services
+
+    # ---- what the Deployment gives a process ----
+
+    async def _prepare(
+        self, volumes: PodVolumes, command: Sequence[str], env: Mapping[str, str], kubeconfig: dict[str, Any]
+    ) -> tuple[list[str], dict[str, str]]:
+        """Prepares the files and the namespaces, and returns the whole command and the container's variables."""
+        registry, pod = self._cluster.registry, self._downward.pod
+        container = choose_container(pod)
+        services = await registry.list_cached("services", pod["metadata"]["namespace"])
+        linked = [service for service in services if service["metadata"]["name"] != "kubernetes"]
+        variables = await build_environment(self._downward, container, linked, registry.find_cached)
+        mounts = await volumes.mount(kubeconfig["users"][0]["user"].get("token", ""), variables)
+        mounts = _omit_hiding(mounts, [command[0], self._directory])
+        self._changes_at_start = volumes.changes
+        arguments = [] if command[1:] else find_arguments(container, command[0], variables)
+        if self._is_isolated:
+            own = await self._isolate(mounts, kubeconfig, " ".join([*command, *env.values()]))
+            return [*command, *arguments], own | variables
+        paths = self._link_temporary(mounts)
+        arguments = [relocate(argument, paths) for argument in omit_leader_election(arguments)]
+        return [*command, *arguments], {name: relocate(value, paths) for name, value in variables.items()}
+
+    def _link_temporary(self, mounts: Sequence[Mount]) -> dict[str, str]:
+        """Makes the volumes under /tmp appear in the process's TMPDIR. Returns the source of each mount path."""
+        for mount in mounts:
+            if mount.target.startswith("/tmp/"):
+                link = self._directory / mount.target.removeprefix("/tmp/")
+                with suppress(FileExistsError):
+                    link.parent.mkdir(parents=True, exist_ok=True)
+                    link.symlink_to(mount.source)
+        return {mount.target: mount.source for mount in mounts}
+
+    async def _isolate(self, mounts: list[Mount], kubeconfig: dict[str, Any], settings: str) -> dict[str, str]:
+        """Prepares the namespaces, and returns their variables. The local URLs in `settings` lead to the host."""
+        pod, cluster = self._downward.pod, kubeconfig["clusters"][0]["cluster"]
+        service = await self._cluster.registry.find_cached("services", "default", "kubernetes")
+        assert service is not None
+        api_address, server = service["spec"]["clusterIP"], urlsplit(cluster["server"])
+        if "." not in api_address:  # the pod has only IPv4, and the server's certificate is also valid for this
+            api_address = LOCALHOST
+        account = {
+            "token": kubeconfig["users"][0]["user"].get("token", "").encode(),
+            "ca.crt": base64.b64decode(cluster["certificate-authority-data"]),
+            "namespace": pod["metadata"]["namespace"].encode(),
+        }
+        write_files(self._directory / "account", {name: File(content, 0o600) for name, content in account.items()})
+        hosts = hosts_file(pod, self._address, ClusterDns().domain) + "\t".join([api_address, *API_NAMES]) + "\n"
+        (self._directory / "hosts").write_text(hosts)
+        own = [
+            Mount(f"{self._directory}/account", ACCOUNT_DIR, True),
+            Mount(f"{self._directory}/hosts", "/etc/hosts", True),
+        ]
+        mounts = _merge_mounts(own, mounts)
+        api = (server.hostname or LOCALHOST, server.port or API_PORT)
+        routes = {(LOCALHOST, int(port)): (LOCALHOST, int(port)) for port in _LOCAL_URL.findall(settings)}
+        routes |= {(api_address, API_PORT): api, (LOCALHOST, api[1]): api}
+        targets = list(routes.values())
+        spec = HostPodSpec(hostname_of(pod), sorted({self._address, api_address} - {LOCALHOST}), list(routes), mounts)
+        self._namespaces = HostPod(spec, lambda index, listener: self._spawn(_forward(listener, *targets[index])))
+        return {
+            "HOSTNAME": spec.hostname,
+            "TMPDIR": "/tmp",
+            "KUBERNETES_SERVICE_HOST": api_address,
+            **dict.fromkeys(("KUBERNETES_SERVICE_PORT", "KUBERNETES_SERVICE_PORT_HTTPS"), str(API_PORT)),
+            "KUBERNETES_PORT": f"tcp://{api_address}:{API_PORT}",
+        }
+
+    # ---- connections ----
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        self._tasks.append(asyncio.create_task(work, name="the operator's pod"))
+
+    async def _await_webhooks(self, services: PodServices) -> None:
+        while self.webhook_problem:
+            await asyncio.sleep(WEBHOOK_POLL_S)
+            self.webhook_problem = await services.find_webhook_problem()
+
+    async def _dial(self, port: int) -> socket.socket:
+        """Connects to the process at the pod's address, or else at localhost, where a local command often listens."""
+        if self._address != LOCALHOST:
+            with suppress(ConnectionRefusedError):
+                return await self._connect(self._address, port)
+        return await self._connect(LOCALHOST, port)
+
+    async def _connect(self, address: str, port: int) -> socket.socket:
+        if self.process is None:  # whoever has the port on the host is not the operator
+            raise ConnectionRefusedError("connection refused")
+        connection = new_local_socket() if self._namespaces is None else await self._namespaces.new_socket()
+        try:
+            await asyncio.get_running_loop().sock_connect(connection, (address, port))
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+
+def _omit_hiding(mounts: Sequence[Mount], needed: Sequence[str | Path]) -> list[Mount]:
+    """Omits the mounts that would hide these paths or the working directory. The pod has a /tmp of its own anyway."""
+    paths = [Path(path).absolute() for path in (*needed, ".", "/tmp")]
+    return [mount for mount in mounts if not any(path.is_relative_to(mount.target) for path in paths)]
+
+
+def _merge_mounts(defaults: Sequence[Mount], mounts: Sequence[Mount]) -> list[Mount]:
+    """A mount replaces a default with the same path, such as /run/… for /var/run/…."""
+    return list({os.path.realpath(mount.target): mount for mount in (*defaults, *mounts)}.values())
+
+
+async def _forward(listener: socket.socket, host: str, port: int) -> None:
+    """Forwards the connections of a socket in the pod to the host, until it is cancelled."""
+    with listener:
+        server = await forward(listener, host, port, asyncio.open_connection)
+        try:
+            await asyncio.Future()
+        finally:
+            server.close()

@@ -1,0 +1,158 @@
+"""Leads the API server's calls of Services to the operator's process, and checks that its webhooks respond.
+
+No object is changed. With a Deployment, these are the Services whose selector matches its pod. Without one, they are the
+Services of all webhooks, and the process gets controller-runtime's defaults: a port, and a directory with a certificate.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import socket
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from apiserver.client import Object
+from apiserver.errors import StatusError
+from apiserver.nodes.pods import find_port
+from apiserver.server.upstreams import Upstream, connect, tls_context
+from kvcluster.security import pki
+
+if TYPE_CHECKING:
+    from apiserver.cluster.in_process import InProcessCluster
+
+DEFAULT_PORT = 9443
+DEFAULT_CERT_DIR = "k8s-webhook-server/serving-certs"
+"""Where controller-runtime's webhook server looks for tls.crt and tls.key, in the directory for temporary files."""
+_CONFIGURATIONS = ("mutatingwebhookconfigurations", "validatingwebhookconfigurations")
+
+Dial = Callable[[int], Awaitable[socket.socket]]
+"""Connects to a port of the process. Raises OSError."""
+
+
+class Webhook(NamedTuple):
+    """An admission or conversion webhook behind a Service. `is_required` means that requests fail without it."""
+
+    title: str
+    namespace: str
+    service: str
+    port: int
+    ca_bundle: str
+    is_required: bool
+
+
+class PodServices:
+    """The Services that lead to the process, between `open` and `close`.
+
+    Args:
+        cluster: The cluster.
+        pod: The pod whose place the process takes; None without a Deployment.
+        address: The pod's IP address, for messages.
+        dial: Connects to the process.
+    """
+
+    def __init__(self, cluster: InProcessCluster, pod: Object | None, address: str, dial: Dial) -> None:
+        self._registry = cluster.registry
+        self._addresses = cluster.service_addresses
+        self._pod = pod
+        self._address = address
+        self._dial = dial
+        self._assumed: set[tuple[str, str]] = set()  # the namespaces and names of the Services, without a Deployment
+        self._ca_bundle = ""
+
+    async def open(self, temporary_dir: Path) -> None:
+        """Takes the Services over. Without a Deployment, it writes a certificate into the process's TMPDIR."""
+        if self._pod is None:
+            self._assumed = {(webhook.namespace, webhook.service) for webhook in await self._list_webhooks()}
+        if self._assumed:
+            pair = pki.make_self_signed([f"{name}.{namespace}.svc" for namespace, name in sorted(self._assumed)])
+            (temporary_dir / DEFAULT_CERT_DIR).mkdir(parents=True)
+            pki.write_pair(temporary_dir / DEFAULT_CERT_DIR, "tls", pair)
+            self._ca_bundle = base64.b64encode(pair.certificate).decode()
+        self._addresses.resolvers.append(self._resolve)
+
+    def close(self) -> None:
+        """Returns the Services to their endpoints."""
+        if self._resolve in self._addresses.resolvers:
+            self._addresses.resolvers.remove(self._resolve)
+
+    def _resolve(
+        self, namespace: str, name: str, service: Object | None, port: int | str, scheme: str
+    ) -> Upstream | None:
+        target = DEFAULT_PORT if (namespace, name) in self._assumed else self._find_target_port(service, port)
+        if target is None:
+            return None
+        url = f"{scheme}://{self._address}:{target}"
+        return Upstream(url, f"{name}.{namespace}.svc", dial=self._dial, ca_bundle=self._ca_bundle)
+
+    def _selects_pod(self, service: Object | None) -> bool:
+        if self._pod is None or service is None or not (selector := service["spec"].get("selector")):
+            return False
+        metadata = self._pod["metadata"]
+        is_near = service["metadata"]["namespace"] == metadata["namespace"]
+        return bool(is_near and selector.items() <= (metadata.get("labels") or {}).items())
+
+    def _find_target_port(self, service: Object | None, port: int | str) -> int | None:
+        if service is None or self._pod is None or not self._selects_pod(service):
+            return None
+        ports = [named for container in self._pod["spec"]["containers"] for named in container.get("ports") or ()]
+        for offered in service["spec"].get("ports") or ():
+            if port in (offered["port"], offered.get("name", "")):
+                try:
+                    return find_port({"name": "", "ports": ports}, {"port": offered["targetPort"]})
+                except ValueError:
+                    return None
+        return None
+
+    async def list_own_webhooks(self) -> list[Webhook]:
+        """Returns the webhooks that the process must serve. Without a Deployment, an optional one may be another's."""
+        return [
+            webhook
+            for webhook in await self._list_webhooks()
+            if (webhook.is_required and (webhook.namespace, webhook.service) in self._assumed)
+            or self._selects_pod(await self._registry.find_cached("services", webhook.namespace, webhook.service))
+        ]
+
+    async def find_webhook_problem(self) -> str:
+        """Returns "" if a TLS handshake succeeds for each of the process's webhooks, and otherwise a sentence.
+
+        It sends no request, which the operator would log as an error, or act upon.
+        """
+        distinct = {webhook._replace(title=""): webhook for webhook in reversed(await self.list_own_webhooks())}
+        for webhook in distinct.values():
+            try:
+                upstream = await self._addresses.resolve(webhook.namespace, webhook.service, webhook.port)
+                tls = tls_context(upstream.ca_bundle or webhook.ca_bundle)
+                transport, _ = await connect(upstream, tls, asyncio.Protocol)
+                transport.close()
+            except (ConnectionError, StatusError, ValueError) as error:
+                lacks_ca = "x509" in str(error) and not (webhook.ca_bundle or self._ca_bundle)
+                reason = "its caBundle is empty" if lacks_ca else error
+                return (
+                    f"{webhook.title} does not respond behind service {webhook.namespace}/{webhook.service}: {reason}"
+                )
+        return ""
+
+    async def _list_webhooks(self) -> list[Webhook]:
+        """Returns the webhooks behind Services, except those that `kube.service` has routed."""
+        entries = [
+            (f"webhook {entry['name']}", entry)
+            for resource in _CONFIGURATIONS
+            for configuration in await self._registry.list_cached(f"{resource}.admissionregistration.k8s.io")
+            for entry in configuration.get("webhooks") or ()
+        ]
+        entries += [
+            (f"the conversion webhook of {crd['metadata']['name']}", entry)
+            for crd in await self._registry.list_cached("customresourcedefinitions.apiextensions.k8s.io")
+            if (entry := (crd["spec"].get("conversion") or {}).get("webhook"))
+        ]
+        return [
+            Webhook(
+                title, service["namespace"], service["name"], service.get("port") or 443,
+                entry["clientConfig"].get("caBundle") or "", entry.get("failurePolicy") != "Ignore",
+            )
+            for title, entry in entries
+            if (service := (entry.get("clientConfig") or {}).get("service"))
+            and self._addresses.find_override(service["namespace"], service["name"]) is None
+        ]  # fmt: skip

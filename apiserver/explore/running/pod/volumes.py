@@ -1,0 +1,125 @@
+"""The volumes of the operator's container, as directories on the host whose files follow their objects.
+
+The kubelet's functions build and write the files. A kubelet may take a minute to update them; here it happens at once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from apiserver.client import Client, Object, TimerClock
+from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.nodes.kubelet.atomic_writer import write_files
+from apiserver.nodes.pods import (
+    FILE_KINDS,
+    DownwardApiSource,
+    Sources,
+    VolumeError,
+    build_files,
+    expand_sub_path,
+    mount_failure,
+)
+from kvcluster.process.tasks import cancel_tasks
+
+TOKEN_S = 365 * 86_400
+"""The lifetime of a token for another audience. It is never renewed, and a test may advance the clock by months."""
+
+
+class Mount(NamedTuple):
+    """A file or directory on the host, and its path in the pod."""
+
+    source: str
+    target: str
+    is_read_only: bool
+
+
+class PodVolumes:
+    """The volumes of one container, in `directory`. They outlast its processes. Call `close` last.
+
+    Attributes:
+        changes: How often files have changed because their objects have.
+    """
+
+    def __init__(
+        self, client: Client, clock: TimerClock, downward: DownwardApiSource, container: Object, directory: Path
+    ) -> None:
+        self.changes = 0
+        self._client = client
+        self._sources = Sources(client, clock)
+        self._downward = downward
+        self._mounts: list[Object] = container.get("volumeMounts") or []
+        names = {mount["name"] for mount in self._mounts}
+        self._volumes = {
+            volume["name"]: volume for volume in downward.pod["spec"]["volumes"] if volume["name"] in names
+        }
+        self._directory = directory
+        self._tokens: dict[str, str] = {}  # by audience
+        self._is_stale = asyncio.Event()
+        self._writing = asyncio.Lock()
+        self._following: list[asyncio.Task[None]] = []
+
+    async def close(self) -> None:
+        """Stops following the objects."""
+        await cancel_tasks(self._following)
+        await self._sources.__aexit__()
+
+    async def mount(self, token: str, variables: Mapping[str, str]) -> list[Mount]:
+        """Writes the files for a new process with this token and environment. Raises RuntimeFailure."""
+        self._tokens[""] = token
+        if not self._following:
+            await self._sources.__aenter__()
+            self._following.append(asyncio.create_task(self._follow(), name="volumes of the operator"))
+        for volume in self._volumes.values():
+            try:
+                await self._write(volume)
+            except (VolumeError, StatusError, ServerUnreachableError) as error:
+                if not (self._directory / volume["name"]).exists():  # as on a node, the old files stay
+                    raise mount_failure(volume, error) from error
+        return [self._locate(mount, variables) for mount in self._mounts]
+
+    def _locate(self, mount: Object, variables: Mapping[str, str]) -> Mount:
+        source = self._directory / mount["name"] / expand_sub_path(mount, variables)
+        if not source.exists():
+            source.mkdir(parents=True)
+        is_read_only = bool(mount.get("readOnly")) or _has_files(self._volumes[mount["name"]])
+        return Mount(str(source), os.path.normpath(os.path.join("/", mount["mountPath"])), is_read_only)
+
+    async def _follow(self) -> None:
+        while await self._is_stale.wait():
+            self._is_stale.clear()
+            for volume in self._volumes.values():
+                with suppress(VolumeError, StatusError, ServerUnreachableError):  # the old files stay
+                    if await self._write(volume):
+                        self.changes += 1
+
+    async def _write(self, volume: Object) -> bool:
+        """Returns whether the files have changed."""
+        if not _has_files(volume):
+            return False
+        async with self._writing:
+            downward, metadata = self._downward, self._downward.pod["metadata"]
+            if pod := await self._find("pods", metadata["namespace"], metadata["name"]):
+                downward = downward._replace(pod={**downward.pod, "metadata": pod["metadata"]})
+            files = await build_files(downward, volume, self._find, self._issue)
+            # The files belong to this user, whereas a pod may read them as a member of their group.
+            readable = {name: file._replace(mode=file.mode | 0o400) for name, file in files.items()}
+            return write_files(self._directory / volume["name"], readable)
+
+    async def _find(self, resource: str, namespace: str, name: str) -> Object | None:
+        return await self._sources.get_and_watch("operator", self._is_stale.set, resource, namespace, name)
+
+    async def _issue(self, source: Object) -> str:
+        audience = source.get("audience") or ""
+        if audience not in self._tokens:
+            issued = await self._client.request_token(self._downward.pod, audience=audience, duration_s=TOKEN_S)
+            self._tokens[audience] = issued["token"]
+        return self._tokens[audience]
+
+
+def _has_files(volume: Object) -> bool:
+    return any(kind in volume for kind in FILE_KINDS)

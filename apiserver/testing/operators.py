@@ -64,6 +64,7 @@ class OperatorRunner:
         self._notes: list[str] = []
         self._is_exit_reported = False
         self._exit_message = ""
+        self._finding_exit = asyncio.Lock()
 
     @property
     def supervisor(self) -> Supervisor:
@@ -97,7 +98,8 @@ class OperatorRunner:
         supervisor = Supervisor(self._cluster, self._command._replace(deployment=chosen.deployment))
         self._open_supervisor = await self._resources.enter_async_context(supervisor)
         self._resources.push_async_callback(supervisor.kill)  # it releases the Leases, for the next operator
-        self._resources.push_async_callback(cancel_tasks, [asyncio.create_task(self._observe(), name="operator")])
+        self._observing = asyncio.create_task(self._observe(), name="operator")
+        self._resources.push_async_callback(cancel_tasks, [self._observing])
         self._notes = [*filter(None, [chosen.note, supervisor.pod.limitations])]
         if supervisor.pod.limitations:
             log.warning("%s", supervisor.pod.limitations)
@@ -141,12 +143,15 @@ class OperatorRunner:
             await asyncio.sleep(POLL_S)
 
     async def _find_exit(self) -> AssertionError | None:
-        process = None if self._open_supervisor is None else self._open_supervisor.pod.process
-        if process is None or (code := process.exit_code) is None:
-            return None
-        if not self._exit_message:
-            self._exit_message = await self._add_evidence(f"the operator exited with code {code}")
-        return AssertionError(self._exit_message)
+        async with self._finding_exit:
+            if (supervisor := self._open_supervisor) is not None:
+                await supervisor.restart_if_exited()  # some exits are routine, and get no entry in `exit_codes`
+                if supervisor.exit_codes:
+                    await supervisor.kill()
+                    message = f"the operator exited with code {supervisor.exit_codes[-1]}"
+                    self._exit_message = await self._add_evidence(message)
+                    supervisor.exit_codes.clear()
+        return AssertionError(self._exit_message) if self._exit_message else None
 
     async def check_exit(self, *, is_once: bool = False) -> None:
         """Raises AssertionError if the operator has exited; with `is_once`, only if no call has raised it yet."""
@@ -158,7 +163,8 @@ class OperatorRunner:
         """Returns false after the timeout, which leaves out the time in which the operator waits for a CPU."""
         deadline_s = self.supervisor.now_s + timeout_s
         while self.supervisor.now_s < deadline_s:
-            await asyncio.sleep(POLL_S)
+            if (await asyncio.wait([self._observing], timeout=POLL_S))[0]:
+                self._observing.result()  # the clock would stand still
             await self.check_exit()
             if is_done():
                 return True

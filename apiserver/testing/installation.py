@@ -3,6 +3,7 @@
     cert-manager                  its Secrets and CA bundles are provided (cert_manager.py)
     a monitoring stack            its objects are ignored, unless their CRDs are installed
     `helm --create-namespace`     missing namespaces are created
+    `helm --namespace`            objects without one go where the role bindings expect them
     an order of the files         what others need comes first, and what calls the operator comes last
 
 All other manifests are applied as they are, so that a test notices what would fail on a real cluster.
@@ -58,6 +59,11 @@ class InstallingCommands(ObjectCommands):
         objects = load_manifests(manifests)
         if not is_installation(objects):
             return await self._write_objects(objects, namespace, may_update=may_update)
+        if namespace == "default" and (intended := _find_intended_namespace(objects)):
+            namespace = intended
+            self._on_note(
+                f"Objects without a namespace were put into {namespace}, where their role bindings expect them."
+            )
         stored: dict[int, Object] = {}
 
         async def write(is_due: Callable[[Object], bool]) -> None:
@@ -96,6 +102,22 @@ class InstallingCommands(ObjectCommands):
                 await self._client.create("namespaces", {"metadata": {"name": name}})
                 existing.add(name)
                 self._on_note(f"The namespace {name} was created, because the manifests use it but do not have it.")
+
+
+def _find_intended_namespace(objects: Sequence[Object]) -> str:
+    """Returns the other namespace in which bindings expect the ServiceAccounts that name none; "" unless there is just one.
+
+    The output of `helm template --namespace` often has the namespace only in the subjects of its bindings.
+    """
+    accounts = [_read_metadata(obj) for obj in objects if obj["kind"] == "ServiceAccount"]
+    names = {account.get("name") for account in accounts if not account.get("namespace")}
+    subjects = [subject for obj in objects if obj["kind"] in BINDINGS for subject in obj.get("subjects") or ()]
+    namespaces = {
+        subject["namespace"]
+        for subject in subjects
+        if subject.get("kind") == "ServiceAccount" and subject.get("name") in names and subject.get("namespace")
+    }
+    return str(namespaces.pop()) if len(namespaces) == 1 and "default" not in namespaces else ""
 
 
 def _read_metadata(obj: Object) -> Object:

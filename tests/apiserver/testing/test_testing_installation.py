@@ -96,6 +96,11 @@ def test_an_installation_gets_what_it_presupposes(is_argument: bool, caplog: pyt
         assert note in caplog.text
 
 
+def test_a_chart_goes_into_the_namespace_that_only_its_binding_names(kube: LocalCluster):
+    kube.apply([{**obj, "metadata": {"name": obj["metadata"]["name"]}} for obj in installation()])
+    kube.wait("deployment/mirror", "Available", namespace="ops")
+
+
 def test_other_manifests_fail_as_on_a_real_cluster(kube: LocalCluster):
     for manifests in (MONITOR, CERTIFICATES, [*installation(), {**MONITOR, "apiVersion": "example.com/v1"}]):
         with pytest.raises(ManifestError, match="its CustomResourceDefinition is not installed"):

@@ -246,7 +246,7 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         for operator in self.operators:
             await operator.check_exit(is_once=True)
         await self._close_operators()
-        self.operators = [operator for operator in self.operators if operator.is_running]
+        self.operators[:] = [operator for operator in self.operators if operator.is_running]
         try:
             yield
         finally:

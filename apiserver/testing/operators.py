@@ -27,7 +27,7 @@ from kvcluster.process.tasks import cancel_tasks
 from kvcluster.terminal import sanitize
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.cluster.in_process import InProcessCluster
 
 log = logging.getLogger(__name__)
 
@@ -37,6 +37,7 @@ class OperatorRunner:
 
     Args:
         cluster: The cluster.
+        operators: The cluster's list, which it joins when it starts.
         command: How to start the operator, without its Deployment.
         deployment: The name of that Deployment, as for `choose_deployment`.
         timeout_s: How long a start may take.
@@ -45,7 +46,8 @@ class OperatorRunner:
 
     def __init__(
         self,
-        cluster: AsyncLocalCluster,
+        cluster: InProcessCluster,
+        operators: list[OperatorRunner],
         command: Command,
         deployment: str | None,
         timeout_s: float,
@@ -53,6 +55,7 @@ class OperatorRunner:
     ) -> None:
         self.is_running = False
         self._cluster = cluster
+        self._operators = operators
         self._command = command
         self._deployment = deployment
         self._timeout_s = timeout_s
@@ -76,7 +79,8 @@ class OperatorRunner:
         if self.is_running:
             raise RuntimeError("the operator is already running")
         self.is_running = True
-        self._cluster.operators.append(self)
+        if self not in self._operators:
+            self._operators.append(self)
         try:
             await self.open()
         except BaseException:

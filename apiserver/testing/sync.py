@@ -102,7 +102,12 @@ class FakeCluster(NodeMethods, KubeCluster, FacadeWithFaults):
         self._check_started()
         self._check_simulated("run_operator")
         return OperatorRunner(
-            self._inner, build_command(command, env or {}), deployment, timeout_s, self._thread.interrupt
+            self._inner,
+            self._inner.operators,
+            build_command(command, env or {}),
+            deployment,
+            timeout_s,
+            self._thread.interrupt,
         )
 
     # -- requests and faults --------------------------------------------------------------------------------------------

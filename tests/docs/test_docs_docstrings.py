@@ -29,7 +29,12 @@ LONG_STRING = re.compile(r'^([^"\n]*)"""(?s:(.*?))"""', re.M)
 STATEMENT = re.compile(r"^ *(await |async (with|for) |(with|while) [\w.]+\(|from \S+ import |\w+ = [\w.]+\()", re.M)
 """Recognizes an example also if it has a syntax error."""
 STARTS_A_LOOP = re.compile(r"asyncio\.(run|Runner)\(")
-STARTS_PROCESSES = {"kvcluster.bench", "kvcluster.bench.workers", "kvcluster.cluster.processes"}
+STARTS_PROCESSES = {
+    "apiserver.testing.operators",
+    "kvcluster.bench",
+    "kvcluster.bench.workers",
+    "kvcluster.cluster.processes",
+}
 NEED_A_VERSION = ("apiserver.features", "apiserver.objects")
 """Internal packages whose callers set the Kubernetes version. All other examples must choose it themselves."""
 SMALLER = {"total=40_000": "total=40"}

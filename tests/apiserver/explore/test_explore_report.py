@@ -138,7 +138,7 @@ def test_a_failed_reference_is_described_with_its_requests_and_its_log(requests:
 
 def test_a_restart_is_visible_among_the_requests(requests: list[LoggedRequest]):
     restarted = copy.copy(requests[1])
-    restarted.user = "the next process"
+    restarted.process = "the next process"
     table = format_requests(failed("kill", "a", "x", requests=[requests[0], restarted], hit=requests[0]))
     assert [line.split()[-2:] for line in table] == [["default/a", "201"], ["a", "restart:"], ["default/b", "201"]]
 

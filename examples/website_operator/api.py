@@ -93,7 +93,7 @@ class Api:
     ) -> Iterator[HTTPResponse]:
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": f"application/{subtype}"}
         with closing(HTTPSConnection(self._host, context=self._tls)) as connection:
-            connection.request(method, path, body and json.dumps(body), headers)
+            connection.request(method, path, None if body is None else json.dumps(body), headers)
             response = connection.getresponse()
             if response.status >= 400:
                 raise ApiError(json.load(response))

@@ -60,7 +60,8 @@ def derive(spec: Object, schema: Object = ANY, names: tuple[str, ...] = ()) -> d
     return {change.id: change.changed["spec"] for change in derive_changes(site(spec=spec), struct(spec=schema), names)}
 
 
-async def install(client: Client, schema: Object, plural: str = "sites", kind: str = "Site") -> None:
+async def install(client: Client, schema: Object, plural: str = "sites", kind: str = "Site") -> Object:
+    """Returns the schema as it is stored."""
     version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
     spec = {
         "group": "example.com",
@@ -68,10 +69,9 @@ async def install(client: Client, schema: Object, plural: str = "sites", kind: s
         "names": {"kind": kind, "plural": plural},
         "versions": [version],
     }
-    crd = {"metadata": {"name": f"{plural}.example.com"}, "spec": spec}
-    await ObjectCommands(client).apply(
-        {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"} | crd
-    )
+    crd = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "spec": spec}
+    [stored] = await ObjectCommands(client).apply(crd | {"metadata": {"name": f"{plural}.example.com"}})
+    return stored["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
 
 
 @pytest.mark.parametrize(
@@ -221,7 +221,7 @@ async def test_the_server_accepts_the_changes_of_generated_samples(seeds):
             schema, resource = Schemas(choices, 0.5).root(), f"example.com/v1/{plural}"
             sample = site(kind=kind, spec=Values(choices, 0).of(schema["properties"]["spec"]))
             try:
-                await install(client, schema, plural, kind)
+                schema = await install(client, schema, plural, kind)
                 await client.create(resource, sample, dry_run=True, strict=True)
             except StatusError:
                 continue  # the generators are only likely to be right

@@ -9,6 +9,7 @@ from apiserver.errors import StatusError, ignoring
 from apiserver.explore.properties.changes.fields import NOT_DESIRED_STATE, Field
 from apiserver.explore.properties.changes.meaning import is_pod_spec
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
+from apiserver.objects.kinds.custom.decoding import decode_embedded, validate_embedded
 from apiserver.objects.kinds.pod_template.template import default_pod_spec, validate_pod_spec
 from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import DecodeError, DefaultsBudget, decode_typed, deep_copy
@@ -36,7 +37,8 @@ def list_problems(sample: Object, schema: Schema) -> set[str]:
     with using_features(find_features(DEFAULT_VERSION)):
         prune(obj, schema, unknown, is_resource=True)
         set_defaults(obj, schema, DefaultsBudget())
-        causes = [*find_causes(obj, schema), *find_duplicates(obj, schema)]
+        causes = decode_embedded(obj, schema, unknown) or validate_embedded(obj, schema)
+        causes += [*find_causes(obj, schema), *find_duplicates(obj, schema)]
         for field in filter(is_pod_spec, Field(None, "", "", obj, None).walk()):
             spec = deep_copy(field.value)
             try:

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple, Self
 from apiserver.errors import StatusError
 from apiserver.explore.planning.effects import Change, find_changes
 from apiserver.explore.results import Point
+from apiserver.server.auth.user import MASTERS, User
 from apiserver.server.fault_injection import ApiFaultInjector, FaultMatch, LoggedRequest
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.server.fault_injection.contents import object_name, read_body, sent_name
@@ -23,6 +24,8 @@ UPDATES = ("update", "patch")
 WRITES = ("create", *UPDATES, "delete", "deletecollection")
 REVIEW_GROUPS = ("authentication.k8s.io", "authorization.k8s.io")
 """The API groups of TokenReviews and access reviews, whose create requests persist nothing."""
+OBSERVER = User("explore", groups=(MASTERS,))
+"""Reads an object before a request. An operator may be allowed to patch what it may not get, such as a status."""
 
 EXISTS, MISSING = "exists", "missing"
 """The effects of a get."""
@@ -202,7 +205,8 @@ async def _read_object(request: Request, probe: Serve) -> dict[str, Any] | None:
         if not (name := object_name(info, request.query, request.body, request.headers.get("content-type", ""))):
             return None
         path = f"{path.rstrip('/')}/{name}"
-    read = Request("GET", path, {}, request.headers, b"", request.user)
+    headers = {"accept": request.headers.get("accept", "")}
+    read = Request("GET", path, {}, headers, b"", OBSERVER)
     read.auth = request.auth
     return _decode(await probe(read))
 

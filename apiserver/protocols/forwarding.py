@@ -32,6 +32,9 @@ Connect = Callable[[str, int], Awaitable[tuple[asyncio.StreamReader, asyncio.Str
 ConnectDatagrams = Callable[[str, int], socket.socket]
 """Creates a UDP socket that is connected to an address and port. Raises OSError."""
 
+_relays: set[object] = set()
+"""The tasks of the open connections. After a client's EOF, the event loop no longer keeps its task from being collected."""
+
 
 def new_local_socket(kind: int = socket.SOCK_STREAM) -> socket.socket:
     """Returns a non-blocking IPv4 socket in the host's network."""
@@ -102,8 +105,12 @@ async def forward(
         return transport
 
     async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.closing(writer), contextlib.suppress(OSError):
-            await relay(reader, writer, *await connect(host, port))
+        _relays.add(task := asyncio.current_task())
+        try:
+            with contextlib.closing(writer), contextlib.suppress(OSError):
+                await relay(reader, writer, *await connect(host, port))
+        finally:
+            _relays.discard(task)
 
     return await asyncio.start_server(accept, sock=opened, backlog=BACKLOG)
 

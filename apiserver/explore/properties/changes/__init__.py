@@ -4,12 +4,13 @@ derivation   the changes and their order, and the specs that cannot work
 fields       the fields of a sample, and those that its schema adds
 meaning      what the name and the place of a field say about it: a reference, a selector, a part of a pod
 values       plausible values
-validity     whether a changed sample is valid: by its schema, as a pod, and in a dry run
+validity     whether a changed sample is valid by its schema, and as a pod
+dry_run      whether the server accepts it, with its CEL rules and webhooks
 """
 
 from __future__ import annotations
 
 from apiserver.explore.properties.changes.derivation import Change, derive_broken, derive_changes, list_unchanged
-from apiserver.explore.properties.changes.validity import find_rejection
+from apiserver.explore.properties.changes.dry_run import find_rejection
 
 __all__ = ["Change", "derive_broken", "derive_changes", "find_rejection", "list_unchanged"]

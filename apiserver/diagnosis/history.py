@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 
 from apiserver.client import Client as ApiClient
 from apiserver.client import Object, ResourceName, find_condition
-from apiserver.diagnosis.authors import author_name, find_author, select_fields
+from apiserver.diagnosis.authors import API_SERVER, author_name, find_author, select_fields
 from apiserver.diagnosis.changes import query_server
 from apiserver.diagnosis.differences import Difference, differences
 from apiserver.objects.kinds import Catalog, Resource
@@ -110,7 +110,10 @@ class History(list[HistoryEntry]):
         blocks = self._by_object()
         positions = {name: position for name in blocks if (position := _find_mention(name, text)) >= 0}
         named = sorted(positions, key=positions.__getitem__)
-        order = [*named, *(name for name in reversed(blocks) if name not in positions)]
+        # The API server's own objects come last: `run_operator` makes it create more than a hundred default roles.
+        of_clients = {change.object for change in self if change.by != API_SERVER}
+        others = [name for name in reversed(blocks) if name not in positions]
+        order = [*named, *sorted(others, key=lambda name: name not in of_clients)]
         lines: list[str] = []
         for number, name in enumerate(order):
             remaining = max_lines - len(lines) - 1

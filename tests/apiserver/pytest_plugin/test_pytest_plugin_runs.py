@@ -165,6 +165,21 @@ def test_cause(kube):
     assert "loop_thread.py" not in report and "/apiserver/" not in report
 
 
+@pytest.mark.process
+def test_the_report_of_a_failed_test_has_the_log_of_its_operator(tmp_path: Path):
+    suite = """
+from tests.apiserver.explore.installations import installation, mirror
+
+def test_operator(kube):
+    kube.apply(installation())
+    with kube.run_operator(["sh", "-c", 'echo started $((6 * 7)); exec "$@"', "sh", *mirror()]):
+        assert False
+"""
+    output = run_pytest(tmp_path, suite)
+    assert "Last lines of the operator's log:\n    started 42" in output
+    assert "system:controller" not in output  # the default roles must not crowd out the test's changes
+
+
 def test_the_report_of_a_failed_test_keeps_causes_that_are_not_ours(tmp_path: Path):
     """One without frames, as that of an error in another process, and errors that are causes of each other."""
     suite = """

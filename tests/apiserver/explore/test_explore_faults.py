@@ -82,7 +82,10 @@ def test_the_operator_experiences_each_kind_of_fault(exploration: Exploration, k
     assert run.verdict in ("passed", "recovered late")
 
 
-@pytest.mark.parametrize("verdict", [verdict for verdict in get_args(Verdict) if verdict != "also without a fault"])
+TESTED_ELSEWHERE = ("also without a fault", "permission denied")
+
+
+@pytest.mark.parametrize("verdict", [verdict for verdict in get_args(Verdict) if verdict not in TESTED_ELSEWHERE])
 def test_each_verdict_is_given(exploration: Exploration, verdict: str):
     run_id, differences = VERDICTS[verdict]
     runs = [find_run(exploration, run_id)]

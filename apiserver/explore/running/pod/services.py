@@ -146,6 +146,7 @@ class PodServices:
             (f"the conversion webhook of {crd['metadata']['name']}", entry)
             for crd in await self._registry.list_cached("customresourcedefinitions.apiextensions.k8s.io")
             if (entry := (crd["spec"].get("conversion") or {}).get("webhook"))
+            and len(crd["spec"]["versions"]) > 1  # otherwise it is never called, and need not work
         ]
         return [
             Webhook(

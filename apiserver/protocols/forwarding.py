@@ -107,7 +107,8 @@ async def forward(
     async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         _relays.add(task := asyncio.current_task())
         try:
-            with contextlib.closing(writer), contextlib.suppress(OSError):
+            # Some versions of asyncio log an error if this task ends as cancelled, as it does when the loop closes.
+            with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.CancelledError):
                 await relay(reader, writer, *await connect(host, port))
         finally:
             _relays.discard(task)

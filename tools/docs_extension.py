@@ -23,6 +23,7 @@ INTERNAL = (
     "apiserver.cluster.in_process.InProcessCluster.components",
     "apiserver.cluster.in_process.InProcessCluster.control",
     "apiserver.cluster.in_process.InProcessCluster.save",
+    "apiserver.cluster.in_process.InProcessCluster.service_addresses",
     "apiserver.cluster.in_process.InProcessCluster.trust",
     "apiserver.cluster.in_process.InProcessCluster.fault_injector",
     "apiserver.cluster.in_process.InProcessCluster.fault_rules",

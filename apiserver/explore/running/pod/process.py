@@ -10,7 +10,6 @@ import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -87,12 +86,13 @@ class OperatorProcess:
             raise ExplorationError(f"the operator cannot be started: there is no executable {arguments[0]!r}")
         self._cpu_waits_s: dict[str, float] = {}
         with log.open("ab") as output:
-            start = partial(
-                subprocess.Popen, bufsize=0, stdin=subprocess.PIPE, stdout=output, stderr=output, process_group=0
-            )
-            self._process: subprocess.Popen[bytes] = (
-                start(guard.COMMAND) if namespaces is None else namespaces.spawn(start)
-            )
+
+            def start(guarding: Sequence[str], pass_fds: Sequence[int] = ()) -> subprocess.Popen[bytes]:
+                return subprocess.Popen(
+                    guarding, bufsize=0, stdin=subprocess.PIPE, stdout=output, stderr=output, process_group=0, pass_fds=pass_fds
+                )  # fmt: skip
+
+            self._process = start(guard.COMMAND) if namespaces is None else namespaces.spawn(start)
         assert self._process.stdin is not None
         with suppress(BrokenPipeError):  # `exit_code` reports it
             self._process.stdin.write(guard.encode_order(executable, arguments, variables, LEFTOVERS if clock else ()))

@@ -78,7 +78,7 @@ def _set_up_network(spec: HostPodSpec, host: socket.socket) -> None:
     with suppress(OSError), open("/proc/sys/net/ipv4/ip_unprivileged_port_start", "w") as setting:
         setting.write("0")
     for index, (address, port) in enumerate(spec.listeners):
-        with socket.create_server((address, port)) as listener:
+        with socket.create_server((address, port), backlog=socket.SOMAXCONN) as listener:
             socket.send_fds(host, [str(index).encode()], [listener.fileno()])
 
 

@@ -16,6 +16,7 @@ from apiserver.explore.differences import ObjectName
 MASKED = "a mask excludes it"
 OWN_STATE = "it belongs to this copy of the cluster"
 PLACEMENT = "it depends on the node of a pod"
+AVAILABILITY = "it depends on when the API server last checked the server of an APIService"
 _KOPF_PROGRESS = r"(metadata\.annotations\[[^\]]*kopf[^\]]*\]|status\.kopf\.progress(\.[^.\[]+|\[[^\]]*\]))"
 IGNORED_FIELDS = {
     "it identifies the object or its version": r"metadata\.(uid|resourceVersion|generateName)",
@@ -59,6 +60,8 @@ def summarize_path(path: str) -> str:
 def _find_rule(kind: str, path: str) -> str:
     if kind == "Pod" and _POD_TOPOLOGY.fullmatch(path):
         return PLACEMENT
+    if kind == "APIService" and path == "status":
+        return AVAILABILITY
     return next((reason for reason, rule in _RULES.items() if rule.fullmatch(path)), "")
 
 

@@ -53,7 +53,11 @@ ACCOUNT_DIR = "/var/run/secrets/kubernetes.io/serviceaccount"
 API_NAMES = ("kubernetes.default.svc.cluster.local", "kubernetes.default.svc", "kubernetes.default")
 API_PORT = 443
 WEBHOOK_POLL_S = 0.05
-"""The interval between attempts to reach the webhooks of a new process. Each start is delayed by half of it."""
+WEBHOOK_BACKOFF = 1.05
+"""The first interval between attempts to reach the webhooks of a new process, and the factor by which it grows.
+
+A start is delayed by at most a twentieth, and failed handshakes do not push all else out of the operator's log.
+"""
 _LOCAL_URL = re.compile(r"[/@](?:localhost|127\.0\.0\.1):(\d{1,5})\b")
 
 
@@ -258,8 +262,10 @@ class OperatorPod:
         self._tasks.append(asyncio.create_task(work, name="the operator's pod"))
 
     async def _await_webhooks(self, services: PodServices) -> None:
+        interval_s = WEBHOOK_POLL_S
         while self.webhook_problem:
-            await asyncio.sleep(WEBHOOK_POLL_S)
+            await asyncio.sleep(interval_s)
+            interval_s *= WEBHOOK_BACKOFF
             self.webhook_problem = await services.find_webhook_problem()
 
     async def _dial(self, port: int) -> socket.socket:

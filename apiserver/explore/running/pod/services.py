@@ -121,17 +121,22 @@ class PodServices:
         """
         distinct = {webhook._replace(title=""): webhook for webhook in reversed(await self.list_own_webhooks())}
         for webhook in distinct.values():
-            try:
-                upstream = await self._addresses.resolve(webhook.namespace, webhook.service, webhook.port)
-                tls = tls_context(upstream.ca_bundle or webhook.ca_bundle)
-                transport, _ = await connect(upstream, tls, asyncio.Protocol)
-                transport.close()
-            except (ConnectionError, StatusError, ValueError) as error:
-                lacks_ca = "x509" in str(error) and not (webhook.ca_bundle or self._ca_bundle)
-                reason = "its caBundle is empty" if lacks_ca else error
+            if reason := await self._try_handshake(webhook):
                 return (
                     f"{webhook.title} does not respond behind service {webhook.namespace}/{webhook.service}: {reason}"
                 )
+        return ""
+
+    async def _try_handshake(self, webhook: Webhook) -> str:
+        """Returns why it fails, or ""."""
+        if not (ca_bundle := self._ca_bundle or webhook.ca_bundle):
+            return "its caBundle is empty"
+        try:
+            upstream = await self._addresses.resolve(webhook.namespace, webhook.service, webhook.port)
+            transport, _ = await connect(upstream, tls_context(ca_bundle), asyncio.Protocol)
+        except (ConnectionError, StatusError, ValueError) as error:
+            return str(error)
+        transport.close()
         return ""
 
     async def _list_webhooks(self) -> list[Webhook]:

@@ -50,6 +50,12 @@ def send(method: str, path: str, body: object = None) -> http.client.HTTPRespons
 class Webhook(http.server.BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        print("called")
+        if review["kind"] == "ConversionReview":
+            wanted = {"apiVersion": review["request"]["desiredAPIVersion"], "isConverted": True}
+            converted = [obj | wanted for obj in review["request"]["objects"]]
+            self.respond(review, {"result": {"status": "Success"}, "convertedObjects": converted})
+            return
         seen = {
             "config": Path(flags.config).read_text(),
             "elects": str(flags.leader_elect),
@@ -58,7 +64,9 @@ class Webhook(http.server.BaseHTTPRequestHandler):
             "namespace": (ACCOUNT / "namespace").read_text() if "KUBERNETES_SERVICE_HOST" in os.environ else "",
         }
         patch = json.dumps([{"op": "add", "path": "/metadata/annotations", "value": seen}]).encode()
-        response = {"allowed": True, "patchType": "JSONPatch", "patch": base64.b64encode(patch).decode()}
+        self.respond(review, {"allowed": True, "patchType": "JSONPatch", "patch": base64.b64encode(patch).decode()})
+
+    def respond(self, review: dict, response: dict) -> None:
         body = json.dumps({**review, "response": {"uid": review["request"]["uid"], **response}}).encode()
         self.send_response(200)
         self.send_header("Content-Type", "application/json")
@@ -78,6 +86,7 @@ def serve_webhook() -> None:
     server.serve_forever()
 
 
+print("started")
 threading.excepthook = lambda error: (print(error.exc_value, file=sys.stderr), os._exit(1))
 threading.Thread(target=serve_webhook, daemon=True).start()
 for line in send("GET", "configmaps?watch=1&labelSelector=site"):

@@ -84,6 +84,26 @@ webhooks:
   admissionReviewVersions: [v1]
   sideEffects: None
 """
+CRD = """
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: sites.example.com}
+spec:
+  group: example.com
+  scope: Namespaced
+  names: {kind: Site, plural: sites}
+  conversion:
+    strategy: Webhook
+    webhook:
+      conversionReviewVersions: [v1]
+      clientConfig: {service: {namespace: system, name: hook}, caBundle: BUNDLE}
+  versions:
+  - name: v1
+    served: true
+    storage: true
+    schema: &any {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
+  - {name: v2, served: true, storage: false, schema: *any}
+"""
 
 
 @pytest.fixture
@@ -167,6 +187,14 @@ def test_the_start_waits_for_a_certificate_that_arrives_later(kube: LocalCluster
         assert create_site(kube)
 
 
+def test_a_conversion_webhook_is_called(kube: LocalCluster, namespaces: None, manager: list[str]):
+    install(kube, has_webhook=False)
+    kube.apply(yaml.safe_load(CRD.replace("BUNDLE", base64.b64encode(PAIR.certificate).decode())))
+    with kube.run_operator(manager):
+        [site] = kube.apply({"apiVersion": "example.com/v2", "kind": "Site", "metadata": {"name": "blog"}})
+    assert site["isConverted"]
+
+
 @pytest.fixture
 def host_server() -> Iterator[str]:
     with http.server.HTTPServer(("127.0.0.1", 0), http.server.BaseHTTPRequestHandler) as server:
@@ -191,6 +219,10 @@ def test_runs_stay_parallel_and_a_webhook_responds_while_its_operator_is_down(
     install(kube)
     exploration = kube.explore(create_site, operator=manager, faults=["down", "kill"], jobs=3)
     assert {run.fault.kind: run.verdict for run in exploration.runs} == {"down": "passed", "kill": "passed"}
+    [down] = [run for run in exploration.runs if run.fault.kind == "down"]
+    assert [line for line in down.log if line in ("started", "called")] == ["started", "called", "started"]
+    [create] = [request for request in down.requests if request.verb == "create"]
+    assert create.process != down.requests[0].process
     assert not any("turns" in note for note in exploration.notes)
     assert "In the operator's pod, volume node is empty." in exploration.notes
 

@@ -251,7 +251,28 @@ def try_(
     metavar="-- COMMAND...",
     help="The operator. KUBECONFIG names its credentials; {kubeconfig} becomes that path, and {port} a free port.",
 )
-@option("--steps", type=PATH, required=True, metavar="FILE", help="The scenario: a YAML list of steps.")
+@option(
+    "--sample",
+    type=PATH,
+    multiple=True,
+    metavar="PATH",
+    help="Custom resources from which scenarios are derived: a file, a directory or a kustomization. Can be repeated.",
+)
+@option(
+    "--steps",
+    type=PATH,
+    metavar="FILE",
+    help="The scenario for the faults: a YAML list of steps. Default: create, change and delete the samples.",
+)
+@list_option(
+    "--properties",
+    default="",
+    metavar="NAMES",
+    help="Properties to check, separated by commas, such as drift,cleanup; or none. Default: all.",
+)
+@option(
+    "--all-fields", is_flag=True, help="Change each field of the schema, and not only 20 besides those of the sample."
+)
 @option(
     "--setup",
     type=PATH,
@@ -274,7 +295,7 @@ def try_(
     "--faults",
     default="",
     metavar="KINDS",
-    help="Kinds of faults, separated by commas, such as kill,500. Default: all.",
+    help="Kinds of faults, separated by commas, such as kill,500; or none. Default: all.",
 )
 @option(
     "--mask",
@@ -322,17 +343,19 @@ def try_(
     help="Kubernetes version to serve.",
 )
 def explore(
-    steps: Path, setup: tuple[Path, ...], faults: str, mask: tuple[str, ...], patience: float,
-    kubernetes_version: KubernetesVersion, **options: Any,
+    steps: Path | None, sample: tuple[Path, ...], setup: tuple[Path, ...], faults: str, properties: str,
+    mask: tuple[str, ...], patience: float, kubernetes_version: KubernetesVersion, **options: Any,
 ) -> None:  # fmt: skip
-    """Find bugs in an operator: run a scenario repeatedly, with a fault at each of its writes.
+    """Find bugs in an operator: check properties of its samples, and inject a fault at each of its writes.
 
-    Exit code 1 if there are alarms, 2 if the exploration could not run or injected no fault, 130 or 143 if it was
+    Exit code 1 if there are alarms, 2 if the exploration could not run or tested nothing, 130 or 143 if it was
     interrupted.
     """
     from apiserver.cli.explore.command import run_explore
 
-    options |= {"faults": split_list(faults) or None, "masks": mask, "patience_s": patience}
+    for name, value in (("faults", faults), ("properties", properties)):
+        options[name] = [] if value == "none" else split_list(value) or None
+    options |= {"samples": sample or None, "masks": mask, "patience_s": patience}
     sys.exit(run_explore(steps, setup, version=kubernetes_version, **options))
 
 

@@ -2,6 +2,7 @@
 
 results           the data types: points, faults, runs, alarms and the result
 explorer          drives an exploration: the references, the plan, the runs with a fault, and the conclusion
+properties/       checks properties with scenarios that are derived from samples
 planning/         the points, their faults, and the selection among them
 running/          the runs: the operator's process, the scenario, the fault and the verdict
 comparing/        the comparison of a run's state with those of the references

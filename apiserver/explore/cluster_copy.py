@@ -10,6 +10,8 @@ from apiserver.cluster.in_process import InProcessCluster
 from kvcluster.process.loop_thread import Effect
 
 Result = TypeVar("Result")
+RESTART = "restart"
+"""The method of the step that restarts the operator. The run executes it, and not the cluster."""
 
 
 class Call(NamedTuple):
@@ -44,11 +46,15 @@ class ClusterCopy(Protocol):
     def backend(self) -> InProcessCluster:
         """The cluster itself, for functions that `submit` runs. Its calls are not intercepted."""
 
+    @property
+    def commands(self) -> Any:
+        """The coroutine functions behind `apply`, `patch` and the other steps. Their calls are not intercepted."""
+
     def submit(self, function: Callable[[], Awaitable[Result]]) -> Future[Result]:
         """Starts a coroutine function in the cluster's event loop."""
 
-    def play(self, intercept: Intercept) -> None:
-        """Calls the scenario with a new view of the cluster, all of whose calls go to `intercept`."""
+    def play(self, scenario: Callable[[Any], object], intercept: Intercept) -> None:
+        """Calls a scenario with a new view of the cluster, all of whose calls go to `intercept`."""
 
     def start(self) -> None:
         """Starts the cluster. Its baseline is the state of the original."""

@@ -55,6 +55,7 @@ class Difference(NamedTuple):
         path: The field, such as "spec.containers[main].image"; "" for the whole object.
         text: A sentence. It has no value of a Secret, and of a long value only the part that differs.
         resource: The plural of the object's resource.
+        is_excess: Whether the field only has more than in the references: it is additional, or a larger whole number.
     """
 
     kind: DifferenceKind
@@ -62,6 +63,7 @@ class Difference(NamedTuple):
     path: str
     text: str
     resource: str = ""
+    is_excess: bool = False
 
     @property
     def key(self) -> tuple[DifferenceKind, ObjectName, str]:

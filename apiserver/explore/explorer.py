@@ -1,4 +1,4 @@
-"""Drives an exploration: the references, the plan, the runs with a fault, and the conclusion."""
+"""Drives an exploration: the checks of properties, the references, the plan, the runs with a fault, and the conclusion."""
 
 from __future__ import annotations
 
@@ -6,37 +6,38 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from time import monotonic
+from typing import Any
 
 from apiserver.client import Object
 from apiserver.explore.cluster_copy import ClusterCopy
 from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.planning.selection import Plan, Selection, order_for_execution
+from apiserver.explore.properties.checker import Checker
+from apiserver.explore.properties.samples import Sample
 from apiserver.explore.reporting.accepted import read_accepted
 from apiserver.explore.reporting.artifacts import Artifacts
 from apiserver.explore.reporting.conclusion import conclude, conclude_plan
 from apiserver.explore.reporting.layout import pluralize
-from apiserver.explore.reporting.progress import show_progress
-from apiserver.explore.results import Exploration, LeftOut, Omission
-from apiserver.explore.running.baseline import Baseline, Reference
+from apiserver.explore.reporting.progress import Progress, show_progress
+from apiserver.explore.results import Exploration, ExplorationError, LeftOut, Omission, PlannedFault, Run
+from apiserver.explore.running.baseline import REFERENCES, Baseline, Reference
 from apiserver.explore.running.faster_clock import find_faster_clock, suggest_faster_clock
 from apiserver.explore.running.pod.operator_pod import describe_limitations
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.runs import ReferenceRun, Subject
 from apiserver.explore.running.schedule import Schedule
 from apiserver.explore.running.supervisor import Command
+from apiserver.explore.steps import build_scenario
 from kvcluster.security.pki import make_kubeconfig_key
-
-REFERENCES = 3
-"""The number of runs that define what is right.
-
-Two could agree on a varying value by chance, which only the controls would reveal; each further one costs a run.
-"""
 
 
 def explore(
     create_copy: Callable[[], ClusterCopy],
     selection: Selection,
     *,
+    scenario: Callable[[Any], object] | None,
+    samples: Sequence[Sample],
+    all_fields: bool,
     operator: Sequence[str | os.PathLike[str]],
     env: Mapping[str, str] | None,
     deployment: Object | None,
@@ -64,30 +65,39 @@ def explore(
     subject = Subject(command, patience_s, Artifacts(artifacts))
     # All arguments are checked by now: the references take seconds, and a typo should not cost them.
     pool = ClusterPool(create_copy, jobs)
-    exploration, plan, schedule = Exploration([], [], 0.0, clock_rate=clock_rate), Plan([], [], [], []), None
+    deadline_s = inf if budget_s is None or selection.is_replay else began_s + budget_s
+    checker = Checker(pool, subject, samples, checked_masks, selection, all_fields=all_fields, deadline_s=deadline_s)
+    faults = _Faults(pool, checked_masks, selection, has_budget=budget_s is not None)
+    exploration, obstacle = Exploration([], [], 0.0, notes, clock_rate=clock_rate), ""
     try:
         with show_progress() as progress, pool:
-            # libfaketime can break a timer, and what the operator then omits must not become the expected state.
-            references = _run_references(pool, subject.at_normal_speed())
-            baseline = Baseline(references, checked_masks)
-            plan = selection.choose([reference.trace for reference in references])
-            exploration = exploration._replace(
-                references=[reference.run for reference in references],
-                notes=[*notes, *plan.notes, *baseline.list_notes()],
-                left_out=plan.left_out,
-            )
-            order = order_for_execution(plan.faults, has_budget=budget_s is not None)
+            if samples and (selection.has_checks or scenario is None):
+                checker.plan(will_run=selection.has_checks and not list_only)
+            if checker.planned and not list_only:
+                checker.run(progress)
+            if selection.has_faults and checker.planned and monotonic() > deadline_s:
+                exploration = exploration._replace(notes=[*notes, "No fault was tried: the budget was spent before."])
+            elif selection.has_faults:
+                try:
+                    subject = subject._replace(scenario=scenario or build_scenario(checker.write_scenario()))
+                    faults.prepare(subject, checker.pause_s)
+                except ExplorationError as error:
+                    if not checker.planned:
+                        raise
+                    obstacle = f"no fault could be tried: {error}"  # the results of the checks must not get lost
             if list_only:
-                return conclude_plan(exploration._replace(planned=order, duration_s=monotonic() - began_s), check=check)
-            progress.say(
-                f"{REFERENCES} runs without a fault have finished; the plan has {pluralize(len(order), 'fault')}"
-            )
-            is_replay = all(fault.id in plan.exact_ids for fault in order)
-            schedule = Schedule(pool, subject, baseline)
-            schedule.run(order, inf if budget_s is None or is_replay else began_s + budget_s, progress)
+                listed = exploration._replace(
+                    references=faults.references,
+                    planned=[*checker.planned, *faults.order],
+                    left_out=[*checker.left_out, *faults.plan.left_out],
+                    notes=[*notes, *faults.notes, *filter(None, [obstacle])],
+                    duration_s=monotonic() - began_s,
+                )
+                return conclude_plan(listed, check=check)
+            faults.run(subject, deadline_s, progress)
     except KeyboardInterrupt:
         exploration = exploration._replace(interrupted=True)
-    exploration = _add_results(exploration, plan, schedule)._replace(duration_s=monotonic() - began_s)
+    exploration = checker.add_results(faults.add_results(exploration))._replace(duration_s=monotonic() - began_s)
     hints = [
         describe_limitations(deployment),
         *pool.list_notes(),
@@ -95,7 +105,13 @@ def explore(
     ]
     exploration = exploration._replace(notes=[*exploration.notes, *filter(None, hints)])
     return conclude(
-        exploration, accepted=entries, strict=strict, check=check, only=plan.exact_ids, artifacts=subject.artifacts
+        exploration,
+        accepted=entries,
+        strict=strict,
+        check=check,
+        only=selection.exact_ids,
+        obstacle=obstacle,
+        artifacts=subject.artifacts,
     )
 
 
@@ -120,13 +136,13 @@ def _check_limits(jobs: int | None, patience_s: float, budget_s: float | None) -
             raise ValueError(f"{name} {seconds!r}: it must be a number of seconds above 0")
 
 
-def _run_references(pool: ClusterPool, subject: Subject) -> list[Reference]:
+def _run_references(pool: ClusterPool, subject: Subject, pause_s: float) -> list[Reference]:
     """Gives each reference a copy of its own, so that even what is derived from a cluster's address or CA varies."""
     references: list[Reference] = []
     running = 0
     while len(references) < REFERENCES:
         while len(references) + running < REFERENCES and pool.has_room:
-            pool.start(ReferenceRun(subject), on_new_copy=True)
+            pool.start(ReferenceRun(subject, None, pause_s), on_new_copy=True)
             running += 1
         for _, reference in pool.collect():
             running -= 1
@@ -134,12 +150,54 @@ def _run_references(pool: ClusterPool, subject: Subject) -> list[Reference]:
     return references
 
 
-def _add_results(exploration: Exploration, plan: Plan, schedule: Schedule | None) -> Exploration:
-    """Adds all that is known, even if the schedule was stopped."""
-    results = {} if schedule is None else schedule.sum_up()
-    reason: Omission = "interrupted" if exploration.interrupted else "over budget"
-    return exploration._replace(
-        runs=[results[fault] for fault in plan.faults if fault in results],
-        left_out=[*plan.left_out, *(LeftOut(fault, reason) for fault in plan.faults if fault not in results)],
-        not_compared=() if schedule is None else schedule.baseline.list_not_compared(),
-    )
+class _Faults:
+    """The second half of an exploration: the runs with a fault.
+
+    Attributes:
+        references: The runs without a fault.
+        plan: The faults to inject, and those that are left out.
+        order: The former, in the order in which they start.
+        notes: Remarks about the plan and the references.
+    """
+
+    def __init__(self, pool: ClusterPool, masks: Masks, selection: Selection, *, has_budget: bool) -> None:
+        self.references: list[Run] = []
+        self.plan = Plan([], [], [], [])
+        self.order: list[PlannedFault] = []
+        self.notes: list[str] = []
+        self._pool = pool
+        self._masks = masks
+        self._selection = selection
+        self._has_budget = has_budget
+        self._schedule: Schedule | None = None
+
+    def prepare(self, subject: Subject, pause_s: float) -> None:
+        """Runs the references, and plans the faults. Raises ExplorationError if there can be none."""
+        # libfaketime can break a timer, and what the operator then omits must not become the expected state.
+        references = _run_references(self._pool, subject.at_normal_speed(), pause_s)
+        self._baseline = Baseline(references, self._masks)
+        self.plan = self._selection.choose([reference.trace for reference in references])
+        self.references = [reference.run for reference in references]
+        self.notes = [*self.plan.notes, *self._baseline.list_notes()]
+        self.order = order_for_execution(self.plan.faults, has_budget=self._has_budget)
+
+    def run(self, subject: Subject, deadline_s: float, progress: Progress) -> None:
+        """Injects the planned faults, until `time.monotonic` reaches the deadline."""
+        if self.order:
+            count = pluralize(len(self.order), "fault")
+            progress.say(f"{REFERENCES} runs without a fault have finished; the plan has {count}")
+            self._schedule = Schedule(self._pool, subject, self._baseline)
+            self._schedule.run(self.order, deadline_s, progress)
+
+    def add_results(self, exploration: Exploration) -> Exploration:
+        """Adds all that is known, even if the schedule was stopped."""
+        plan, schedule = self.plan, self._schedule
+        results = {} if schedule is None else schedule.sum_up()
+        reason: Omission = "interrupted" if exploration.interrupted else "over budget"
+        return exploration._replace(
+            references=self.references,
+            runs=[results[fault] for fault in plan.faults if fault in results],
+            left_out=[*plan.left_out, *(LeftOut(fault, reason) for fault in plan.faults if fault not in results)],
+            not_compared=() if schedule is None else schedule.baseline.list_not_compared(),
+            notes=[*exploration.notes, *self.notes],
+        )

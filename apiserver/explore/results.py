@@ -1,4 +1,4 @@
-"""The data types of an exploration: points, faults, runs, alarms and the result."""
+"""The data types of an exploration: points, faults, checks, runs, alarms and the result."""
 
 from __future__ import annotations
 
@@ -13,10 +13,14 @@ FaultKind = Literal[
 ]
 FAULT_KINDS: tuple[FaultKind, ...] = get_args(FaultKind)
 
+Property = Literal["convergence", "restart", "path-independence", "drift", "cleanup", "independence", "recovery"]
+PROPERTIES: tuple[Property, ...] = get_args(Property)
+
 Verdict = Literal[
     "passed",
     "recovered late",
     "not reached",
+    "not checked",
     "unconfirmed",
     "also without a fault",
     "transient object",
@@ -38,7 +42,7 @@ WARNINGS: tuple[Verdict, ...] = ("unconfirmed", "also without a fault", "transie
 """The verdicts that raise an alarm only in a strict exploration."""
 
 Omission = Literal["interrupted", "over budget", "other shard", "skipped", "not selected", "equal write"]
-"""Why a fault got no run."""
+"""Why a fault or a check got no run."""
 
 LOG_LINES = 30
 """The lines of the operator's output that a run keeps. Go's loggers print a stack trace below each error."""
@@ -141,8 +145,51 @@ class PlannedFault(NamedTuple):
         return _SENTENCES[self.kind].format(at=self.at, held=self.held)
 
 
+class Check(NamedTuple):
+    """One scenario that is derived from a sample, and tests one property.
+
+    Attributes:
+        kind: The property.
+        sample: The sample, such as "site/blog".
+        place: What tells it from the other checks of this property, such as "value:spec.image".
+        action: What it does, such as "delete service/blog".
+        field: The field of the sample that it changes, if any.
+    """
+
+    kind: Property
+    sample: str
+    place: str
+    action: str
+    field: str = ""
+
+    @property
+    def id(self) -> str:
+        """The id that replays this check, such as "drift:site/blog:delete:service/blog"."""
+        return ":".join(filter(None, (self.kind, self.sample, self.place)))
+
+    def __str__(self) -> str:
+        """Describes the check, such as "drift of site/blog: delete service/blog"."""
+        return f"{self.kind} of {self.sample}: {self.action}"
+
+
+class FieldCoverage(NamedTuple):
+    """What has become of one change of a field.
+
+    Attributes:
+        sample: The sample, such as "site/blog".
+        field: The field, such as "spec.image".
+        status: "changed"; "no effect" if the changed sample ends like the sample but for its spec; or "left out".
+        reason: Why it was left out.
+    """
+
+    sample: str
+    field: str
+    status: Literal["changed", "no effect", "left out"]
+    reason: str = ""
+
+
 class Run(NamedTuple):
-    """One run of the scenario.
+    """One run of the scenario, or one check of a property.
 
     Attributes:
         fault: The injected fault; None in a run without one.
@@ -154,7 +201,10 @@ class Run(NamedTuple):
         step: The step after which the run failed; None if it reached the end of the scenario.
         hit: The request that the fault hit, if it has one.
         remark: How the verdict came about, such as "a second run passed".
-        error: The error of the scenario, or what the operator does instead of becoming idle.
+        error: The error of the scenario, or what the operator does instead of becoming idle. For a check, a sentence
+            that names the field and the objects.
+        check: The check, if the run is one.
+        reproduction: For a check that has failed, its steps as a file for `--steps`.
     """
 
     fault: PlannedFault | None
@@ -167,6 +217,13 @@ class Run(NamedTuple):
     hit: LoggedRequest | None = None
     remark: str = ""
     error: str = ""
+    check: Check | None = None
+    reproduction: str = ""
+
+    @property
+    def trial(self) -> PlannedFault | Check | None:
+        """What the run has tried: its fault or its check. None for a reference."""
+        return self.fault or self.check
 
     @property
     def symptoms(self) -> list[str]:
@@ -192,14 +249,14 @@ class Alarm(NamedTuple):
 
 
 class LeftOut(NamedTuple):
-    """A fault that could happen in the scenario, but got no run.
+    """A fault that could happen in the scenario, or a check, that got no run.
 
     Attributes:
-        fault: The fault.
+        fault: The fault or the check.
         reason: "interrupted", "over budget", "other shard", "skipped", "not selected" or "equal write".
     """
 
-    fault: PlannedFault
+    fault: PlannedFault | Check
     reason: Omission
 
 
@@ -208,18 +265,19 @@ class Exploration(NamedTuple):
 
     Attributes:
         references: The runs without a fault.
-        runs: One run for each fault that was tried, in the order of the plan.
+        runs: One run for each check and each fault that was tried, in the order of the plan.
         duration_s: The duration of all runs together, in seconds of real time.
         notes: Remarks about the exploration itself.
-        left_out: The faults that were not tried.
+        left_out: The checks and faults that were not tried.
         not_compared: The objects and fields that were not compared, each with the reason.
         interrupted: Whether Ctrl-C or a signal has stopped the exploration.
         clock_rate: How much faster than real time the operator's clock ran.
-        planned: If only a list was asked for, the faults that would be tried, in order.
+        planned: If only a list was asked for, the checks and faults that would be tried, in order.
         alarms: The failed runs, grouped by cause. In a strict exploration, they include the warnings.
         warnings: The doubtful runs, grouped by cause, and the unused entries of the accepted alarms.
         accepted: The alarms and warnings that the file of accepted alarms covers.
         error: Why the exploration cannot pass even without alarms, such as "no fault was injected".
+        coverage: The changes of the samples' fields, each with its outcome.
     """
 
     references: Sequence[Run]
@@ -230,11 +288,12 @@ class Exploration(NamedTuple):
     not_compared: Sequence[NotCompared] = ()
     interrupted: bool = False
     clock_rate: float = 1.0
-    planned: Sequence[PlannedFault] = ()
+    planned: Sequence[PlannedFault | Check] = ()
     alarms: Sequence[Alarm] = ()
     warnings: Sequence[Alarm] = ()
     accepted: Sequence[Alarm] = ()
     error: str = ""
+    coverage: Sequence[FieldCoverage] = ()
 
 
 class ExplorationError(Exception):

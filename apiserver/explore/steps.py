@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 
 from apiserver.client import ManifestError, Object, load_manifests
 from apiserver.errors import StatusError
+from apiserver.explore.cluster_copy import RESTART
 from apiserver.explore.list_files import read_list
 from apiserver.nodes.simulated.annotations import EXIT_CODE, SIMULATE
 from apiserver.objects.meta import parse_label_selector
@@ -56,6 +57,7 @@ KEYS: Mapping[str, Mapping[str, _Type]] = {
     "scale": {"scale": _REFERENCE, "replicas": _COUNT},
     "delete": {"delete": _REFERENCE, "wait": _BOOLEAN, "timeout_s": _SECONDS},
     "fail": {"fail": _REFERENCE, "exit_code": _EXIT_CODE},
+    RESTART: {RESTART: _Type('"operator"', lambda value: value == "operator")},
     "wait": {"wait": _REFERENCE, "until": _STATE, "timeout_s": _SECONDS},
 }
 """The keys of each kind of step, besides `namespace`. A step is of the first kind whose name is among its keys."""
@@ -80,10 +82,15 @@ def read_scenario(file: Path) -> Callable[[object], None]:
     calls = []
     for number, step in enumerate(steps, 1):
         try:
-            calls += _parse_step(step, file.parent)
+            calls += parse_step(step, file.parent)
         except (ValueError, ManifestError) as error:
             raise ValueError(f"{file}: step {number}: {error}") from None
     return partial(_run_steps, calls)
+
+
+def build_scenario(steps: Sequence[Object]) -> Callable[[object], None]:
+    """Returns the scenario of steps that are valid, and name no files."""
+    return partial(_run_steps, [call for step in steps for call in parse_step(step, Path())])
 
 
 def _run_steps(calls: Sequence[Call], kube: object) -> None:
@@ -91,7 +98,8 @@ def _run_steps(calls: Sequence[Call], kube: object) -> None:
         getattr(kube, method)(*arguments, **options)
 
 
-def _parse_step(step: Any, directory: Path) -> list[Call]:
+def parse_step(step: Any, directory: Path) -> list[Call]:
+    """Returns the calls of a step, whose paths are relative to a directory. Raises ValueError if it is invalid."""
     method = next((name for name in KEYS if isinstance(step, dict) and name in step), None)
     if method is None:
         raise ValueError(f"expected a map with one of the keys {', '.join(KEYS)}")
@@ -120,6 +128,8 @@ def _parse_step(step: Any, directory: Path) -> list[Call]:
         arguments = [load_manifests(directory / arguments[0] if isinstance(arguments[0], str) else arguments[0])]
     if isinstance(options.get("until"), dict):
         options["until"] = _HasFields(options["until"])
+    if method == RESTART:
+        return [Call(RESTART, (), {})]
     if method == "fail":
         method, arguments = "patch", [arguments[0], _build_failure(arguments[0], options.pop("exit_code", 1))]
     if method == "wait" or "label_selector" not in options:

@@ -18,14 +18,15 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
+from apiserver.client import Manifests
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.config import PATIENCE_S
-from apiserver.explore.cluster_copy import Call, Intercept, Result
+from apiserver.explore.cluster_copy import RESTART, Call, Intercept, Result
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.handles import Requests
 from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
-from apiserver.testing.objects import WAIT_S
+from apiserver.testing.objects import WAIT_S, ObjectCommands
 from kvcluster.configuration.arguments import with_arguments_of
 from kvcluster.faults.handles import FacadeWithFaults, Fault
 from kvcluster.faults.rules import FaultRules
@@ -34,7 +35,7 @@ from kvcluster.process.loop_thread import Effect, LoopThread, blocking, effect_o
 from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
 
 if TYPE_CHECKING:
-    from apiserver.explore.results import Exploration, FaultKind
+    from apiserver.explore.results import Exploration, FaultKind, Property
     from apiserver.testing.node_handles import NodeMethods
     from apiserver.testing.operators import AwaitableOperator, Operator, OperatorRunner
 else:
@@ -223,9 +224,12 @@ class LocalCluster(FakeCluster):
 
     def explore(
         self,
-        scenario: Callable[[LocalCluster], object],
+        scenario: Callable[[LocalCluster], object] | None = None,
         *,
         operator: Sequence[str | os.PathLike[str]],
+        samples: Manifests | None = None,
+        properties: Collection[Property] | None = None,
+        all_fields: bool = False,
         env: Mapping[str, str] | None = None,
         deployment: str | None = None,
         faults: Collection[FaultKind] | None = None,
@@ -244,24 +248,34 @@ class LocalCluster(FakeCluster):
         artifacts: str | os.PathLike[str] | None = None,
         check: bool = True,
     ) -> Exploration:
-        """Runs a scenario repeatedly, each time with one fault at a different write by the operator.
+        """Checks properties of samples, and runs a scenario repeatedly, each time with one fault at another write.
 
-        Use it to find the bugs that appear when an operator crashes, loses a response or acts on a stale cache. After each
+        From each sample and its CRD, it derives scenarios that need no knowledge of the operator: a restart changes nothing,
+        a change ends like a direct create, a deletion leaves nothing, and so on.
+
+        The faults find the bugs that appear when an operator crashes, loses a response or acts on a stale cache. After each
         step, a run must reach the same state as three runs without a fault. The runs take place on copies of this cluster
         in its present state; the cluster itself is not changed. The copies have its objects, but not its faults, pod rules
         or routes of `service`: set those in the scenario.
 
         Args:
             scenario: A function that takes a cluster, changes objects and waits for the outcome. It must use only the
-                cluster that it receives, and may be called in several threads at once.
+                cluster that it receives, and may be called in several threads at once. By default, it creates, changes and
+                deletes the samples.
             operator: The command, such as `["python", "operator.py"]`. KUBECONFIG names its credentials. `{kubeconfig}`
                 in an argument becomes that path, and each `{port}` a free port.
+            samples: Custom resources: a file, a directory, a kustomization, an object, or a list of these. Built-in objects
+                of the same source, and custom resources that a sample names, are applied before it.
+            properties: The properties to check: "convergence", "restart", "path-independence", "drift", "cleanup",
+                "independence" and "recovery". The default is all; with an empty list, only the faults run.
+            all_fields: Whether to change each field of the schema. By default, 20 are added to those of the sample.
             env: Additional environment variables of the operator, with the same placeholders.
             deployment: The Deployment whose pod the operator replaces, as "NAME" or "NAMESPACE/NAME"; or "none". By
                 default, it is the only one whose ServiceAccount is bound to a role. The operator has the rights of that
                 ServiceAccount; without a Deployment, it is an administrator.
             faults: The kinds of faults to inject: "kill", "lost-response", "500", "429", "409", "stale-cache", "down",
-                "expired", "early" and "stale-restart". The default is all.
+                "expired", "early" and "stale-restart". The default is all; with an empty list, only the
+                properties are checked.
             masks: Objects or fields to exclude from the comparison, such as "configmap/scratch-*" or "site/*:status.attempts".
             only: The runs to execute: ids from a report, or patterns such as "kill:*". An id overrides all other arguments
                 that select runs.
@@ -288,9 +302,9 @@ class LocalCluster(FakeCluster):
         Raises:
             AssertionError: There are alarms. The message is the report.
             ExplorationError: The operator or the scenario fails without a fault, the runs without a fault disagree, no
-                fault was injected, or an id in `only` is unknown or was not reached.
+                fault was injected, an id in `only` is unknown or was not reached, or a sample has no CRD or is ignored.
             ExplorationInterrupted: Ctrl-C has stopped the exploration. It has the results so far.
-            TypeError: `scenario` is not a plain function, or `operator` is not a list.
+            TypeError: There is neither a plain function as `scenario` nor a sample, or `operator` is not a list.
             ValueError: An argument is invalid, several Deployments could be the operator's, or the cluster has real
                 nodes or an external store.
         """
@@ -298,21 +312,32 @@ class LocalCluster(FakeCluster):
         from apiserver.explore.deployment import choose_deployment  # noqa: PLC0415 - few tests explore
         from apiserver.explore.explorer import explore  # noqa: PLC0415 - few tests explore
         from apiserver.explore.planning.selection import Selection  # noqa: PLC0415 - few tests explore
+        from apiserver.explore.properties.samples import read_samples  # noqa: PLC0415 - few tests explore
 
-        if not callable(scenario) or inspect.iscoroutinefunction(scenario):
+        if scenario is None and not samples:
+            raise TypeError("explore needs samples, a scenario, or both")
+        if scenario is not None and (not callable(scenario) or inspect.iscoroutinefunction(scenario)):
             raise TypeError(
                 "the scenario must be a plain function that takes the cluster, and not a coroutine function"
             )
         self._check_simulated("explore")
-        selection = Selection(faults=faults, only=only, skip=skip, shard=shard, all_writes=all_writes)
+        selection = Selection(
+            faults=faults, properties=properties, has_samples=bool(samples), only=only, skip=skip, shard=shard,
+            all_writes=all_writes,
+        )  # fmt: skip
+        loaded = []
+        if samples:
+            namespaces = [namespace["metadata"]["name"] for namespace in self.list("namespaces")]
+            loaded = read_samples(samples, self.list("customresourcedefinitions"), namespaces)
         snapshot = self.snapshot()
         chosen = self._call(choose_deployment, self._inner.client(user_agent="test/kvcluster"), deployment)
         notes = [*filter(None, [chosen.note]), *self._inner.notes]
-        create_copy = partial(_ClusterCopy, self, snapshot, scenario, enforces_rbac=chosen.deployment is not None)
+        create_copy = partial(_ClusterCopy, self, snapshot, enforces_rbac=chosen.deployment is not None)
         return explore(
             create_copy, selection, operator=operator, env=env, masks=masks, jobs=jobs, patience_s=patience_s,
             budget_s=budget_s, clock_rate=clock_rate, list_only=list_only, accepted=accepted, strict=strict,
-            artifacts=artifacts, check=check, deployment=chosen.deployment, notes=notes,
+            artifacts=artifacts, check=check, deployment=chosen.deployment, notes=notes, scenario=scenario,
+            samples=loaded, all_fields=all_fields,
         )  # fmt: skip
 
 
@@ -323,7 +348,6 @@ class _ClusterCopy(LocalCluster):
         self,
         original: LocalCluster,
         snapshot: ClusterSnapshot,
-        scenario: Callable[[LocalCluster], object],
         *,
         enforces_rbac: bool,
     ) -> None:
@@ -339,7 +363,6 @@ class _ClusterCopy(LocalCluster):
         }
         super().__init__(**{**arguments, **changes})
         self._snapshot = snapshot._replace(server=snapshot.server._replace(routes={}))
-        self._scenario = scenario
         self._enforces_rbac = enforces_rbac
 
     async def _start(self) -> None:
@@ -355,12 +378,16 @@ class _ClusterCopy(LocalCluster):
     def backend(self) -> AsyncLocalCluster:
         return self._inner
 
+    @property
+    def commands(self) -> ObjectCommands:
+        return self._inner.objects
+
     def submit(self, function: Callable[[], Awaitable[Result]]) -> Future[Result]:
         return self._thread.submit(function)
 
-    def play(self, intercept: Intercept) -> None:
+    def play(self, scenario: Callable[[LocalCluster], object], intercept: Intercept) -> None:
         # The view lacks only `explore` and `run_operator`, so scenarios can share helpers with ordinary tests.
-        self._scenario(cast(LocalCluster, _ScenarioView(self._thread, self._inner, intercept)))
+        scenario(cast(LocalCluster, _ScenarioView(self._thread, self._inner, intercept)))
 
 
 class _ScenarioView(FakeCluster):
@@ -375,6 +402,10 @@ class _ScenarioView(FakeCluster):
     def _call(self, function: Callable[..., object], *arguments: object, **options: object) -> object:
         call = Call(function.__name__, effect_of(function), partial(function, *arguments), arguments[1:], options)
         return self._convert(function, self._thread.run(self._intercept, call))
+
+    def restart(self) -> None:
+        """The step `restart: operator`."""
+        self._thread.run(self._intercept, Call(RESTART, Effect.WRITES, lambda: None, ("operator",), {}))
 
     @contextmanager
     def env(self, *, service_account: str | None = None) -> Iterator[Path]:

@@ -56,7 +56,7 @@ class _Interruption:
 
 
 def run_explore(
-    steps: Path,
+    steps: Path | None,
     setup: Sequence[Path],
     *,
     nodes: int,
@@ -87,7 +87,9 @@ def run_explore(
     raise_open_files_limit()
     interruption = _Interruption()
     try:
-        scenario, variables = read_scenario(steps), dict(map(_parse_variable, env))
+        if steps is None and options["samples"] is None:
+            raise UsageError("expected --sample, --steps, or both")
+        scenario, variables = None if steps is None else read_scenario(steps), dict(map(_parse_variable, env))
         budget_s = None if budget is None else parse_duration("budget", budget)
         options |= {"env": variables, "budget_s": budget_s, "shard": _parse_shard(shard), "list_only": list_only}
         if list_only and (rbac is not None or output not in PLAN_FORMATS):

@@ -22,7 +22,7 @@ OWN_CLASS = "exploration"
 
 
 def format_junit(exploration: Exploration) -> str:
-    """Returns JUnit XML with a test case for each fault. `classname` is the kind of fault, and `name` the id.
+    """Returns JUnit XML with a test case for each check and fault. `classname` is its kind, and `name` the id.
 
     Only a run that has recovered from its fault passes. A fault without a result, a warning and an accepted alarm are skipped.
     """
@@ -30,10 +30,10 @@ def format_junit(exploration: Exploration) -> str:
 
 
 def _build_cases(exploration: Exploration) -> Iterator[Case]:
-    failing = {run.fault for alarm in exploration.alarms for run in alarm.runs}
-    reasons = {run.fault: alarm.reason for alarm in exploration.accepted for run in alarm.runs}
+    failing = {run.trial for alarm in exploration.alarms for run in alarm.runs}
+    reasons = {run.trial: alarm.reason for alarm in exploration.accepted for run in alarm.runs}
     for run in exploration.runs:
-        yield _build_case(run, run.fault in failing, reasons.get(run.fault, ""))
+        yield _build_case(run, run.trial in failing, reasons.get(run.trial, ""))
     for fault, reason in exploration.left_out:
         if reason not in UNLISTED:  # another job may report these under the same name
             yield Case(fault.kind, fault.id, skipped=f"left out: {reason}")
@@ -47,12 +47,12 @@ def _build_cases(exploration: Exploration) -> Iterator[Case]:
 
 
 def _build_case(run: Run, is_failing: bool, accepted_for: str) -> Case:
-    assert run.fault is not None
-    case = Case(run.fault.kind, run.fault.id)
+    assert run.trial is not None
+    case = Case(run.trial.kind, run.trial.id)
     if run.verdict == "passed":
         return case
     if run.verdict == "recovered late":
-        return case._replace(output=[f"{run.verdict}: {run.fault}"])
+        return case._replace(output=[f"{run.verdict}: {run.trial}"])
     details = format_alarm(Alarm(run.verdict, run.symptoms, [run]), replay_in_shell)
     if is_failing:
         return case._replace(failure=Failure(run.verdict, "; ".join(run.symptoms), details))

@@ -28,7 +28,7 @@ from apiserver.explore.comparing.lifetimes import (
     read_lifetimes,
 )
 from apiserver.explore.comparing.masks import Masks, summarize_path
-from apiserver.explore.comparing.names import learn_patterns
+from apiserver.explore.comparing.names import NamePatterns, learn_patterns
 from apiserver.explore.differences import (
     COUNT_VARIES,
     DERIVED_KINDS,
@@ -69,6 +69,7 @@ class _Finding(NamedTuple):
     name: ObjectName
     path: str
     predicate: str
+    is_excess: bool = False
 
 
 class ExpectedState:
@@ -80,12 +81,15 @@ class ExpectedState:
         references: The states of runs without a fault at one step. With only one, a value such as a password or a cluster
             IP cannot be recognized as random.
         masks: The user's exclusions from the comparison.
+        patterns: The operator's random names, if other runs have shown them. By default, these references do.
     """
 
-    def __init__(self, references: Sequence[EndState], masks: Masks | None = None) -> None:
+    def __init__(
+        self, references: Sequence[EndState], masks: Masks | None = None, patterns: NamePatterns | None = None
+    ) -> None:
         self._masks = masks or Masks()
-        self._patterns = learn_patterns(references)
-        self._references = [StableState(state, self._patterns, self._masks) for state in references]
+        self.patterns = patterns or learn_patterns(references)
+        self._references = [StableState(state, self.patterns, self._masks) for state in references]
         self._lifetimes = [*map(read_lifetimes, self._references)]
         self._written = {name for reference in self._references for name in reference.written}
         self._resources = {kind: resource for state in references for kind, resource in state.resources.items()}
@@ -102,7 +106,7 @@ class ExpectedState:
 
     def compare(self, state: EndState) -> Comparison:
         """Returns how a state differs from the references."""
-        run = StableState(state, self._patterns, self._masks)
+        run = StableState(state, self.patterns, self._masks)
         lifetimes = read_lifetimes(run)
         findings = list(self._compare_copies(run))
         for name in _sort(self._written | run.written):
@@ -166,7 +170,8 @@ class ExpectedState:
 
     def _compare_fields(self, name: ObjectName, run: StableState) -> Iterator[_Finding]:
         resource = self._find_resource(name, run)
-        for path, predicate, is_of_order in self._expect(name, resource).find_mismatches(run.trees(name, resource), ""):
+        mismatches = self._expect(name, resource).find_mismatches(run.trees(name, resource), "")
+        for path, predicate, is_of_order, is_excess in mismatches:
             if path == DELETION:
                 yield _Finding(
                     "field", name, path, f" is {'not' if predicate == 'is missing' else 'still'} being deleted"
@@ -174,7 +179,7 @@ class ExpectedState:
             else:
                 shown = path.removesuffix("[]")
                 predicate = f"has {predicate[3:]}" if shown != path and predicate.startswith("is ") else predicate
-                yield _Finding("order" if is_of_order else "field", name, shown, f": {shown} {predicate}")
+                yield _Finding("order" if is_of_order else "field", name, shown, f": {shown} {predicate}", is_excess)
 
     # ---- copies of random values ----
 
@@ -239,7 +244,7 @@ class ExpectedState:
         text = name.describe(with_group=namesakes[name.kind] > 1) + finding.predicate
         path, text = (run.state.redact(self._redact(part)) for part in (finding.path, text))
         resource = self._find_resource(name, run)
-        return Difference(finding.kind, name, path, text, resource.plural if resource else "")
+        return Difference(finding.kind, name, path, text, resource.plural if resource else "", finding.is_excess)
 
     @cached_property
     def _kinds(self) -> set[tuple[str, str]]:

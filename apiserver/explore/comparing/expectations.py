@@ -29,6 +29,7 @@ class Mismatch(NamedTuple):
     path: str
     predicate: str
     is_of_order: bool = False
+    is_excess: bool = False
 
 
 class Expectation:
@@ -91,7 +92,8 @@ class _Scalar(Expectation):
         if isinstance(node, Ignored) or (isinstance(node, Value) and self._template.accepts(node)):
             return
         if isinstance(node, Value) and not self.is_secret and not node.is_secret:
-            yield Mismatch(path, self._template.describe_mismatch(node), self._template.is_reordered(node))
+            is_larger = _read_count(node) > _read_count(self.example) >= 0
+            yield Mismatch(path, self._template.describe_mismatch(node), self._template.is_reordered(node), is_larger)
         else:
             yield self._describe_other_type(node, path)
 
@@ -261,13 +263,18 @@ def _describe_extra(node: Node, path: str) -> Iterator[Mismatch]:
         for label, child in node.entries:
             yield from _describe_extra(child, node.path_of(path, label))
     elif has_entries or _has_secret(node):
-        yield Mismatch(path, "is set, but should not be")
+        yield Mismatch(path, "is set, but should not be", is_excess=True)
     else:
-        yield Mismatch(path, f"is {_render(node)}, but should not be set")
+        yield Mismatch(path, f"is {_render(node)}, but should not be set", is_excess=True)
 
 
 def _describe_extra_item(node: Node, path: str) -> Mismatch:
-    return Mismatch(path, f"also has {'another value' if _has_secret(node) else _render(node)}")
+    return Mismatch(path, f"also has {'another value' if _has_secret(node) else _render(node)}", is_excess=True)
+
+
+def _read_count(node: Node) -> int:
+    """Returns the value of a whole number; -1 for anything else."""
+    return int(node.text) if isinstance(node, Value) and not node.is_string and node.text.isdecimal() else -1
 
 
 def _fingerprint(node: Node) -> Fingerprint:

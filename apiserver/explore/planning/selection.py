@@ -13,7 +13,18 @@ from typing import NamedTuple, cast
 from apiserver.explore.planning.plan import plan_faults
 from apiserver.explore.planning.points import Trace
 from apiserver.explore.planning.tracker import READS, UPDATES
-from apiserver.explore.results import FAULT_KINDS, ExplorationError, FaultKind, LeftOut, Omission, PlannedFault, Point
+from apiserver.explore.results import (
+    FAULT_KINDS,
+    PROPERTIES,
+    Check,
+    ExplorationError,
+    FaultKind,
+    LeftOut,
+    Omission,
+    PlannedFault,
+    Point,
+    Property,
+)
 
 REQUEST_ERRORS: tuple[FaultKind, ...] = ("lost-response", "500", "429", "409")
 """The kinds of faults after which a correct operator may wait for a retry timer."""
@@ -41,22 +52,73 @@ class Plan(NamedTuple):
 
 
 class Selection:
-    """The arguments of `explore` that select runs. Raises ValueError for one that no scenario could satisfy."""
+    """The arguments of `explore` that select runs. Raises ValueError for one that no scenario could satisfy.
+
+    Attributes:
+        exact_ids: The ids in `only` that are no patterns. They override all other arguments.
+        is_replay: Whether `only` has nothing else.
+        has_checks: Whether any check of a property can be selected.
+        has_faults: Whether any fault can.
+    """
 
     def __init__(
         self,
         *,
         faults: Collection[FaultKind] | None = None,
+        properties: Collection[Property] | None = None,
+        has_samples: bool = False,
         only: str | Sequence[str] = (),
         skip: str | Sequence[str] = (),
         shard: tuple[int, int] | None = None,
         all_writes: bool = False,
     ) -> None:
-        self._kinds = _check_kinds(faults)
+        self._kinds = _check_kinds("faults", faults, FAULT_KINDS, may_be_empty=has_samples)
+        self._properties = _check_kinds("properties", properties, PROPERTIES, may_be_empty=True)
         self._only, self._skip = _check_ids("only", only), _check_ids("skip", skip)
-        self._exact_ids = [wanted for wanted in self._only if "*" not in wanted]
+        self.exact_ids = [wanted for wanted in self._only if "*" not in wanted]
         self._shard = _check_shard((1, 1) if shard is None else shard)
         self._all_writes = all_writes
+        self._used: set[str] = set()  # the entries of `only` and `skip` that match a check
+        self._has_chosen_checks = False
+        self.is_replay = bool(self._only) and self._only == self.exact_ids
+        self.has_checks = self._can_select(self._properties, PROPERTIES) and has_samples
+        self.has_faults = self._can_select(self._kinds, FAULT_KINDS)
+        if not has_samples and (properties or any(run_id.partition(":")[0] in PROPERTIES for run_id in self._only)):
+            raise ValueError("properties can be checked only with a sample")
+        if not self.has_checks and not self.has_faults:
+            raise ValueError("neither a property nor a fault is selected")
+
+    def _can_select(self, chosen: Sequence[str], kinds: Sequence[str]) -> bool:
+        beginnings = [wanted.partition(":")[0] for wanted in self._only or ["*"]]
+        is_named = any(wanted.partition(":")[0] in kinds for wanted in self.exact_ids)
+        return is_named or any("*" in beginning or beginning in chosen for beginning in beginnings if chosen)
+
+    def includes(self, check: Check) -> bool:
+        """Returns whether `only` and `properties` allow a check."""
+        is_matched = not self._only or any(_matches(check, wanted) for wanted in self._only)
+        return check.id in self.exact_ids or (check.kind in self._properties and is_matched)
+
+    def choose_checks(self, checks: Sequence[Check]) -> tuple[list[Check], list[LeftOut]]:
+        """Returns the checks to execute, and the others. Raises ExplorationError if an entry of `only` names none."""
+        self._used = {entry for entry in (*self._only, *self._skip) if any(_matches(check, entry) for check in checks)}
+        for wanted in self._only:
+            if wanted not in self._used and (wanted.partition(":")[0] in PROPERTIES or not self.has_faults):
+                similar = get_close_matches(wanted, [check.id for check in checks], n=1)
+                hint = f"; did you mean {similar[0]}?" if similar else ""
+                raise ExplorationError(f"these samples have no check with the id {wanted}{hint}")
+        left_out = [LeftOut(check, reason) for check in checks if (reason := self._find_omission(check))]
+        chosen = [check for check in checks if not self._find_omission(check)]
+        self._has_chosen_checks = bool(chosen)
+        return chosen, left_out
+
+    def _find_omission(self, check: Check) -> Omission | None:
+        if check.id in self.exact_ids:
+            return None
+        if not self.includes(check):
+            return "not selected"
+        if any(_matches(check, skip) for skip in self._skip):
+            return "skipped"
+        return None if self._is_in_shard(check) else "other shard"
 
     def choose(self, traces: Sequence[Trace]) -> Plan:
         """Returns the runs for these references.
@@ -68,18 +130,18 @@ class Selection:
         asked = list(
             dict.fromkeys(fault for wanted in self._only or ["*"] for fault in self._find(wanted, list(classes)))
         )
-        reasons = self._find_omissions([fault for fault in asked if fault.id not in self._exact_ids], classes)
-        if len(reasons) == len(asked):
+        reasons = self._find_omissions([fault for fault in asked if fault.id not in self.exact_ids], classes)
+        if len(reasons) == len(asked) and not self._has_chosen_checks:
             counts = ", ".join(f"{reason}: {count}" for reason, count in Counter(reasons.values()).items())
             raise ExplorationError(f"no run is left, so no fault would be injected ({counts})")
         chosen = [fault for fault in asked if fault not in reasons]
         notes = [
             f"skip {skip} matches no run."
             for skip in self._skip
-            if not any(fnmatchcase(fault.id, skip) for fault in (*classes, *asked))
+            if skip not in self._used and not any(fnmatchcase(fault.id, skip) for fault in (*classes, *asked))
         ]
         left_out = [LeftOut(fault, reasons.get(fault, "not selected")) for fault in classes if fault not in chosen]
-        return Plan(chosen, left_out, notes, self._exact_ids)
+        return Plan(chosen, left_out, notes, self.exact_ids)
 
     def _find_omissions(
         self, faults: Sequence[PlannedFault], classes: Mapping[PlannedFault, Hashable]
@@ -97,11 +159,11 @@ class Selection:
 
     def _find(self, wanted: str, planned: Sequence[PlannedFault]) -> list[PlannedFault]:
         """Returns the faults that an id or a pattern names."""
-        if wanted in self._exact_ids:
+        if wanted in self.exact_ids:
             matching = [fault for fault in planned if fault.id == wanted] or _parse_id(wanted, planned)
         else:
             matching = [fault for fault in planned if fault.kind in self._kinds and fnmatchcase(fault.id, wanted)]
-        if matching:
+        if matching or wanted in self._used:
             return matching
         if not self._only:
             raise ExplorationError(f"no fault of the kinds {', '.join(self._kinds)} can happen in this scenario")
@@ -109,7 +171,7 @@ class Selection:
         hint = f"; did you mean {similar[0]}?" if similar else ""
         raise ExplorationError(f"this scenario has no run with the id {wanted}{hint}")
 
-    def _is_in_shard(self, fault: PlannedFault) -> bool:
+    def _is_in_shard(self, fault: PlannedFault | Check) -> bool:
         """Decides by the id alone, since the shards have references of their own, and so their plans may differ."""
         number, count = self._shard
         return int(hashlib.sha256(fault.id.encode()).hexdigest(), 16) % count == number - 1
@@ -119,12 +181,19 @@ def _as_list(values: str | Collection[str]) -> list[str]:
     return list(dict.fromkeys(filter(None, [values] if isinstance(values, str) else values)))
 
 
-def _check_kinds(faults: Collection[FaultKind] | None) -> list[str]:
-    kinds = _as_list(FAULT_KINDS if faults is None else faults)
-    unknown = [kind for kind in kinds if kind not in FAULT_KINDS]
-    if unknown or not kinds:
-        given = unknown[0] if unknown else faults
-        raise ValueError(f"faults {given!r}: expected one or more of {', '.join(map(repr, FAULT_KINDS))}")
+def _matches(check: Check, pattern: str) -> bool:
+    """Only `*` is special, because the fields in the ids of checks contain brackets."""
+    return fnmatchcase(check.id, pattern.replace("[", "[[]"))
+
+
+def _check_kinds(
+    argument: str, chosen: Collection[str] | None, known: Sequence[str], *, may_be_empty: bool
+) -> list[str]:
+    kinds = _as_list(known if chosen is None else chosen)
+    unknown = [kind for kind in kinds if kind not in known]
+    if unknown or not (kinds or may_be_empty):
+        given = unknown[0] if unknown else chosen
+        raise ValueError(f"{argument} {given!r}: expected one or more of {', '.join(map(repr, known))}")
     return kinds
 
 
@@ -133,7 +202,7 @@ def _check_ids(argument: str, values: str | Sequence[str]) -> list[str]:
     ids = _as_list(values)
     for run_id in ids:
         kind, _, place = run_id.partition(":")
-        if "*" not in kind and (kind not in FAULT_KINDS or not place):
+        if "*" not in kind and (kind not in (*FAULT_KINDS, *PROPERTIES) or not place):
             raise ValueError(
                 f"{argument} {run_id!r}: expected the id of a run, such as kill:create:secrets:blog:1, "
                 "or a pattern, such as kill:*"

@@ -8,6 +8,7 @@ report            the result as text, with the help of `layout`
 layout            the indentation and the columns of the text
 evidence          the requests and the log of one run
 matrix            the table of what was tried
+coverage          the properties and the fields that were checked
 json_report       the result as JSON
 artifacts         keeps the logs, requests and states of all runs
 """

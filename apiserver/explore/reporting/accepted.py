@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from apiserver.explore.list_files import read_list
-from apiserver.explore.results import PlannedFault, Run
+from apiserver.explore.results import Check, PlannedFault, Run
 
 KEYS = ("faults", "symptoms", "reason")
 
@@ -29,8 +29,8 @@ class Acceptance(NamedTuple):
     symptoms: Sequence[str]
     reason: str
 
-    def applies_to(self, fault: PlannedFault | None) -> bool:
-        """Returns whether the entry names a fault."""
+    def applies_to(self, fault: PlannedFault | Check | None) -> bool:
+        """Returns whether the entry names a fault or a check."""
         return fault is not None and _matches(fault.id, self.faults)
 
     def covers(self, symptom: str) -> bool:
@@ -39,7 +39,7 @@ class Acceptance(NamedTuple):
 
     def find_symptoms(self, run: Run) -> set[str]:
         """Returns the symptoms of a run that the entry accepts."""
-        return {symptom for symptom in run.symptoms if self.applies_to(run.fault) and _matches(symptom, self.symptoms)}
+        return {symptom for symptom in run.symptoms if self.applies_to(run.trial) and _matches(symptom, self.symptoms)}
 
 
 def read_accepted(file: str | os.PathLike[str] | None) -> list[Acceptance]:

@@ -60,7 +60,7 @@ class Artifacts:
         """
         if self._directory is None:
             return
-        name = re.sub(r"[^\w.%-]", "_", run.fault.id)[:MAX_NAME_CHARS] if run.fault else ""
+        name = re.sub(r"[^\w.%-]", "_", run.trial.id)[:MAX_NAME_CHARS] if run.trial else ""
         directory = _create_numbered(self._directory / name, role)
         redact = list(states.values())[-1].redact if states else str  # a state knows all Secrets up to its time
         files = {

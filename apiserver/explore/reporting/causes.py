@@ -8,6 +8,9 @@ Runs are taken from the least damage to the most. A run joins the first group fo
 4. Like a run of the group, it has only made objects again, after the same step. Which ones depends on a race with the
    garbage collector, so they would split one cause differently in each exploration.
 
+Checks of one property and one sample join if they share a damaged object. So do all edits and deletions of dependents to
+which the operator does not react at all.
+
 The first rule looks only at the first run, so a run with the damage of two bugs does not merge their groups. The grouping
 is a guess, and therefore hides nothing: the report shows what each further run has besides.
 """
@@ -18,7 +21,9 @@ import re
 from collections.abc import Hashable, Sequence
 from typing import NamedTuple
 
+from apiserver.explore.reporting.evidence import READS
 from apiserver.explore.results import Alarm, Run
+from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 
 
 class _Damage(NamedTuple):
@@ -50,6 +55,13 @@ def _find_damage(position: int, run: Run) -> _Damage:
     if run.verdict == "permission denied":  # the cause is known, and all damage may follow from it
         rules = frozenset(run.error.splitlines())
         return _Damage(position, run, rules, rules)
+    if run.check is not None:  # a check in another namespace damages objects with the same names
+        names: set[Hashable] = {(difference.name.kind, difference.name.name) for difference in run.differences}
+        if run.check.kind == "drift" and not any(
+            request.verb not in READS for request in run.requests if request.resource not in ROUTINE_RESOURCES
+        ):
+            names.add("no reaction")
+        return _Damage(position, run, frozenset(names or [run.verdict]), frozenset())
     differences = [difference for difference in run.differences if not difference.is_derived] or run.differences
     items: set[Hashable] = {difference.key for difference in differences}
     shape: set[Hashable] = {(difference.kind, difference.name.kind, difference.path) for difference in differences}
@@ -62,6 +74,10 @@ def _find_damage(position: int, run: Run) -> _Damage:
 
 
 def _belongs_to(damage: _Damage, group: Sequence[_Damage]) -> bool:
+    check, first = damage.run.check, group[0].run.check
+    if (check or first) and damage.run.verdict != "permission denied":
+        is_alike = check is not None and first is not None and check[:2] == first[:2]
+        return is_alike and any(damage.items & other.items for other in group)
     return group[0].items <= damage.items or any(
         _is_at_same_place(damage, other) or _is_analogous(damage, other) or _recreates_in_same_step(damage, other)
         for other in group

@@ -17,6 +17,7 @@ from apiserver.explore.results import (
     FAILURES,
     WARNINGS,
     Alarm,
+    Check,
     Exploration,
     ExplorationError,
     ExplorationInterrupted,
@@ -33,9 +34,12 @@ def conclude(
     strict: bool = False,
     check: bool = False,
     only: Collection[str] = (),
+    obstacle: str = "",
     artifacts: Artifacts | None = None,
 ) -> Exploration:
     """Returns the exploration with its alarms and warnings. `LocalCluster.explore` documents the arguments.
+
+    `obstacle` says why no fault could be tried. Beside an alarm, which probably has the same cause, it is only a note.
 
     Raises:
         ExplorationInterrupted: It was interrupted, whatever `check` is.
@@ -44,6 +48,11 @@ def conclude(
     """
     __tracebackhide__ = True  # pytest shows the report without this source
     exploration = _find_alarms(exploration, accepted, strict)._replace(error=_find_error(exploration, only))
+    if obstacle and exploration.alarms:
+        sentence = obstacle.splitlines()[0]
+        exploration = exploration._replace(notes=[*exploration.notes, f"{sentence[0].upper()}{sentence[1:]}."])
+    elif obstacle:
+        exploration = exploration._replace(error=exploration.error or obstacle)
     if artifacts is not None:
         exploration = artifacts.save_result(exploration)
     report = format_report(exploration)
@@ -52,7 +61,10 @@ def conclude(
     if exploration.error:
         raise ExplorationError(f"{exploration.error}\n\n{report}", exploration)
     if check and exploration.alarms:
-        raise AssertionError(f"the operator fails under faults\n\n{report}")
+        is_violation = any(run.check for alarm in exploration.alarms for run in alarm.runs)
+        raise AssertionError(
+            f"the operator {'violates a property' if is_violation else 'fails under faults'}\n\n{report}"
+        )
     if check and exploration.warnings:
         warning = ExplorationWarning(f"the exploration has warnings\n\n{report}")
         warnings.warn(warning, stacklevel=_find_callers_level())
@@ -115,11 +127,22 @@ def _find_error(exploration: Exploration, only: Collection[str]) -> str:
         return f"the fault {', '.join(wanted)} was not injected, because the run did not reach its point"
     if wanted := [fault.id for fault, _ in exploration.left_out if fault.id in only]:
         return f"the fault {', '.join(wanted)} got no result within the budget"
+    unchecked = [run for run in exploration.runs if run.verdict == "not checked"]
+    if blocked := next((run for run in unchecked if run.check and run.check.id in only), None):
+        return f"{blocked.check} could not be checked: {blocked.remark}"
+    if unchecked and len(unchecked) == len(exploration.runs):
+        return f"no property could be checked: {unchecked[0].remark}"
+    if not exploration.runs and any(isinstance(left_out.fault, Check) for left_out in exploration.left_out):
+        return "no property was checked, and no fault was injected: all were left out"
     if not exploration.runs:
         reasons = ", ".join(sorted({left_out.reason for left_out in exploration.left_out}))
         why = f"all were left out ({reasons})" if reasons else "none of these kinds can happen in this scenario"
         return f"no fault was injected: {why}"
-    return "no fault was injected: no run reached its point" if len(missed) == len(exploration.runs) else ""
+    return (
+        "no fault was injected: no run reached its point"
+        if len(missed) + len(unchecked) == len(exploration.runs)
+        else ""
+    )
 
 
 def _find_callers_level() -> int:

@@ -7,7 +7,7 @@ from typing import Any
 
 from apiserver.explore.reporting.evidence import format_requests
 from apiserver.explore.reporting.report import find_outcome
-from apiserver.explore.results import Alarm, Exploration, PlannedFault, Run
+from apiserver.explore.results import Alarm, Check, Exploration, PlannedFault, Run
 
 
 def format_json(exploration: Exploration) -> str:
@@ -23,6 +23,7 @@ def format_json(exploration: Exploration) -> str:
         "not_compared": [
             {"object": str(item.name), "path": item.path, "reason": item.reason} for item in exploration.not_compared
         ],
+        "coverage": [entry._asdict() for entry in exploration.coverage],
         "notes": exploration.notes,
         "clock_rate": exploration.clock_rate,
         "seconds": round(exploration.duration_s, 3),
@@ -37,11 +38,13 @@ def format_plan_json(exploration: Exploration) -> str:
 
 
 def _describe_alarm(alarm: Alarm) -> dict[str, Any]:
-    runs = [run.fault.id for run in alarm.runs if run.fault]
+    runs = [run.trial.id for run in alarm.runs if run.trial]
     return {"verdict": alarm.verdict, "symptoms": alarm.symptoms, "runs": runs}
 
 
-def _describe_fault(fault: PlannedFault) -> dict[str, Any]:
+def _describe_fault(fault: PlannedFault | Check) -> dict[str, Any]:
+    if isinstance(fault, Check):
+        return {"id": fault.id, "check": str(fault), "property": fault.kind, "field": fault.field}
     return {"id": fault.id, "fault": str(fault)}
 
 
@@ -53,10 +56,11 @@ def describe_run(run: Run) -> dict[str, Any]:
     """Returns a run with its verdict, and with its evidence if it went wrong."""
     evidence = {"step": run.step and run.step.number, "requests": format_requests(run), "log": run.log}
     return {
-        **(_describe_fault(run.fault) if run.fault else {}),
+        **(_describe_fault(run.trial) if run.trial else {}),
         "verdict": run.verdict,
         "symptoms": run.symptoms,
         "remark": run.remark,
         "seconds": round(run.duration_s, 3),
         **(evidence if run.symptoms else {}),
+        **({"steps": run.reproduction} if run.symptoms and run.reproduction else {}),
     }

@@ -42,7 +42,11 @@ def _find_marks(exploration: Exploration) -> dict[PlannedFault, str]:
     for letter, alarms in (("A", exploration.alarms), ("W", exploration.warnings)):
         marks |= {run.fault: f"{letter}{number}" for number, alarm in enumerate(alarms, 1) for run in alarm.runs}
     marks |= {run.fault: _MARKS["accepted"] for alarm in exploration.accepted for run in alarm.runs}
-    marks |= {left_out.fault: _MARKS["left out"] for left_out in exploration.left_out}
+    marks |= {
+        left_out.fault: _MARKS["left out"]
+        for left_out in exploration.left_out
+        if isinstance(left_out.fault, PlannedFault)
+    }
     return {fault: mark for fault, mark in marks.items() if fault is not None}
 
 

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from time import monotonic
 from typing import TYPE_CHECKING, Protocol
 
-from apiserver.explore.results import FAILURES, PlannedFault, Run
+from apiserver.explore.results import FAILURES, Check, PlannedFault, Run
 from kvcluster.terminal import echo, new_console, sanitize_line
 
 if TYPE_CHECKING:
@@ -50,15 +50,17 @@ class Lines:
         self._now_s = now_s
         self._began_s = self._printed_s = now_s()
         self._status = FIRST_STATUS
-        self._shown: set[PlannedFault] = set()
+        self._shown: set[PlannedFault | Check] = set()
 
     def __call__(self, finished: Collection[Run], planned: int, waiting: int) -> None:
         self._status = _describe_status(finished, planned, waiting)
+        number = sum(run.trial in self._shown for run in finished)
         for run in finished:
-            if run.fault is not None and run.fault not in self._shown:
-                self._shown.add(run.fault)
-                count = f"{len(self._shown):{len(str(planned))}}/{planned}"
-                self.say("  ".join([count, f"{run.verdict:14}", run.fault.id, *run.symptoms[:1]]))
+            if run.trial is not None and run.trial not in self._shown:
+                self._shown.add(run.trial)
+                number += 1
+                count = f"{number:{len(str(planned))}}/{planned}"
+                self.say("  ".join([count, f"{run.verdict:14}", run.trial.id, *run.symptoms[:1]]))
 
     def say(self, message: str) -> None:
         self._printed_s = self._now_s()

@@ -1,18 +1,20 @@
 """The report of an exploration as text. It is written for a reader who has nothing but the log of a CI job.
 
-In order: alarms, warnings, accepted alarms, what was not compared, what was left out, the matrix, notes and a summary.
+In order: alarms, warnings, accepted alarms, what was not compared, what was left out, the matrix, the
+coverage, notes and a summary.
 """
 
 from __future__ import annotations
 
 import shlex
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
+from apiserver.explore.reporting.coverage import count_verdicts, format_coverage
 from apiserver.explore.reporting.evidence import format_evidence
 from apiserver.explore.reporting.layout import align, indent, limit, pluralize, section
 from apiserver.explore.reporting.matrix import format_matrix
-from apiserver.explore.results import FAILURES, WARNINGS, Alarm, Exploration, Omission, PlannedFault, Run
+from apiserver.explore.results import Alarm, Check, Exploration, Omission, PlannedFault, Run
 from kvcluster.terminal import sanitize
 
 MAX_SYMPTOMS = 10
@@ -64,6 +66,7 @@ def format_report(exploration: Exploration, replay: Replay = replay_in_python) -
         *_format_not_compared(exploration),
         *_format_left_out(exploration),
         *section("What was tried:", format_matrix(exploration)),
+        *format_coverage(exploration),
     ]
     blocks.append("\n".join(sections[1:]))
     blocks += [f"Note: {note}" for note in exploration.notes]
@@ -73,7 +76,7 @@ def format_report(exploration: Exploration, replay: Replay = replay_in_python) -
 def format_plan(exploration: Exploration) -> str:
     """Returns the faults that would be tried, each with its id, and those that would not."""
     lines = align([(fault.id, str(fault)) for fault in exploration.planned])
-    total = f"{pluralize(len(exploration.planned), 'fault')} would be tried, in this order. None was injected."
+    total = f"{_count(exploration.planned)} would be tried, in this order. None was injected."
     return sanitize("\n".join([*lines, *_format_left_out(exploration), "", total]).lstrip("\n"))
 
 
@@ -84,17 +87,20 @@ def format_alarm(alarm: Alarm, replay: Replay) -> str:
         lines += ["", EXPLANATIONS[alarm.verdict]]
     if alarm.runs:
         first, *others = alarm.runs
-        assert first.fault is not None
+        assert first.trial is not None
         facts = [
-            ("Fault:", str(first.fault)),
+            ("Check:" if first.check else "Fault:", str(first.trial)),
             ("Seen:", f"after {first.step}" if first.step else ""),
             ("Remark:", first.remark),
-            ("Replay:", replay(first.fault.id)),
+            ("Replay:", replay(first.trial.id)),
         ]
-        lines += ["", *(f"{label:7} {text}" for label, text in facts if text), *format_evidence(first)]
+        lines += ["", *(f"{label:7} {text}" for label, text in facts if text)]
+        lines += section("Steps that reproduce it, as a file for --steps:", first.reproduction.splitlines())
+        lines += format_evidence(first)
         heading = f"Probably the same cause in {pluralize(len(others), 'more run')}:"
         lines += section(heading, _list_runs(others, first.symptoms))
-    return "\n".join([alarm.verdict, *indent(lines)])
+    check = alarm.runs[0].check if alarm.runs else None
+    return "\n".join([f"{check.kind} ({alarm.verdict})" if check else alarm.verdict, *indent(lines)])
 
 
 def summarize(exploration: Exploration) -> str:
@@ -108,17 +114,24 @@ def summarize(exploration: Exploration) -> str:
         )
         if alarms
     ]
-    headline = "; ".join(filter(None, [exploration.error, ", ".join(findings)])) or "no alarms"
-    counts = Counter("failed" if run.verdict in FAILURES else run.verdict for run in exploration.runs)
-    order = ("passed", "recovered late", "failed", *WARNINGS, "not reached")
-    verdicts = ", ".join(f"{counts[verdict]} {verdict}" for verdict in order if counts[verdict])
-    runs = f"{pluralize(len(exploration.runs), 'run')} with a fault in {exploration.duration_s:.0f} s"
+    headline = "; ".join(filter(None, [exploration.error.partition("\n")[0], ", ".join(findings)])) or "no alarms"
+    verdicts, checks = count_verdicts(exploration.runs), sum(run.check is not None for run in exploration.runs)
+    runs = f"{pluralize(len(exploration.runs) - checks, 'run')} with a fault in {exploration.duration_s:.0f} s"
+    if checks:
+        runs = f"{pluralize(checks, 'check')} of properties and {runs}"
     if exploration.clock_rate != 1:
         runs += f", with a clock {exploration.clock_rate:g} times as fast"
     sentences = [f"{find_outcome(exploration).upper()}: {headline}", f"{runs}: {verdicts}" if verdicts else runs]
     if exploration.left_out:
-        sentences.append(f"{pluralize(len(exploration.left_out), 'fault')} left out")
+        sentences.append(f"{_count([left_out.fault for left_out in exploration.left_out])} left out")
     return ". ".join(sentences) + "."
+
+
+def _count(trials: Sequence[PlannedFault | Check]) -> str:
+    """Returns a phrase such as "2 checks and 1 fault"."""
+    checks = sum(isinstance(trial, Check) for trial in trials)
+    counts = ((checks, "check"), (len(trials) - checks, "fault"))
+    return " and ".join(pluralize(count, noun) for count, noun in counts if count) or "0 faults"
 
 
 def find_outcome(exploration: Exploration) -> str:
@@ -132,12 +145,20 @@ def find_outcome(exploration: Exploration) -> str:
 
 def _list_runs(runs: Sequence[Run], known: Sequence[str] = ()) -> list[str]:
     """Returns a line for each run, and below it the symptoms that no earlier one has. Such a run is never omitted."""
-    rows = align([(str(run.fault), f"[{run.fault.id}]") for run in runs if run.fault is not None])
+    rows = align(
+        [
+            (run.error.partition("\n")[0] if run.check else str(run.fault), f"[{run.trial.id}]")
+            for run in runs
+            if run.trial is not None
+        ]
+    )
     lines, seen, omitted = [], set(known), 0
     for position, (run, row) in enumerate(zip(runs, rows, strict=True)):
-        further = [symptom for symptom in run.symptoms if symptom not in seen]
+        further = [
+            symptom for symptom in run.symptoms if symptom not in seen and not (run.check and symptom == run.error)
+        ]
         if further or position < MAX_LISTED:
-            lines += [row, *indent(limit(further, MAX_FURTHER_SYMPTOMS))]
+            lines += [row, *indent(limit(further, 1 if run.check else MAX_FURTHER_SYMPTOMS))]
             seen.update(further)
         else:
             omitted += 1
@@ -182,12 +203,12 @@ def _format_left_out(exploration: Exploration) -> list[str]:
     for reason, phrase in OMISSIONS.items():
         if faults := [left_out.fault for left_out in exploration.left_out if left_out.reason == reason]:
             listed = [] if reason in UNLISTED else limit(list(_list_by_place(faults)), MAX_LISTED)
-            lines += [f"{phrase}: {pluralize(len(faults), 'fault')}", *indent(listed)]
+            lines += [f"{phrase}: {_count(faults)}", *indent(listed)]
     return section("Left out:", lines)
 
 
-def _list_by_place(faults: Sequence[PlannedFault]) -> Iterator[str]:
+def _list_by_place(faults: Sequence[PlannedFault | Check]) -> Iterator[str]:
     kinds: defaultdict[str, list[str]] = defaultdict(list)
     for fault in faults:
-        kinds[str(fault.at)].append(fault.kind)
+        kinds[f"{fault.sample}: {fault.action}" if isinstance(fault, Check) else str(fault.at)].append(fault.kind)
     return (f"{place}: {', '.join(dict.fromkeys(names))}" for place, names in kinds.items())

@@ -14,6 +14,12 @@ from apiserver.explore.planning.points import Trace
 from apiserver.explore.planning.tracker import is_write
 from apiserver.explore.results import ExplorationError, Run, Step
 
+REFERENCES = 3
+"""The number of runs that define what is right.
+
+Two could agree on a varying value by chance, which only the controls would reveal; each further one costs a run.
+"""
+
 
 class Checkpoint(NamedTuple):
     """What a reference has seen before a step, or at its end.

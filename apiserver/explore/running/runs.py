@@ -6,10 +6,10 @@ A run samples the operator every POLL_S, finds the events that hold, and follows
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from time import monotonic
-from typing import Generic, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from apiserver.explore.cluster_copy import ClusterCopy
 from apiserver.explore.comparing.end_state import EndState, StateRecorder
@@ -46,6 +46,7 @@ class Subject(NamedTuple):
     command: Command
     patience_s: float
     artifacts: Artifacts
+    scenario: Callable[[Any], object] | None = None
 
     def at_normal_speed(self) -> Subject:
         """Returns the subject without its faster clock."""
@@ -122,13 +123,17 @@ class BaseRun(Generic[Result]):
                     await self._operator.start()
                     if self._operator.pod.needs_host_port and not seat.is_alone:
                         raise SharedPortError("the webhooks need a port of the host")
-                    while self.state in TRANSITIONS:
-                        await self._sample()
-                        await self._advance()
-                    return await self._finish()
+                    return await self._drive()
                 finally:
                     self._faults.rules.waive()
                     self._save_artifacts()
+
+    async def _drive(self) -> Result:
+        """Follows the scenario, once the operator has been started."""
+        while self.state in TRANSITIONS:
+            await self._sample()
+            await self._advance()
+        return await self._finish()
 
     async def _sample(self) -> None:
         is_slow = self.is_waiting and not self.is_busy
@@ -156,7 +161,8 @@ class BaseRun(Generic[Result]):
         previous, self.state = self.state, state
         self._waiting_since_s = self._operator.now_s
         if previous is State.STARTING and state is State.PLAYING:
-            self._scenario.start()
+            assert self._subject.scenario is not None
+            self._scenario.start(self._subject.scenario)
         elif state is State.PLAYING:
             self._operator.note_change()
             self._scenario.resume()
@@ -205,6 +211,10 @@ class BaseRun(Generic[Result]):
 
     def wake(self) -> None:
         self._woken.set()
+
+    async def restart_operator(self) -> None:
+        await self._operator.kill()
+        await self._operator.start()
 
     async def before_call(self, effect: Effect) -> None:
         if effect & (Effect.WAITS | Effect.WRITES):

@@ -6,12 +6,13 @@ import asyncio
 import inspect
 import threading
 import traceback
+from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Protocol
+from typing import Any, Protocol
 
 from apiserver.errors import StatusError
-from apiserver.explore.cluster_copy import Call, ClusterCopy
+from apiserver.explore.cluster_copy import RESTART, Call, ClusterCopy
 from apiserver.explore.results import Step
 from apiserver.explore.running.durations import QUIET_S
 from kvcluster.process.loop_thread import Effect
@@ -29,6 +30,9 @@ class Director(Protocol):
 
     def wake(self) -> None:
         """Called when the scenario is paused or has ended."""
+
+    async def restart_operator(self) -> None:
+        """Kills the operator, and starts it again."""
 
     async def before_call(self, effect: Effect) -> None:
         """Called right before each call, which waits for it."""
@@ -55,13 +59,13 @@ class Scenario:
         self._gate: asyncio.Event | None = None
         self._is_closed = False
 
-    def start(self) -> None:
-        """Starts the thread."""
+    def start(self, function: Callable[[Any], object]) -> None:
+        """Starts the thread, which calls the function."""
         loop = asyncio.get_running_loop()
 
         def run() -> None:
             try:
-                self._cluster.play(self._intercept)
+                self._cluster.play(function, self._intercept)
             except BaseException as error:  # pytest.fail does not raise an Exception
                 self._outcome.set_result(error)
             else:
@@ -138,13 +142,15 @@ class Scenario:
     async def _execute(self, call: Call) -> object:
         """Executes a call, without letting it fail merely because the operator is slow or down."""
         await self._director.before_call(call.effect)
+        if call.method == RESTART:
+            await self._director.restart_operator()
+            return None
         invoke = self._wait if Effect.WAITS in call.effect else _invoke
         while True:
             try:
                 return await invoke(call)
             except StatusError as error:
-                is_webhook_down = error.code == 500 and "webhook" in str(error)
-                if not is_webhook_down or self._director.find_time_left_s(self._director.patience_s) <= 0:
+                if not is_webhook_down(error) or self._director.find_time_left_s(self._director.patience_s) <= 0:
                     raise
             await asyncio.sleep(QUIET_S)
 
@@ -163,6 +169,11 @@ class Scenario:
 async def _invoke(call: Call, **options: object) -> object:
     result = call.invoke(**{**call.options, **options})
     return await result if inspect.isawaitable(result) else result
+
+
+def is_webhook_down(error: StatusError) -> bool:
+    """Returns whether a request has failed only because the operator does not serve its webhooks yet."""
+    return error.code == 500 and "webhook" in str(error)
 
 
 def describe_error(error: BaseException) -> str:

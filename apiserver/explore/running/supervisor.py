@@ -237,7 +237,7 @@ class Supervisor:
         is_computing = process is not None and process.is_computing
         self.is_busy = is_computing or silent_s < elapsed_s
         # Work without any request or change counts only for a while: it may be a busy loop, or an endless series of timers.
-        if self._has_timer_within(SLEEP_S - self.unchanged_s * self._command.rate):
+        if self.has_timer_within(SLEEP_S - self.unchanged_s * self._command.rate):
             self._due_s = self.now_s
         if is_computing and self._silent_s < SLEEP_S:
             self._computing_s = self.now_s
@@ -254,7 +254,7 @@ class Supervisor:
         self._owed_s = {thread: wait_s - pause_s for thread, wait_s in owed_s.items() if wait_s > pause_s}
         return pause_s
 
-    def _has_timer_within(self, seconds: float) -> bool:
+    def has_timer_within(self, seconds: float) -> bool:
         """Returns whether the cluster will do some work by itself, such as starting a pod."""
         clock = self._cluster.clock
         due_s = clock.next_due_s()
@@ -305,9 +305,9 @@ class Supervisor:
         resting_s = self.now_s - self._computing_s
         return self._silent_s - self._computed_s if resting_s >= QUIET_S else min(self._silent_s, resting_s)
 
-    def find_frequent_request(self) -> str:
-        """Returns the request that the operator has sent most often, such as "update sites/status"."""
-        requests = (request for request in self.own_requests if request.resource not in ROUTINE_RESOURCES)
+    def find_frequent_request(self, first: int = 0) -> str:
+        """Returns the request that the operator has sent most often from its `first` on, such as "update sites/status"."""
+        requests = (request for request in self.own_requests[first:] if request.resource not in ROUTINE_RESOURCES)
         counts = Counter(f"{request.verb} {request.resource_path or request.path}" for request in requests)
         return max(counts, key=counts.__getitem__, default="none")
 

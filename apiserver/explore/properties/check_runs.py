@@ -1,0 +1,218 @@
+"""The runs that execute checks.
+
+The start of an operator costs more than most checks, and most checks end in the state of the sample. So a *series* executes
+one check after another, for as long as that holds. It gives up on a goal as soon as the operator is idle. That is enough
+for a pass. A check that has failed is repeated *alone*, with only its own steps and the whole patience.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Hashable, Sequence
+from time import monotonic
+from typing import NamedTuple
+
+from apiserver.explore.comparing.end_state import EndState
+from apiserver.explore.differences import Difference
+from apiserver.explore.planning.tracker import is_write
+from apiserver.explore.properties.goals import Judge, Start, Target
+from apiserver.explore.properties.sample_runs import STEP_ERRORS, SampleRun
+from apiserver.explore.properties.scripts import Goal, Script, Stage
+from apiserver.explore.properties.wording import build_wait, complain, drop_consequences, format_steps
+from apiserver.explore.results import FAILURES, Run, Verdict
+from apiserver.explore.running.durations import QUIET_S, SLEEP_S
+from apiserver.explore.running.runs import Subject
+
+WITHIN_RUN = (Goal.UNCHANGED, Goal.UNDISTURBED, Goal.INTACT)
+"""These goals hold until the operator reacts, so it must have been idle for as long as in a reference."""
+
+
+class Task(NamedTuple):
+    """A check that is ready to run, with the goal of its change."""
+
+    script: Script
+    target: Target | None = None
+
+
+class Attempt(NamedTuple):
+    """The result of one execution of a check. `symptoms` is what has failed, in a form that is equal in two runs."""
+
+    run: Run
+    symptoms: frozenset[Hashable] = frozenset()
+
+    @property
+    def has_failed(self) -> bool:
+        return self.run.verdict in FAILURES
+
+
+class Queue:
+    """The checks that the series of one sample share. Several threads use it.
+
+    Attributes:
+        tasks: The checks that wait for a series.
+        attempts: The results that the study has not seen yet.
+        expects_more: Whether further checks will become ready, so that a series should wait for them.
+    """
+
+    def __init__(self) -> None:
+        self.tasks: deque[Task] = deque()
+        self.attempts: deque[tuple[Task, Attempt]] = deque()
+        self.expects_more = False
+
+
+class CheckRun(SampleRun[bool]):
+    """Creates the sample, and executes checks. The results go to the queue.
+
+    Args:
+        task: The one check to execute; None to take them from the queue.
+        is_patient: Whether the operator gets the whole patience for each goal.
+
+    Attributes:
+        is_series: Whether it takes its checks from the queue.
+    """
+
+    def __init__(
+        self,
+        subject: Subject,
+        judge: Judge,
+        pause_s: float,
+        watched: frozenset[str],
+        queue: Queue,
+        task: Task | None = None,
+        *,
+        is_patient: bool = False,
+    ) -> None:
+        super().__init__(subject, judge.sample, pause_s, watched)
+        self.role = "confirmation" if is_patient else "checks"
+        self.is_series = task is None
+        self._judge = judge
+        self._queue = queue
+        self._task = task
+        self._is_patient = is_patient
+        self._noise: frozenset[Hashable] = frozenset()
+        self._is_late = False
+
+    async def _drive(self) -> bool:
+        await self._start_up()
+        if self.sample.companions:
+            await self._apply(self.sample.companions)
+            await self._settle(QUIET_S)
+        empty = await self._record("before")
+        self._start = Start(empty, empty)
+        if self._task is None or self._task.script.needs_sample:
+            await self._apply([self.sample.obj])
+            # Until its check begins, each run is a control: what differs now, differs by chance.
+            self._noise = frozenset(difference.key for difference in await self._reach(Goal.SAMPLE) or ())
+        task = self._task or await self._take_next()
+        while task is not None:
+            self._start = Start(empty, await self._record("start"))
+            self._queue.attempts.append((task, await self._attempt(task)))
+            can_go_on = self._task is None and not self._find(Goal.SAMPLE, await self._recorder.read())
+            task = await self._take_next() if can_go_on and self._operator.idle_s >= QUIET_S else None
+        return True
+
+    async def _take_next(self) -> Task | None:
+        while True:
+            expects_more = self._queue.expects_more
+            try:
+                return self._queue.tasks.popleft()
+            except IndexError:
+                if not expects_more or self._seat.is_alone:
+                    return None
+            await self._sample()
+
+    async def _attempt(self, task: Task) -> Attempt:
+        """Returns the first failure. A series executes the other stages too, since they may lead back to the sample."""
+        self._is_late, failure, remark = False, None, ""
+        self._began_s, self._check_request = monotonic(), len(self._operator.own_requests)
+        for number, stage in enumerate(task.script.stages):
+            try:
+                await self._take(stage.steps)
+            except STEP_ERRORS as error:
+                if number and stage.goal is Goal.SAMPLE and task.target:
+                    remark = f"the server does not allow the change back: {error}"
+                    break
+                return failure or await self._conclude(task, "not checked", f"the server rejects a step: {error}")
+            violations = await self._reach(stage.goal, task.target, is_patient=self._is_patient)
+            if obstacle := await self._find_obstacle(stage, violations or ()):
+                return failure or await self._conclude(task, "not checked", obstacle)
+            if violations != []:
+                failure = failure or await self._fail(task, number, violations)
+                if self._task is not None or violations is None:
+                    break
+        return failure or await self._conclude(task, "recovered late" if self._is_late else "passed", remark)
+
+    def _find(self, goal: Goal, state: EndState, target: Target | None = None) -> list[Difference]:
+        violations = self._judge.find_violations(goal, state, self._start, target)
+        return [violation for violation in violations if violation.key not in self._noise]
+
+    async def _reach(
+        self, goal: Goal, target: Target | None = None, *, is_patient: bool = False
+    ) -> list[Difference] | None:
+        """Waits until a goal is met, or missed. Returns the violations; None if the operator does not become idle."""
+        operator, timers = self._operator, self._timers
+        if goal is Goal.BROKEN:  # the cluster retries a pull for ever, so only the objects can come to rest
+            while (operator.unchanged_s < timers.settled_s or operator.is_busy) and self._waited_s < SLEEP_S:
+                await self._sample()
+            return []
+        min_idle_s = timers.settled_s if goal in (*WITHIN_RUN, Goal.HANDLED) else QUIET_S
+        compared, violations = -1, list[Difference]()
+        while True:
+            if operator.idle_s >= min_idle_s:
+                if compared != self._recorder.writes:
+                    compared = self._recorder.writes
+                    violations = self._find(goal, await self._recorder.read(), target)
+                if not violations and (min_idle_s == QUIET_S or self._is_final(min_idle_s)):
+                    return []
+                if self._is_final(timers.late_s):
+                    self._is_late |= is_patient
+                    # No later write undoes that a restart has changed something.
+                    if not is_patient or goal is Goal.UNCHANGED:
+                        return violations
+                if self._waited_s > self.patience_s + timers.settled_s and self._is_final(timers.settled_s):
+                    return violations
+            if self._is_restless:
+                return None
+            await self._sample()
+
+    async def _find_obstacle(self, stage: Stage, violations: Sequence[Difference]) -> str:
+        """Returns why the state after a stage says nothing about the property; "" if it does."""
+        if stage.goal in (Goal.HANDLED, Goal.UNDISTURBED) and not any(map(is_write, self._step_requests)):
+            return "the operator ignores the new object"
+        if stage.goal is Goal.BROKEN:
+            effects = self._judge.list_effects(self._judge.expected.compare(await self._recorder.read()).differences)
+            return "" if effects else "the spec that cannot work has no effect, so there is nothing to recover from"
+        if stage.goal in (Goal.SAMPLE, Goal.CHANGED) and (
+            spec := next(filter(self._judge.is_in_spec, violations), None)
+        ):
+            return f"the sample itself ends with other defaults: {spec}"
+        return ""
+
+    async def _conclude(self, task: Task, verdict: Verdict, remark: str = "") -> Attempt:
+        run = self._report(await self._record("end"), verdict)
+        self._last_report = run._replace(check=task.script.check if self._task else None)
+        requests = run.requests[self._check_request :]
+        redacted = self._states["end"].redact(remark)
+        return Attempt(run._replace(check=task.script.check, requests=requests, remark=redacted))
+
+    async def _fail(self, task: Task, number: int, violations: Sequence[Difference] | None) -> Attempt:
+        judge, (script, target) = self._judge, task
+        stage = script.stages[number]
+        run = (await self._conclude(task, "never idle" if violations is None else "wrong state")).run
+        state = self._states["end"]
+        if violations is None:
+            symptoms: frozenset[Hashable] = frozenset([(number, run.verdict)])
+            shown, error = (), f"{script.check.action}: afterwards, {self._describe_activity()}"
+        else:
+            symptoms = frozenset((number, violation.key) for violation in violations)
+            shown = drop_consequences(violations, judge)
+            error = complain(script, stage, shown, judge.expected.compare(state).differences)
+        expected = target.states if target and stage.goal is Goal.CHANGED else judge.references
+        steps = [step for taken in script.stages[: number + 1] for step in taken.steps]
+        reproduction = format_steps(
+            self.sample, steps, state, needs_sample=script.needs_sample, last=build_wait(shown, expected)
+        )
+        run = run._replace(differences=shown, error=state.redact(error), reproduction=reproduction)
+        if self._task:
+            self._last_report = run
+        return Attempt(run, symptoms)

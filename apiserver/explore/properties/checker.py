@@ -1,0 +1,159 @@
+"""Drives the studies of all samples on one pool, and collects their results."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from time import monotonic
+
+from apiserver.client import Object
+from apiserver.explore.comparing.masks import Masks
+from apiserver.explore.planning.selection import Selection
+from apiserver.explore.properties.samples import Sample, identify
+from apiserver.explore.properties.scripts import write_life_cycle
+from apiserver.explore.properties.study import IGNORED, Study
+from apiserver.explore.properties.survey import Survey
+from apiserver.explore.reporting.evidence import describe_failure
+from apiserver.explore.reporting.layout import pluralize
+from apiserver.explore.reporting.progress import Progress
+from apiserver.explore.results import Check, Exploration, ExplorationError, LeftOut, Omission
+from apiserver.explore.running.pool import ClusterPool
+from apiserver.explore.running.runs import Subject
+
+
+class Checker:
+    """Checks the properties of samples.
+
+    Args:
+        all_fields: Whether to change all fields of the schemas.
+        deadline_s: When the budget ends, by `time.monotonic`.
+
+    Attributes:
+        planned: The checks to execute, once `plan` has returned.
+        left_out: The other checks.
+    """
+
+    def __init__(
+        self,
+        pool: ClusterPool,
+        subject: Subject,
+        samples: Sequence[Sample],
+        masks: Masks,
+        selection: Selection,
+        *,
+        all_fields: bool,
+        deadline_s: float,
+    ) -> None:
+        self.planned: list[Check] = []
+        self._pool = pool
+        self._subject = subject
+        self._masks = masks
+        self._selection = selection
+        self._all_fields = all_fields
+        self._deadline_s = deadline_s
+        self._names = {identify(obj).name for sample in samples for obj in (sample.obj, *sample.companions)}
+        self._studies = [self._open(sample, 0.0) for sample in samples]
+        self.left_out: list[LeftOut] = []
+
+    def _open(self, sample: Sample, pause_s: float) -> Study:
+        survey = Survey(
+            sample, self._names, self._selection.includes, all_fields=self._all_fields, deadline_s=self._deadline_s
+        )
+        return Study(self._pool, self._subject, sample, self._masks, survey, pause_s, may_learn=not pause_s)
+
+    def plan(self, *, will_run: bool) -> None:
+        """Runs the references, whatever the budget is. Raises ExplorationError if the operator ignores all samples."""
+        for study in self._studies:
+            if will_run and study.scripts is None:
+                study.watch()
+        self._drive(lambda: all(study.scripts is not None for study in self._studies), self._relearn)
+        if all(study.obstacle == IGNORED for study in self._studies):
+            labels = ", ".join(study.sample.label for study in self._studies)
+            message = f"the operator ignores the sample {labels}: it writes nothing after the create"
+            raise ExplorationError(describe_failure(message, self._studies[0].references[0].run))
+        checks = [script.check for study in self._studies for script in study.scripts or ()]
+        self.planned, self.left_out = self._selection.choose_checks(checks)
+
+    def run(self, progress: Progress) -> None:
+        """Executes the planned checks, until the budget ends."""
+        progress.say(f"the samples were created; the plan has {pluralize(len(self.planned), 'check')} of properties")
+
+        def show() -> None:
+            runs = [run for study in self._studies for run in study.sum_up(is_final=False).values()]
+            progress(runs, len(self.planned), sum(study.waiting for study in self._studies))
+
+        def is_over() -> bool:
+            return monotonic() > self._deadline_s or all(study.is_done for study in self._studies)
+
+        begun: set[Study] = set()
+        while True:
+            for study in self._studies:
+                if study not in begun:
+                    chosen = [script for script in study.scripts or () if script.check in self.planned]
+                    study.begin(chosen)
+                    if all(script.obstacle for script in chosen):
+                        study.stop()
+            begun.update(self._studies)
+            self._drive(is_over, show)
+            if monotonic() > self._deadline_s or not self._relearn():
+                break
+            self.plan(will_run=False)
+        for study in self._studies:
+            study.stop()
+
+    def _relearn(self) -> bool:
+        """Starts those studies again that have taken a quiet state for the final one. Returns whether there were any."""
+        outdated = [number for number, study in enumerate(self._studies) if study.learned_pause_s]
+        for number in outdated:
+            self._studies[number] = self._open(self._studies[number].sample, self._studies[number].learned_pause_s)
+            self._studies[number].watch()
+        return bool(outdated)
+
+    def _drive(self, is_over: Callable[[], bool], after_turn: Callable[[], object]) -> None:
+        pool = self._pool
+        while not is_over():
+            while pool.has_capacity and (starts := [start for study in self._studies for start in study.find_starts()]):
+                starts[0]()
+            for run, result in pool.collect():
+                for study in self._studies:
+                    study.record(run, result)
+            for study in self._studies:
+                study.update()
+            after_turn()
+
+    @property
+    def pause_s(self) -> float:
+        """The longest time for which the operator has paused before it went on."""
+        return max((study.pause_s for study in self._studies), default=0.0)
+
+    def write_scenario(self) -> list[Object]:
+        """Returns the steps for the faults. Raises ExplorationError if no sample has references."""
+        usable = [(study.sample, study.survey.main) for study in self._studies if not study.obstacle]
+        if not usable:
+            raise ExplorationError(self._studies[0].obstacle)
+        return write_life_cycle(usable)
+
+    def add_results(self, exploration: Exploration) -> Exploration:
+        """Adds all that is known, even if the checks were stopped."""
+        reason: Omission = "interrupted" if exploration.interrupted else "over budget"
+        results, coverage, not_compared, notes = {}, [], [], []
+        for study in self._studies:
+            own = {} if study.learned_pause_s else study.sum_up(is_final=True)
+            results |= own
+            if any(check.kind == "path-independence" for check in own):
+                coverage += study.list_coverage(own)
+                if not study.survey.is_complete:
+                    notes.append(
+                        f"The schema of {study.sample.label} has further fields. all_fields=True (--all-fields) changes "
+                        "them too, and a pattern for `only` selects some."
+                    )
+            if study.judge is not None and own:
+                not_compared += [*study.judge.expected.not_compared(), *list(study.judge.excused)]
+        missing = [LeftOut(check, reason) for check in self.planned if check not in results]
+        return exploration._replace(
+            references=[*(one.run for study in self._studies for one in study.references), *exploration.references],
+            runs=[*results.values(), *exploration.runs],
+            left_out=[*self.left_out, *missing, *exploration.left_out],
+            not_compared=list(dict.fromkeys([*not_compared, *exploration.not_compared])),
+            coverage=coverage,
+            notes=[*exploration.notes, *notes],
+        )

@@ -1,0 +1,180 @@
+"""Decides whether a state meets a goal, with the comparison of the runs with a fault. It reads no clock and no cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from apiserver.client import Object, is_deleting
+from apiserver.explore.comparing.comparison import ExpectedState
+from apiserver.explore.comparing.end_state import POD, EndState
+from apiserver.explore.comparing.masks import Masks
+from apiserver.explore.differences import Difference, NotCompared, ObjectName
+from apiserver.explore.properties.history import CONSEQUENCE, find_excuse
+from apiserver.explore.properties.samples import Sample
+from apiserver.explore.properties.scripts import Goal
+
+
+class Target(NamedTuple):
+    """The state of a changed sample that is created directly.
+
+    Attributes:
+        states: That state in one run or more.
+        expected: What they have in common.
+        effects: How the first differs from the sample's.
+    """
+
+    states: Sequence[EndState]
+    expected: ExpectedState
+    effects: Sequence[Difference]
+
+
+class Start(NamedTuple):
+    """The states of one run before its sample was created, and before the present check."""
+
+    empty: EndState
+    state: EndState
+
+
+class Judge:
+    """Knows the states of one sample. Several threads may use it.
+
+    Args:
+        sample: The sample.
+        empty: The states of the references before they created it.
+        references: Their states afterwards.
+        own_resources: The resources that the operator has written in them.
+        masks: The user's exclusions from the comparison.
+
+    Attributes:
+        excused: The differences that were seen, but depend on history.
+    """
+
+    def __init__(
+        self,
+        sample: Sample,
+        empty: Sequence[EndState],
+        references: Sequence[EndState],
+        own_resources: Collection[str],
+        masks: Masks,
+    ) -> None:
+        self.sample = sample
+        self.references = references
+        self.own_resources = set(own_resources)
+        self.expected = ExpectedState(references, masks)
+        self.excused: dict[NotCompared, None] = {}
+        self._empty = ExpectedState(empty, masks, self.expected.patterns)
+        self._masks = masks
+
+    def learn_target(self, states: Sequence[EndState]) -> Target:
+        """Returns the goal of a change. One state is enough for a pass, since the sample's references show what is random."""
+        effects = self.expected.compare(states[0]).differences
+        return Target(states, ExpectedState(states, self._masks, self.expected.patterns), effects)
+
+    def list_effects(self, differences: Iterable[Difference]) -> list[Difference]:
+        """Returns the differences from the sample's state that are more than the change itself."""
+        return [
+            difference
+            for difference in differences
+            if not self.is_in_spec(difference) and not find_excuse(difference, self.own_resources, is_affected=True)
+        ]
+
+    def is_in_spec(self, difference: Difference) -> bool:
+        """Returns whether a difference is in the desired state of the sample itself."""
+        is_desired = bool(difference.path) and not difference.path.startswith(("metadata", "status"))
+        return difference.name == self.sample.name and is_desired
+
+    def find_violations(
+        self, goal: Goal, state: EndState, start: Start, target: Target | None = None
+    ) -> list[Difference]:
+        """Returns what keeps a state from meeting a goal."""
+        effects = target.effects if target else ()
+        violations = []
+        for difference in self._compare(goal, state, start, target):
+            excuse = find_excuse(difference, self.own_resources, is_affected=overlaps(difference, effects))
+            # A Service that also selects the pods of a second object shows only in its endpoints.
+            if not excuse or (excuse == CONSEQUENCE and goal is Goal.UNDISTURBED):
+                violations.append(difference)
+            elif excuse != CONSEQUENCE:
+                self.excused[NotCompared(difference.name, difference.path, excuse)] = None
+        return violations
+
+    def _compare(self, goal: Goal, state: EndState, start: Start, target: Target | None) -> list[Difference]:
+        match goal:
+            case Goal.SAMPLE:
+                return self.expected.compare(state).differences
+            case Goal.CHANGED:
+                assert target is not None
+                # A field that is as in the sample on both ways differs between them only in what is random.
+                unusual = [*target.effects, *self.expected.compare(state).differences]
+                return [one for one in target.expected.compare(state).differences if overlaps(one, unusual)]
+            case Goal.GONE:
+                return [one for one in self._empty.compare(state).differences if one.kind == "surplus"]
+            case Goal.UNCHANGED:
+                return compare_within_run(start.state, state, self._masks)
+            case Goal.UNDISTURBED | Goal.INTACT:
+                names = start.state.objects.keys() - start.empty.objects.keys()
+                differences = compare_within_run(_restrict(start.state, names), _restrict(state, names), self._masks)
+                return [
+                    one
+                    for one in differences
+                    if not (one.is_excess and goal is Goal.UNDISTURBED and _may_be_shared(one, start.state))
+                ]
+        return []
+
+
+def compare_within_run(before: EndState, after: EndState, masks: Masks) -> list[Difference]:
+    """Returns what has changed in one run. With `before` as the only reference, random values count too."""
+    comparison = ExpectedState([before], masks).compare(after)
+    return [*comparison.differences, *comparison.recreated]
+
+
+def overlaps(difference: Difference, others: Iterable[Difference]) -> bool:
+    """Returns whether another difference is in the same field, or in one above or below it."""
+    return any(
+        other.name == difference.name
+        and (_is_within(other.path, difference.path) or _is_within(difference.path, other.path))
+        for other in others
+    )
+
+
+def _is_within(path: str, outer: str) -> bool:
+    return not outer or path == outer or path.startswith((f"{outer}.", f"{outer}["))
+
+
+def _restrict(state: EndState, names: Collection[ObjectName]) -> EndState:
+    return replace(
+        state,
+        objects={name: obj for name, obj in state.objects.items() if name in names},
+        deleted=[(name, obj) for name, obj in state.deleted if name in names],
+        written={name for name in state.written if name in names},
+        history=[change for change in state.history if change.name in names],
+    )
+
+
+def _may_be_shared(difference: Difference, state: EndState) -> bool:
+    """Returns whether an object may serve several custom resources, as a list of routes does."""
+    owners = state.objects.get(difference.name, {}).get("metadata", {}).get("ownerReferences") or ()
+    return not difference.is_derived and not any(owner.get("controller") for owner in owners)
+
+
+def list_pods(state: EndState) -> list[Object]:
+    """Returns the pods that the run has written, and that are not being deleted."""
+    written = (state.objects.get(name) for name in state.written if name.group_kind == POD)
+    return [pod for pod in written if pod is not None and not is_deleting(pod)]
+
+
+def has_stuck_pod(state: EndState) -> bool:
+    """Returns whether a pod does not start, in a state that is final."""
+    return any(pod.get("status", {}).get("phase") == "Pending" for pod in list_pods(state))
+
+
+def is_warming_up(state: EndState) -> bool:
+    """Returns whether a pod runs, but waits for its probe or for `minReadySeconds`. The state is then quiet, but not final."""
+    for pod in list_pods(state):
+        containers = pod.get("status", {}).get("containerStatuses") or ()
+        if any("running" in (container.get("state") or ()) and not container["ready"] for container in containers):
+            return True
+    statuses = (state.objects.get(name, {}).get("status") or {} for name in state.written if name.group == "apps")
+    return any(status.get("availableReplicas", 0) < status.get("readyReplicas", 0) for status in statuses)

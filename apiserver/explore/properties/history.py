@@ -1,0 +1,49 @@
+"""The differences that may rightly depend on how a state was reached.
+
+A run with a fault has the same steps as its references. A check has others, so more may differ than masks.py allows.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+
+from apiserver.explore.differences import Difference
+
+BOOKKEEPING = "a framework records in it what it has handled"
+CONSEQUENCE = "it follows from objects that are compared"
+GROWTH = "a status may count or record what has happened"
+WORDING = "it says how the state was reached"
+KEPT_VOLUME = "Kubernetes keeps volumes"
+ORDER = "the order of a list may depend on when its items were added"
+MARK = "it marks the time of an action"
+
+_BOOKKEEPING = re.compile(
+    r"metadata\.annotations\[[^\]]*(kopf|last-handled|last-applied)[^\]]*\].*|status\.kopf\b.*", re.IGNORECASE
+)
+_WORDING = re.compile(r"status\b.*\.(\w*(message|reason)|(last|previous)\w+(\..*)?)", re.IGNORECASE)
+_BAD_CONDITION = re.compile(r"conditions\[\w*(Degraded|Fail|Error|Stalled)\w*\]$", re.IGNORECASE)
+_MIRRORS = ("ReplicaSet", "Endpoints", "EndpointSlice", "IPAddress")
+_VOLUMES = ("PersistentVolumeClaim", "PersistentVolume", "VolumeAttachment")
+
+
+def find_excuse(difference: Difference, own_resources: Collection[str], *, is_affected: bool = False) -> str:
+    """Returns why a difference violates no property; "" if it does.
+
+    Args:
+        difference: The difference.
+        own_resources: The resources that the operator writes.
+        is_affected: Whether the field depends on the changed one. It is then no counter, and must follow each change.
+    """
+    path, kind, is_own = difference.path, difference.name.kind, difference.resource in own_resources
+    is_growth = difference.is_excess and not is_affected
+    excuses = {
+        BOOKKEEPING: bool(_BOOKKEEPING.fullmatch(path)),
+        CONSEQUENCE: kind in _MIRRORS and not is_own,
+        KEPT_VOLUME: kind in _VOLUMES and not is_own and difference.kind == "surplus",
+        ORDER: difference.kind == "order",
+        WORDING: bool(_WORDING.fullmatch(path)),
+        GROWTH: is_growth and path.startswith("status") and not _BAD_CONDITION.search(path),
+        MARK: is_growth and "annotations" in path and "<time>" in difference.text,
+    }
+    return next((excuse for excuse, applies in excuses.items() if applies), "")

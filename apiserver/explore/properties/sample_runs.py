@@ -1,0 +1,276 @@
+"""The runs that create a sample: its references, those of its changes, and the one that watches it stay idle.
+
+A run with a fault follows a scenario that it does not know, and so needs a table of states. These runs know their steps,
+so each is a coroutine. They share the operator, the clock and the definition of idle with all other runs.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from apiserver.client import Client, ManifestError, Object
+from apiserver.errors import StatusError
+from apiserver.explore.cluster_copy import RESTART
+from apiserver.explore.comparing.end_state import EndState
+from apiserver.explore.comparing.masks import Masks
+from apiserver.explore.differences import Difference, ObjectName
+from apiserver.explore.planning.tracker import is_write
+from apiserver.explore.properties.goals import compare_within_run, is_warming_up
+from apiserver.explore.properties.samples import Sample, identify
+from apiserver.explore.properties.wording import format_steps
+from apiserver.explore.results import ExplorationError, Run
+from apiserver.explore.running.checked_runs import LOOP_RATE
+from apiserver.explore.running.durations import QUIET_S, SLEEP_S, START_S
+from apiserver.explore.running.runs import BaseRun, Result, Subject
+from apiserver.explore.running.scenario import is_webhook_down
+from apiserver.explore.running.states import State
+from apiserver.explore.running.supervisor import POLLING_ROUNDS, Habits
+from apiserver.explore.steps import parse_step
+from apiserver.server.fault_injection import LoggedRequest
+
+HOT_WRITES = 200
+"""So many writes of one object after one step are a hot loop. The status of a rollout of 50 pods needs fewer."""
+SUSPECT_ROUNDS = 3
+"""An operator that has woken up so often to change something probably never stops, so a second run starts at once."""
+STEP_ERRORS = (StatusError, ManifestError, ValueError, TimeoutError)
+"""The errors of a step that the cluster does not accept."""
+
+
+class SampleRun(BaseRun[Result]):
+    """The base class of the runs that check properties. They have no fault, and normal speed.
+
+    Args:
+        subject: What all runs share.
+        sample: The sample.
+        pause_s: The longest time for which the operator is known to pause before it goes on.
+        watched: The resources that the operator watches once it has started; None if that is not known yet.
+    """
+
+    def __init__(self, subject: Subject, sample: Sample, pause_s: float, watched: frozenset[str] | None = None) -> None:
+        super().__init__(subject.at_normal_speed(), None, pause_s)
+        self.sample = sample
+        self._watched = watched
+        self._first_request = 0  # of the present step
+        self._writes: Counter[str] = Counter()
+        self._counted = 0
+
+    def _find_habits(self) -> Habits:
+        watched = self._operator.watched if self._watched is None else self._watched
+        return Habits.assume(watched)._replace(watched=self._watched or frozenset())
+
+    async def _update(self) -> None:
+        operator = self._operator
+        if operator.exit_codes and self.state is State.STARTING:
+            await self._fail_for_exit()
+        self._writes.update(request.path for request in operator.own_requests[self._counted :] if _is_update(request))
+        self._counted = len(operator.own_requests)
+        self.is_waiting = self.state is not State.STARTING and self._waited_s > self._timers.late_s
+
+    def _describe_limitations(self) -> str:
+        return super()._describe_limitations() if self.state is State.STARTING else ""
+
+    async def _start_up(self) -> None:
+        """Waits until the operator has started. Raises ExplorationError if it does not."""
+        operator = self._operator
+        while not operator.is_ready or (self._watched is None and operator.idle_s < 2 * QUIET_S):
+            if self._waited_s > START_S + (self.patience_s if operator.is_busy else 0.0):
+                if operator.is_ready:
+                    break
+                message = await self._describe_failure(operator.describe_unready() or "the operator opens no watch")
+                raise ExplorationError(message + self._describe_limitations())
+            await self._sample()
+        self._watched = operator.watched if self._watched is None else self._watched
+        self.state = State.PLAYING
+
+    async def _take(self, steps: Iterable[Object]) -> None:
+        """Executes steps, without a pause between them. Raises one of STEP_ERRORS."""
+        operator = self._operator
+        self._waiting_since_s, self._first_request = operator.now_s, len(operator.own_requests)
+        self._writes.clear()
+        self._recorder.mark_step()
+        for method, arguments, options in (call for step in steps for call in parse_step(step, Path())):
+            invoke = self.restart_operator if method == RESTART else getattr(self._seat.kube.commands, method)
+            while True:
+                try:
+                    await invoke(*arguments, **options)
+                    break
+                except StatusError as error:
+                    if not is_webhook_down(error) or self._waited_s > max(self.patience_s, START_S):
+                        raise
+                await self._sample()
+        operator.note_change()
+        await self._sample()
+
+    async def _apply(self, objects: Sequence[Object]) -> None:
+        """Applies the companions or the sample. Raises ExplorationError if the server rejects one."""
+        for obj in objects:
+            try:
+                await self._take([{"apply": obj}])
+            except STEP_ERRORS as error:
+                raise ExplorationError(f"the sample {identify(obj)} cannot be applied: {error}") from None
+
+    @property
+    def _step_requests(self) -> list[LoggedRequest]:
+        return self._operator.own_requests[self._first_request :]
+
+    @property
+    def _is_restless(self) -> bool:
+        """Whether it is clear that the operator will not become idle. It gets a period more than the patience."""
+        is_late = self._waited_s > self.patience_s + SLEEP_S and self._operator.idle_s < QUIET_S
+        is_overdue = self._waited_s > self.patience_s + START_S + SLEEP_S
+        return is_late or is_overdue or max(self._writes.values(), default=0) > HOT_WRITES
+
+    def _is_final(self, idle_s: float) -> bool:
+        """Returns whether the operator has been idle for so long, and no pod is about to become ready."""
+        if self._operator.idle_s < idle_s:
+            return False
+        is_due = self._waited_s < self.patience_s and self._operator.has_timer_within(self.patience_s)
+        return not (is_due and is_warming_up(self._recorder.read_recorded()))
+
+    async def _settle(self, idle_s: float | None = None) -> bool:
+        """Waits until nothing more is expected. Returns False if that does not happen."""
+        while not self._is_final(self._timers.settled_s if idle_s is None else idle_s):
+            if self._is_restless:
+                return False
+            await self._sample()
+        return True
+
+    async def _record(self, label: str) -> EndState:
+        state = self._states[label] = await self._recorder.read()
+        return state
+
+    def _describe_activity(self) -> str:
+        if len(self._operator.exit_codes) > 1:
+            return "the operator keeps exiting"
+        return f"the operator keeps sending: {self._operator.find_frequent_request(self._first_request)}"
+
+
+def _is_update(request: LoggedRequest) -> bool:
+    """Creates are left out, since all of one resource have the same path."""
+    return is_write(request) and request.verb != "create"
+
+
+class Recording(NamedTuple):
+    """The result of a run that has created a sample, or a changed one.
+
+    Attributes:
+        run: The run, whose verdict is "passed" or "never idle".
+        empty: The state before the create.
+        state: The state after it.
+        watched: The resources that the operator watches once it has started.
+        requests: The operator's requests since the create.
+        rejected: The writes of any client since then that the server has rejected as invalid or forbidden.
+    """
+
+    run: Run
+    empty: EndState
+    state: EndState
+    watched: frozenset[str]
+    requests: Sequence[LoggedRequest]
+    rejected: Sequence[LoggedRequest]
+
+    def list_dependents(self) -> list[ObjectName]:
+        """Returns the objects that the operator has created, and that still exist."""
+        created = {(one.group, one.resource, one.namespace, one.name) for one in self.requests if one.status == 201}
+        return [
+            name
+            for name in self.state.written & self.state.objects.keys()
+            if (resource := self.state.resources.get(name.group_kind))
+            and (name.group, resource.plural, name.namespace, name.name) in created
+        ]
+
+
+class RecordingRun(SampleRun[Recording]):
+    """Creates the sample, and records the state. Its `execute` raises ExplorationError if the operator cannot run.
+
+    Attributes:
+        changed: The changed sample to create instead.
+        survey: Called at the end, while the sample exists and the operator's webhooks respond.
+    """
+
+    role = "reference"
+    changed: Object | None = None
+    survey: Callable[[Client], Awaitable[None]] | None = None
+
+    async def _drive(self) -> Recording:
+        sample, operator = self.sample, self._operator
+        await self._start_up()
+        await self._apply(sample.companions)
+        await self._settle(QUIET_S if self.changed else None)
+        empty, first = await self._record("before"), len(operator.requests)
+        error = ""
+        if self.changed is None:
+            await self._apply([sample.obj])
+        else:
+            try:
+                await self._take([{"apply": self.changed}])
+            except STEP_ERRORS as rejection:
+                error = f"the server rejects it: {rejection}"
+        if not error and not await self._settle():
+            error = self._describe_activity()
+        if operator.exit_codes and self.changed is None:
+            await self._fail_for_exit()
+        elif operator.exit_codes:
+            error = f"the operator exits with code {operator.exit_codes[0]}"
+        state = await self._record("end")
+        run = self._report(state, "never idle" if error else "passed", error=error)
+        rejected = [one for one in operator.requests[first:] if is_write(one) and one.status in (400, 403, 422)]
+        recording = Recording(run, empty, state, self._watched or frozenset(), self._step_requests, rejected)
+        if self.survey is not None and not error:
+            await self.survey(self._seat.kube.backend.client(user_agent="test/kvcluster"))
+        return recording
+
+
+class Watching(NamedTuple):
+    """The result of a WatchRun.
+
+    Attributes:
+        run: The run, whose verdict is "passed" or "never idle". Its differences are what changed after the operator was idle.
+        pause_s: If the operator went on after it had seemed idle, and then stopped: its longest pause. Otherwise 0.
+    """
+
+    run: Run
+    pause_s: float
+
+
+class WatchRun(SampleRun[Watching]):
+    """Checks convergence: after the create, the operator becomes idle, and stays so for SLEEP_S or the patience.
+
+    Attributes:
+        is_suspect: Whether the run will probably fail.
+    """
+
+    role = "convergence"
+
+    def __init__(self, subject: Subject, sample: Sample, pause_s: float, masks: Masks) -> None:
+        super().__init__(subject, sample, pause_s)
+        self.is_suspect = False
+        self._masks = masks
+
+    async def _drive(self) -> Watching:
+        sample, operator = self.sample, self._operator
+        await self._start_up()
+        await self._apply([*sample.companions, sample.obj])
+        has_settled = await self._settle()
+        first, pauses_s = await self._record("idle"), list[float]()
+        hold_s = max(min(SLEEP_S, self.patience_s), self._timers.late_s)
+        while has_settled and operator.unchanged_s < hold_s:
+            changes, unchanged_s = operator.changes, operator.unchanged_s
+            await self._sample()
+            if operator.changes != changes:
+                pauses_s.append(unchanged_s)
+                self.is_suspect = len(pauses_s) >= SUSPECT_ROUNDS
+                has_settled = self._waited_s < self.patience_s + hold_s and await self._settle()
+        # A loop of reads or of failing writes changes nothing, and passes for polling in the other runs.
+        is_looping = operator.repeats >= max(POLLING_ROUNDS, 2 * LOOP_RATE * operator.unchanged_s)
+        state = await self._record("end")
+        moved: Sequence[Difference] = compare_within_run(first, state, self._masks)
+        steps = format_steps(sample, [], state)
+        if has_settled and not is_looping:
+            run = self._report(state, "passed")._replace(reproduction=steps)
+            return Watching(run, max(pauses_s) if moved and pauses_s else 0.0)
+        error = f"after the create of {sample.label}, {self._describe_activity()}"
+        return Watching(self._report(state, "never idle", moved, error)._replace(reproduction=steps), 0.0)

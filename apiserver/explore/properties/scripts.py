@@ -1,0 +1,226 @@
+"""The steps of each check, and the goal after each. All but two begin where the sample has been created and is idle.
+
+| property          | steps                                           | goals                       |
+|-------------------|-------------------------------------------------|-----------------------------|
+| convergence       | create the sample                               | (sample_runs.WatchRun)      |
+| restart           | restart the operator                            | UNCHANGED                   |
+| path-independence | change a field; change it back                  | CHANGED; SAMPLE             |
+| drift             | delete or edit a dependent                      | SAMPLE                      |
+| cleanup           | delete the sample                               | GONE                        |
+|                   | create it in a new namespace; delete that       | HANDLED; GONE               |
+| independence      | create a second object; delete it               | UNDISTURBED; INTACT         |
+| recovery          | change to a spec that cannot work; change back  | BROKEN; SAMPLE              |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from enum import Enum, auto
+from typing import Any, NamedTuple
+
+from apiserver.client import Object
+from apiserver.explore.properties.changes import Change
+from apiserver.explore.properties.dependents import Drift
+from apiserver.explore.properties.samples import Sample, build_namespace, identify
+from apiserver.explore.results import Check, Property
+
+OTHER_NAMESPACE = "other-namespace"
+OTHER_PREFIX = "other-"
+"""It begins the name of a second object, so that the names of its dependents do not begin like those of the first."""
+
+
+class Goal(Enum):
+    """What must hold after some steps, once the operator is idle."""
+
+    SAMPLE = auto()
+    """The state is that of the sample, created directly."""
+    CHANGED = auto()
+    """The state is that of the changed sample, created directly."""
+    GONE = auto()
+    """No object exists that did not before the sample."""
+    UNCHANGED = auto()
+    """The state is what it was in this run before the check, even in its random values."""
+    UNDISTURBED = auto()
+    """The same for the sample and its dependents. Those that it may share with others may have grown."""
+    INTACT = auto()
+    """The same for the sample and its dependents, without that exception."""
+    HANDLED = auto()
+    """Any state. If the operator has written nothing, the check ends without a result."""
+    BROKEN = auto()
+    """Any state, even if the cluster keeps trying. If only the sample has changed, the check ends without a result."""
+
+
+class Stage(NamedTuple):
+    """Steps in the format of `--steps`, and their goal. `complaint` describes a violation, with `{}` for the objects."""
+
+    steps: Sequence[Object]
+    goal: Goal
+    complaint: str = ""
+
+
+class Script(NamedTuple):
+    """What a check does.
+
+    Attributes:
+        check: The check.
+        stages: Its stages.
+        change: For path independence, the change. Runs that create the changed sample define its goal.
+        needs_sample: Whether it begins after the sample has been created. Otherwise only the companions exist.
+        obstacle: Why it cannot run; "" if it can.
+    """
+
+    check: Check
+    stages: Sequence[Stage] = ()
+    change: Change | None = None
+    needs_sample: bool = True
+    obstacle: str = ""
+
+
+def write_scripts(
+    sample: Sample, changes: Sequence[Change], broken: Sequence[Change], drifts: Iterable[Drift], main: Change | None
+) -> list[Script]:
+    """Returns the checks of a sample, the most promising first. Each property has at least one.
+
+    Args:
+        sample: The sample.
+        changes: The changes that the server accepts.
+        broken: The specs that cannot work, which it accepts.
+        drifts: The ways to damage its dependents.
+        main: A change that sets the second object apart, so that it shows where it overwrites the first.
+    """
+    by_change = [_change_and_undo(sample, change) for change in changes]
+    return [
+        Script(name_convergence(sample)),
+        Script(
+            Check("restart", sample.label, "", "restart the operator"),
+            [Stage([{"restart": "operator"}], Goal.UNCHANGED, "a restart of the operator changes {}")],
+        ),
+        *(
+            [_damage(sample, drift) for drift in drifts]
+            or [block(sample, "drift", "the operator has created no object that it should restore")]
+        ),
+        *(
+            [_break_and_undo(sample, change) for change in broken]
+            or [block(sample, "recovery", "the sample has no image or resource request that could be changed")]
+        ),
+        *_add_second(sample, main),
+        *_delete(sample),
+        *(by_change or [block(sample, "path-independence", "the server accepts no change of the sample")]),
+    ]
+
+
+def name_convergence(sample: Sample) -> Check:
+    return Check("convergence", sample.label, "", "create it, and wait")
+
+
+def block(sample: Sample, kind: Property, obstacle: str) -> Script:
+    """Returns the script of a property that cannot be checked."""
+    return Script(Check(kind, sample.label, "", "nothing"), obstacle=obstacle)
+
+
+def name_change(sample: Sample, change: Change) -> Check:
+    kind: Property = "recovery" if change.kind == "break" else "path-independence"
+    return Check(kind, sample.label, change.id, f"{change.field}: {change.text}", change.field)
+
+
+def _patch(sample: Sample, patch: Object) -> list[Object]:
+    return [sample.build_step("patch") | {"with": patch}]
+
+
+def _change_and_undo(sample: Sample, change: Change) -> Script:
+    stages = [
+        Stage(_patch(sample, change.patch), Goal.CHANGED, "changing it ends differently for {} than creating it so"),
+        Stage(_patch(sample, change.undo), Goal.SAMPLE, "changing it back does not restore {}"),
+    ]
+    return Script(name_change(sample, change), stages, change)
+
+
+def _break_and_undo(sample: Sample, change: Change) -> Script:
+    stages = [
+        Stage(_patch(sample, change.patch), Goal.BROKEN),
+        Stage(_patch(sample, change.undo), Goal.SAMPLE, "correcting a value that cannot work does not repair {}"),
+    ]
+    return Script(name_change(sample, change), stages)
+
+
+def _damage(sample: Sample, drift: Drift) -> Script:
+    name = drift.name
+    place = "/".join(filter(None, (name.kind.lower(), name.namespace.removeprefix("default"), name.name)))
+    if drift.field:
+        verb, action, complaint = "edit", f"edit {drift.field} of {name}", f"{name}: an edit of {drift.field} stays"
+    else:
+        verb, action, complaint = "delete", f"delete {name}", f"{name} is not restored after its deletion"
+    check = Check("drift", sample.label, f"{verb}:{place.replace('*', '%')}", action)
+    if drift.step is None:
+        return Script(check, obstacle="its name is generated, and no labels tell it from other objects")
+    return Script(check, [Stage([drift.step], Goal.SAMPLE, complaint)])
+
+
+def _delete(sample: Sample) -> Iterator[Script]:
+    stage = Stage([sample.build_step("delete") | {"wait": False}], Goal.GONE, f"deleting {sample.label} leaves {{}}")
+    yield Script(Check("cleanup", sample.label, "object", "delete it"), [stage])
+    if sample.name.namespace:  # its own may be `default`, which cannot be deleted
+        deletion = {"delete": f"namespace/{OTHER_NAMESPACE}", "wait": False}
+        stages = [
+            Stage(_apply_elsewhere(sample, sample.obj), Goal.HANDLED),
+            Stage([deletion], Goal.GONE, f"deleting the namespace of {sample.label} leaves {{}}"),
+        ]
+        yield Script(Check("cleanup", sample.label, "namespace", "delete its namespace"), stages, needs_sample=False)
+
+
+def _add_second(sample: Sample, main: Change | None) -> Iterator[Script]:
+    obj, name = main.changed if main else sample.obj, sample.name
+    is_reference = any(identify(companion).name == name.name for companion in sample.companions)
+    renamed = obj if is_reference else _rename(obj, name.name)
+    renamed = {**renamed, "metadata": {**renamed["metadata"], "name": OTHER_PREFIX + name.name}}
+    variants = [("name", "with another name", [{"apply": renamed}], renamed)]
+    if name.namespace:
+        variants.append(("namespace", "in another namespace", _apply_elsewhere(sample, obj), _move(obj)))
+    for place, how, steps, second in variants:
+        subject = f"a second {name.kind} {how}"
+        deletion = sample.build_step("delete", second) | {"wait": False}
+        stages = [
+            Stage(steps, Goal.UNDISTURBED, f"{subject} disturbs {{}}"),
+            Stage([deletion], Goal.INTACT, f"creating and deleting {subject} disturbs {{}}"),
+        ]
+        yield Script(Check("independence", sample.label, place, f"create and delete {subject}"), stages)
+
+
+def _rename(value: Any, name: str) -> Any:
+    """Replaces the sample's name where it repeats it, as in a selector. A user would do so in a copy."""
+    if isinstance(value, dict):
+        return {key: member if key == "name" else _rename(member, name) for key, member in value.items()}
+    if isinstance(value, list):
+        return [_rename(item, name) for item in value]
+    return OTHER_PREFIX + name if value == name else value
+
+
+def _move(obj: Object) -> Object:
+    """The server ignores the namespace of a cluster-scoped companion, which is then applied again without a change."""
+    return {**obj, "metadata": {**obj["metadata"], "namespace": OTHER_NAMESPACE}}
+
+
+def _apply_elsewhere(sample: Sample, obj: Object) -> list[Object]:
+    neighbors = [
+        companion
+        for companion in sample.companions
+        if companion["kind"] != "Namespace" and (identify(companion).namespace or "default") == sample.name.namespace
+    ]
+    return [{"apply": other} for other in (build_namespace(OTHER_NAMESPACE), *map(_move, (*neighbors, obj)))]
+
+
+def write_life_cycle(samples: Iterable[tuple[Sample, Change | None]]) -> list[Object]:
+    """Returns the scenario for the faults: each sample is created and changed, and then all are deleted."""
+    steps: list[Object] = []
+    deletions: list[Object] = []
+    applied, handled = set(), set()
+    for sample, change in samples:
+        if sample.name in handled:  # the same object in another version
+            continue
+        handled.add(sample.name)
+        for obj in (*sample.companions, sample.obj):
+            steps += [] if identify(obj) in applied else [{"apply": obj}]
+            applied.add(identify(obj))
+        steps += _patch(sample, change.patch) if change else []
+        deletions.insert(0, sample.build_step("delete") | {"wait": False})
+    return [*steps, *deletions]

@@ -1,0 +1,98 @@
+"""Finds the changes of a sample that the server accepts, in dry runs beside a running operator."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection
+from math import inf
+from time import monotonic
+
+from apiserver.client import Client
+from apiserver.errors import StatusError
+from apiserver.explore.properties.changes import Change, derive_broken, derive_changes, find_rejection, list_unchanged
+from apiserver.explore.properties.samples import Sample
+from apiserver.explore.properties.scripts import name_change
+from apiserver.explore.results import Check, ExplorationError
+
+FURTHER_FIELDS = 20
+"""How many fields that the sample lacks are changed by default. Each costs a run, and a pod template has over a thousand."""
+FURTHER_DRY_RUNS = 5 * FURTHER_FIELDS
+"""How many such fields are tried at most to find them. In some CRDs, nearly all are immutable."""
+_MAIN_FIELD = re.compile(r"(?i)(replicas|size|count|image)$")
+
+
+class Survey:
+    """The changes of one sample.
+
+    Args:
+        sample: The sample.
+        names: The names of the other objects, to which a field may refer.
+        is_wanted: Returns whether `only` includes a check. So a pattern can reach any field of the schema.
+        all_fields: Whether FURTHER_FIELDS does not apply.
+        deadline_s: When the budget ends, by `time.monotonic`.
+
+    Attributes:
+        changes: The accepted changes, the most promising first.
+        broken: The accepted specs that cannot work.
+        left_out: The fields with a change that is not tried, each with the reason.
+        is_complete: Whether all fields of the schema were considered.
+    """
+
+    def __init__(
+        self,
+        sample: Sample,
+        names: Collection[str],
+        is_wanted: Callable[[Check], bool],
+        *,
+        all_fields: bool,
+        deadline_s: float,
+    ) -> None:
+        self.changes: list[Change] = []
+        self.broken: list[Change] = []
+        self.left_out: list[tuple[str, str]] = []
+        self.is_complete = True
+        self._sample = sample
+        self._names = names
+        self._is_wanted = is_wanted
+        self._limits = (inf, inf) if all_fields else (FURTHER_FIELDS, FURTHER_DRY_RUNS)
+        self._deadline_s = deadline_s
+
+    @property
+    def main(self) -> Change | None:
+        """The change for the faults. It depends on no selection, so that the ids of the faults do not either."""
+        present = [change for change in self.changes if change.in_sample]
+        values = [change for change in present if change.kind == "value"]
+        return next(
+            (change for change in values if _MAIN_FIELD.search(change.field)), next(iter(values or present), None)
+        )
+
+    async def run(self, client: Client) -> None:
+        """Fills the attributes. Raises ExplorationError if the server cannot decide on a change."""
+        sample = self._sample
+        self.changes, self.left_out = [], list(list_unchanged(sample.obj, sample.schema, self._names).items())
+        self.broken = [
+            change for change in derive_broken(sample.obj, sample.schema) if not await self._reject(client, change)
+        ]
+        accepted = tried = 0
+        for change in derive_changes(sample.obj, sample.schema, self._names):
+            if not change.in_sample:
+                if accepted >= self._limits[0] or tried >= self._limits[1] or monotonic() > self._deadline_s:
+                    self.is_complete = False
+                    return
+                if not self._is_wanted(name_change(sample, change)):
+                    self.is_complete = False
+                    continue
+                tried += 1
+            if rejection := await self._reject(client, change):
+                self.left_out.append((change.field, rejection))
+            else:
+                self.changes.append(change)
+                accepted += not change.in_sample
+
+    async def _reject(self, client: Client, change: Change) -> str | None:
+        try:
+            return await find_rejection(client, self._sample.resource, self._sample.obj, change)
+        except StatusError as error:
+            if error.code == 404:
+                raise ExplorationError(f"the sample {self._sample.label} is deleted right after its creation") from None
+            return f"the dry run has failed: {error}"

@@ -1,0 +1,100 @@
+"""Describes a violation: one sentence that names the field and the objects, and the steps that reproduce it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from apiserver.client import Object
+from apiserver.diagnosis.differences import join_path
+from apiserver.explore.comparing.end_state import REDACTED, SECRET, EndState
+from apiserver.explore.differences import Difference
+from apiserver.explore.properties.goals import Judge, overlaps
+from apiserver.explore.properties.samples import Sample, identify, name_in_step
+from apiserver.explore.properties.scripts import Goal, Script, Stage
+from apiserver.explore.reporting.layout import limit
+from apiserver.objects.meta import encode_yaml
+
+MAX_NAMES = 2
+"""The objects that one sentence names. The differences follow it anyway."""
+
+
+def drop_consequences(differences: Sequence[Difference], judge: Judge) -> Sequence[Difference]:
+    """Returns the differences in what the operator writes, if there are any. Pods and statuses follow from those."""
+    own = [one for one in differences if one.resource in judge.own_resources]
+    desired = [
+        one for one in own if one.name.group_kind == judge.sample.name.group_kind or not one.path.startswith("status")
+    ]
+    # The sample's own status is mentioned last.
+    return sorted(desired or differences, key=lambda one: one.name == judge.sample.name and bool(one.path))
+
+
+def complain(script: Script, stage: Stage, violations: Sequence[Difference], moved: Sequence[Difference]) -> str:
+    """Returns a sentence such as "spec.image: changing it has no effect on deployment/blog".
+
+    Args:
+        script: The check.
+        stage: The stage whose goal was missed.
+        violations: How it was missed.
+        moved: How the state differs from the sample's.
+    """
+    complaint = stage.complaint
+    if stage.goal is Goal.CHANGED and (ignored := [one for one in violations if not overlaps(one, moved)]):
+        complaint, violations = "changing it has no effect on {}", ignored
+    names = ", ".join(limit(list(dict.fromkeys(str(one.name) for one in violations)), MAX_NAMES))
+    return ": ".join(filter(None, (script.check.field, complaint.replace("{}", names))))
+
+
+def format_steps(
+    sample: Sample, steps: Iterable[Object], state: EndState, *, needs_sample: bool = True, last: Object | None = None
+) -> str:
+    """Returns a file for `--steps`, which first creates the sample. `last` is a wait that fails while the bug exists."""
+    objects = [*sample.companions, *[sample.obj] * needs_sample]
+    first = [{"apply": sample.file}] if sample.file and needs_sample else [{"apply": obj} for obj in objects]
+    lines = []
+    for step in (*first, *steps, *filter(None, [last])):
+        shown = {key: _hide_secret(value) if key == "apply" else value for key, value in step.items()}
+        # The keys of one step keep their order, so that its kind comes first.
+        text = "".join(encode_yaml({key: value}).decode() for key, value in shown.items())
+        lines += [f"{'  ' if number else '- '}{line}" for number, line in enumerate(text.splitlines())]
+    return state.redact("\n".join(lines) + "\n")
+
+
+def _hide_secret(obj: Any) -> Any:
+    if not isinstance(obj, dict) or identify(obj).group_kind != SECRET:
+        return obj
+    keys = [*(obj.get("data") or ()), *(obj.get("stringData") or ())]
+    return {key: value for key, value in obj.items() if key != "data"} | {"stringData": dict.fromkeys(keys, REDACTED)}
+
+
+def build_wait(violations: Sequence[Difference], expected: Sequence[EndState]) -> Object | None:
+    """Returns a step that waits for one thing that is wrong; None if none has a fixed name and a fixed value."""
+    for violation in violations:
+        name = violation.name
+        if "*" in name.name + name.namespace or not violation.resource:
+            continue
+        resource = ".".join(filter(None, (violation.resource, name.group)))
+        step = name_in_step("wait", f"{resource}/{name.name}", name.namespace)
+        if violation.kind in ("missing", "surplus"):
+            return step | {"until": "exists" if violation.kind == "missing" else "deleted"}
+        if violation.kind == "field" and name.group_kind != SECRET and len(expected) > 1:
+            first, *others = (_extract(state.objects.get(name), "", violation.path) for state in expected)
+            if first and all(other == first for other in others):
+                return step | {"until": first}
+    return None
+
+
+def _extract(value: Any, path: str, wanted: str) -> Any:
+    """Returns the part of a value that leads to a field, in the form of `until`; None if it has no such field."""
+    if path == wanted:
+        return None if isinstance(value, dict | list) else value  # a wait accepts further fields and items
+    if not wanted.startswith(path):
+        return None
+    for key, member in value.items() if isinstance(value, dict) else ():
+        if (part := _extract(member, join_path(path, key), wanted)) is not None:
+            return {key: part}
+    for item in value if isinstance(value, list) else ():
+        key = next((key for key in ("name", "type") if isinstance(item, dict) and key in item), None)
+        if key and (part := _extract(item, f"{path}[{item[key]}]", wanted)) is not None:
+            return [{key: item[key], **part}]
+    return None

@@ -61,11 +61,19 @@ class Discovery(NamedTuple):
         return (api_version, kind) in self.kinds
 
     def find(self, text: str) -> ServedResource | None:
-        """Returns the first resource with this name, in any form that kubectl accepts: "deploy", "deployments.apps"."""
+        """Returns the first resource with this name, in any form that kubectl accepts: "deploy", "deployments.apps".
+
+        With a version, as in "deployments.v1.apps", it is the resource in that version.
+        """
         name, _, group = text.lower().partition(".")
-        for resource in self.resources:
-            if (name == resource.name.plural or name in resource.aliases) and group in ("", resource.name.group):
+        named = [resource for resource in self.resources if name == resource.name.plural or name in resource.aliases]
+        for resource in named:
+            if group in ("", resource.name.group):
                 return resource
+        version, _, group = group.partition(".")
+        for resource in named:
+            if group == resource.name.group and self.serves(f"{group}/{version}", resource.kind):
+                return resource._replace(name=resource.name._replace(version=version))
         return None
 
     def resolve(self, text: str) -> ServedResource:

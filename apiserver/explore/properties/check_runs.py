@@ -69,6 +69,7 @@ class CheckRun(SampleRun[bool]):
 
     Attributes:
         is_series: Whether it takes its checks from the queue.
+        has_begun: Whether it has created the sample.
     """
 
     def __init__(
@@ -85,6 +86,7 @@ class CheckRun(SampleRun[bool]):
         super().__init__(subject, judge.sample, pause_s, watched)
         self.role = "confirmation" if is_patient else "checks"
         self.is_series = task is None
+        self.has_begun = False
         self._judge = judge
         self._queue = queue
         self._task = task
@@ -103,6 +105,7 @@ class CheckRun(SampleRun[bool]):
             await self._apply([self.sample.obj])
             # Until its check begins, each run is a control: what differs now, differs by chance.
             self._noise = frozenset(difference.key for difference in await self._reach(Goal.SAMPLE) or ())
+        self.has_begun = True
         task = self._task or await self._take_next()
         while task is not None:
             self._start = Start(empty, await self._record("start"))

@@ -132,11 +132,13 @@ class Study:
         """Yields what should start next, most urgent first."""
         if self._urgent:
             yield lambda: self._start(self._urgent.popleft())
-        series = sum(isinstance(run, CheckRun) and run.is_series for run in self._running)
-        if len(self._queue.tasks) > CHECKS_PER_SERIES * series:
+        series = [run for run in self._running if isinstance(run, CheckRun) and run.is_series]
+        if len(self._queue.tasks) > CHECKS_PER_SERIES * len(series):
             yield lambda: self._start(self._check(None))
         if self._later:
             yield lambda: self._start(self._later.popleft())
+        elif len(self._queue.tasks) > 2 * sum(not run.has_begun for run in series) + 1:  # a core would be unused
+            yield lambda: self._start(self._check(None))
 
     def record(self, run: AnyRun, result: object) -> None:
         """Takes the result of a run, if it is one of this study's."""

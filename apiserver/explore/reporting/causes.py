@@ -75,7 +75,7 @@ def _find_damage(position: int, run: Run) -> _Damage:
 
 def _belongs_to(damage: _Damage, group: Sequence[_Damage]) -> bool:
     check, first = damage.run.check, group[0].run.check
-    if (check or first) and damage.run.verdict != "permission denied":
+    if check or first:
         is_alike = check is not None and first is not None and check[:2] == first[:2]
         return is_alike and any(damage.items & other.items for other in group)
     return group[0].items <= damage.items or any(

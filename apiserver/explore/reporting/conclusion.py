@@ -82,7 +82,8 @@ def conclude_plan(exploration: Exploration, *, check: bool) -> Exploration:
 
 
 def _find_alarms(exploration: Exploration, entries: Sequence[Acceptance], strict: bool) -> Exploration:
-    usual = list_missing_rules(request for run in exploration.references for request in run.requests)
+    unfaulted = [*exploration.references, *(run for run in exploration.runs if run.check)]
+    usual = list_missing_rules(request for run in unfaulted for request in run.requests)
     exploration = exploration._replace(runs=[blame_missing_rules(run, usual) for run in exploration.runs])
     by_reason: defaultdict[str, list[Run]] = defaultdict(list)
     for run in exploration.runs:

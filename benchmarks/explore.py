@@ -14,7 +14,6 @@ import json
 import os
 import pty
 import re
-import signal
 import statistics
 import subprocess
 import sys
@@ -135,7 +134,7 @@ def measure(packages: Path, flags: Sequence[str], work: Work) -> Result:
                 output = output[-4000:] + chunk
                 if work.until_first_alarm and alarm_s is None and re.search(rb"runs, \d+ failed", output):
                     alarm_s = time.perf_counter() - started_s
-                    process.send_signal(signal.SIGINT)
+                    process.terminate()  # a shell's background job ignores SIGINT
         duration_s = time.perf_counter() - started_s
     os.close(screen)
     if alarm_s is not None:

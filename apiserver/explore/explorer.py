@@ -101,6 +101,7 @@ def explore(
     hints = [
         describe_limitations(deployment),
         *pool.list_notes(),
+        *checked_masks.list_notes(),
         None if command.clock else suggest_faster_clock(exploration.runs, exploration.duration_s, command.arguments),
     ]
     exploration = exploration._replace(notes=[*exploration.notes, *filter(None, hints)])

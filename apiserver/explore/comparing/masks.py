@@ -66,6 +66,7 @@ def _find_rule(kind: str, path: str) -> str:
 
 
 class _Mask(NamedTuple):
+    text: str
     kind: re.Pattern[str]
     group: re.Pattern[str]
     name: re.Pattern[str]
@@ -84,6 +85,7 @@ class Masks:
 
     def __init__(self, masks: Iterable[str] = ()) -> None:
         self._masks = [_parse(mask) for mask in ([masks] if isinstance(masks, str) else masks)]
+        self._used: set[_Mask] = set()
 
     def find_reason(self, name: ObjectName, path: str = "") -> str:
         """Returns why a field is not compared, or without `path` the whole object; "" if it is compared."""
@@ -91,16 +93,23 @@ class Masks:
             return MASKED
         return _find_rule(name.kind, path) if path else OWN_STATE * (name in OWN_OBJECTS)
 
+    def list_notes(self) -> list[str]:
+        """Returns a sentence for each mask that has excluded nothing so far. It may be misspelt, or no longer needed."""
+        return [f"The mask {mask.text} has matched nothing." for mask in self._masks if mask not in self._used]
+
     def _covers(self, name: ObjectName, path: str) -> bool:
         kind = name.kind.lower()
         spellings = kind, f"{kind}s", f"{kind}es", f"{kind[:-1]}ies"
-        return any(
-            (mask.field is None or (path and mask.field.fullmatch(path)))
+        covering = [
+            mask
+            for mask in self._masks
+            if (mask.field is None or (path and mask.field.fullmatch(path)))
             and mask.name.fullmatch(name.name)
             and mask.group.fullmatch(name.group)
             and any(map(mask.kind.fullmatch, spellings))
-            for mask in self._masks
-        )
+        ]
+        self._used.update(covering)
+        return bool(covering)
 
 
 def _parse(mask: str) -> _Mask:
@@ -111,7 +120,7 @@ def _parse(mask: str) -> _Mask:
         )
     field = re.compile(rf"{_to_regex(match['field'].lstrip('.'))}([.\[].*)?") if match["field"] else None
     kind, group, name = (match["kind"] or "*").lower(), match["group"] or "*", match["name"] or "*"
-    return _Mask(re.compile(_to_regex(kind)), re.compile(_to_regex(group)), re.compile(_to_regex(name)), field)
+    return _Mask(mask, re.compile(_to_regex(kind)), re.compile(_to_regex(group)), re.compile(_to_regex(name)), field)
 
 
 def _to_regex(pattern: str) -> str:

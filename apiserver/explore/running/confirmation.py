@@ -82,9 +82,9 @@ class Case:
         blamed = [difference for difference in failure.run.differences if difference.key not in noise]
         return failure.run._replace(differences=blamed, remark="; ".join(filter(None, remarks)))
 
-    def abandon(self) -> Run | None:
-        """Returns what is known when the exploration is stopped; None if nothing is."""
-        return _doubt(self.failures[0], "the exploration ended before it was confirmed") if self.failures else None
+    def abandon(self, reason: str = "the exploration ended before it was confirmed") -> Run | None:
+        """Returns what is known of a case that cannot be decided; None if nothing is."""
+        return _doubt(self.failures[0], reason) if self.failures else None
 
 
 def _doubt(failure: Outcome, reason: str) -> Run:

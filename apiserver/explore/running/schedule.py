@@ -27,6 +27,8 @@ They double the runs without a fault that a race must escape to cause a false al
 """
 MORE_CONTROLS = 6
 """The controls if only the order of a list differs. That of two items from a Go map is the same in most runs."""
+CONTROL_ATTEMPTS = 2
+"""How often a control may fail on the way to its checkpoint. Once can be chance; twice shows a flaky scenario or operator."""
 
 Start = Callable[[], None]
 
@@ -39,6 +41,7 @@ class _Control:
         self.symptoms: Symptoms = frozenset()
         self.age_s = 0.0
         """It serves the failed runs that are at most so old."""
+        self.attempts_left = CONTROL_ATTEMPTS
 
 
 class Schedule:
@@ -141,7 +144,7 @@ class Schedule:
         controls = self._controls[checkpoint]
         controls += [_Control() for _ in range(count - len(controls))]
         for control in controls:
-            if control.run is None and control.age_s < age_s:
+            if control.run is None and control.age_s < age_s and control.attempts_left:
                 yield partial(self._start_control, control, checkpoint, is_long=control is controls[0])
 
     def _open_case(self) -> None:
@@ -166,7 +169,9 @@ class Schedule:
         if isinstance(run, ControlRun):
             control = next(control for control in self._controls[run.target] if control.run is run)
             control.run = None
-            if outcome is not None:
+            if outcome is not None and outcome.checkpoint < run.target:
+                control.attempts_left -= 1
+            elif outcome is not None:
                 control.symptoms = outcome.symptoms if outcome.checkpoint == run.target else frozenset()
                 control.age_s = inf
             return
@@ -199,11 +204,16 @@ class Schedule:
         own = failure.unfaulted[max(failure.unfaulted)] if failure.unfaulted else frozenset()
         return own.union(self._unfaulted[failure.checkpoint], *(control.symptoms for control in controls))
 
+    def _give_up_without_controls(self, case: Case) -> Run | None:
+        if case.failures and not all(control.attempts_left for control in self._controls[case.failures[0].checkpoint]):
+            return case.abandon("runs without a fault fail before they get as far")
+        return None
+
     def _decide(self) -> None:
         for (case, _), run in self._running.items():
             self._note_span(case, run)
         for case in self._open_cases:
-            if result := case.decide(self._find_noise):
+            if result := case.decide(self._find_noise) or self._give_up_without_controls(case):
                 self._decided[case] = result
         for fault, cases in list(self._cases.items()):
             first = self._decided.get(cases[0])

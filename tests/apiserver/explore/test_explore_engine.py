@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import signal
 import socket
@@ -17,6 +18,8 @@ import pytest
 from apiserver import Exploration, ExplorationError, ExplorationInterrupted, LocalCluster
 from apiserver.explore.explorer import REFERENCES
 from apiserver.explore.reporting.progress import Lines
+from apiserver.explore.running.checked_runs import ControlRun
+from apiserver.explore.running.states import Event
 from tests.apiserver.explore.installations import BLOG, mirror
 from tests.waiting import WAIT_S
 
@@ -223,6 +226,24 @@ def test_what_also_happens_without_a_fault_is_a_warning(kube: LocalCluster, tmp_
     assert [(warning.verdict, warning.symptoms) for warning in result.warnings] == [
         ("also without a fault", ["secret/scratch exists, but should not"])
     ]
+
+
+@slow
+def test_a_control_that_fails_on_its_way_confirms_nothing(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(ControlRun, "_find_scenario_events", lambda _: [Event.SCENARIO_ERROR])
+    monkeypatch.setattr(ControlRun, "_update", lambda _: asyncio.sleep(0))  # it stays before its first step
+    result = kube.explore(scenario, operator=mirror("all-or-nothing"), only=AFTER_FIRST, patience_s=1, check=False)
+    [run] = result.runs
+    assert (run.verdict, run.remark) == (
+        "unconfirmed",
+        "wrong state, but runs without a fault fail before they get as far",
+    )
+
+
+@slow
+def test_a_mask_that_matches_nothing_is_noted(kube: LocalCluster):
+    result = kube.explore(scenario, operator=mirror(), only=AFTER_FIRST, masks=["secret/blog-b", "secert/blog-a"])
+    assert [note for note in result.notes if "mask" in note] == ["The mask secert/blog-a has matched nothing."]
 
 
 @slow

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from difflib import SequenceMatcher
-from itertools import groupby
-from os.path import commonprefix
+from itertools import groupby, takewhile
+from operator import eq
 from typing import NamedTuple
 
 from apiserver.diagnosis.differences import MAX_VALUE_CHARS
@@ -135,7 +135,7 @@ class ExpectedValue:
         literals = {word.token.stable for word in self._slots if word and word.is_literal}
         actual = [token.text if token.stable in literals else token.stable for token in value.tokens]
         slot, position = self._find_mismatch(value) or (0, 0)
-        same = len(commonprefix(["".join(actual[position:]), "".join(usual[slot:])]))
+        same = sum(takewhile(bool, map(eq, "".join(actual[position:]), "".join(usual[slot:]))))
         shown, wanted = _excerpt(actual, position, same), _excerpt(usual, slot, same)
         return f"is {value.quote(shown)} instead of {self._first.quote(wanted)}"
 

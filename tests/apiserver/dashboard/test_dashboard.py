@@ -375,7 +375,9 @@ def test_a_service_with_a_problem_is_not_green(page, kube):
     good, bad = (
         page.get_by_role("button", name=re.compile(f"^{name}")).locator(".count") for name in ("good 1.1", "bad")
     )
-    sync_api.expect(bad).not_to_have_css("color", good.evaluate("count => getComputedStyle(count).color"))
+    # Until its pod is ready, the good one has a problem too. So it is the one whose color is awaited.
+    sync_api.expect(find_problem(page, "service/good")).to_have_count(0)
+    sync_api.expect(good).not_to_have_css("color", bad.evaluate("count => getComputedStyle(count).color"))
 
 
 def test_old_and_new_pods_of_a_rollout_are_distinguished(page, kube):

@@ -10,11 +10,19 @@ from apiserver.config import ApiServerConfig
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
+from kvcluster.timing.timers import LoopClock
 from tests.apiserver.server.versions.player import Player
 from tests.apiserver.server.versions.webhook import running_webhook
 from tests.apiserver.servers import running
 
 TRANSCRIPTS = {file.stem: file.read_text() for file in sorted((Path(__file__).parent / "testdata").glob("*.txt"))}
+
+
+class FixedDate(LoopClock):
+    """In a later second, an apply of ignored fields would change the time in managedFields, and so the resourceVersion."""
+
+    def now_s(self) -> float:
+        return 1_800_000_000.0
 
 
 @pytest.mark.parametrize("version", ["1.34", DEFAULT_VERSION])
@@ -23,7 +31,7 @@ async def test_responses_are_those_of_kubernetes(name: str, version: KubernetesV
     recorded = TRANSCRIPTS[name]
     async with (
         AsyncCluster(members=1) as store,
-        running(ApiServer(ApiServerConfig(version=version), store.client())) as server,
+        running(ApiServer(ApiServerConfig(version=version), store.client(), clock=FixedDate())) as server,
         running_webhook() as webhook,
     ):
         player = Player(server.in_process_transport(), webhook, name.replace("_", "-"))

@@ -1,0 +1,91 @@
+"""`kube.explore` with samples: bad input, the selection of checks, and the steps that an alarm prints.
+
+examples/website_operator has a planted bug for each property.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+
+import pytest
+
+from apiserver import ExplorationError, LocalCluster
+from apiserver.cli.explore.formats import FORMATS
+from apiserver.explore.steps import read_scenario
+
+EXAMPLES = Path(__file__).resolve().parents[3] / "examples/faulty_operators"
+SAMPLE = EXAMPLES / "site.yaml"
+# It sets no owner references, and does not watch what it has created.
+OPERATOR = [sys.executable, str(EXAMPLES / "crash.py"), "corrected"]
+DRIFT = "drift:site/blog:delete:configmap/blog"
+
+pytestmark = pytest.mark.kube(apply=[EXAMPLES / "site-crd.yaml"])
+
+
+def test_a_sample_needs_a_crd(kube: LocalCluster):
+    sample = {"apiVersion": "example.com/v1", "kind": "Shop", "metadata": {"name": "a"}}
+    with pytest.raises(ExplorationError, match="the sample has no CRD: it is Shop of example.com/v1"):
+        kube.explore(samples=sample, operator=OPERATOR)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [({"properties": ["drfit"]}, "properties 'drfit': expected"), ({"properties": [], "faults": []}, "neither")],
+)
+def test_the_selection_is_validated_before_any_run(kube: LocalCluster, options: dict, message: str):
+    with pytest.raises(ValueError, match=message):
+        kube.explore(samples=SAMPLE, operator=OPERATOR, **options)
+
+
+def test_a_step_can_name_the_version_of_a_resource(kube: LocalCluster):
+    kube.apply(SAMPLE)
+    assert kube.get("sites.v1.example.com/blog")["kind"] == "Site"
+    with pytest.raises(ValueError, match="no resource"):
+        kube.get("sites.v2.example.com/blog")
+
+
+@pytest.mark.process
+def test_a_violation_is_reported_with_steps_that_reproduce_it(kube: LocalCluster, tmp_path: Path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    only = [DRIFT, "restart:*", "recovery:*"]
+    result = kube.explore(samples=SAMPLE, operator=OPERATOR, only=only, patience_s=1, check=False)
+
+    [alarm] = result.alarms
+    assert alarm.symptoms == ["configmap/blog is not restored after its deletion", "configmap/blog is missing"]
+    verdicts = {run["property"]: run["verdict"] for run in json.loads(FORMATS["json"](result))["runs"]}
+    # The operator does not use the image, so there is nothing to recover from.
+    assert verdicts == {"restart": "passed", "drift": "wrong state", "recovery": "not checked"}
+    assert f'name="{DRIFT}"' in FORMATS["junit"](result)
+
+    (steps := tmp_path / "steps.yaml").write_text(alarm.runs[0].reproduction)
+    assert steps.read_text().endswith("- wait: configmaps/blog\n  until: exists\n")
+    read_scenario(steps)
+
+
+@pytest.mark.slow
+def test_a_sample_that_the_operator_ignores_is_an_error(kube: LocalCluster):
+    mirror = [sys.executable, str(Path(__file__).with_name("mirror_operator.py"))]
+    with pytest.raises(ExplorationError, match="the operator ignores the sample site/blog"):
+        kube.explore(samples=SAMPLE, operator=mirror)
+
+
+@pytest.mark.slow
+def test_the_list_has_the_checks_and_then_the_faults_of_the_derived_scenario(kube: LocalCluster):
+    result = kube.explore(samples=SAMPLE, operator=OPERATOR, skip="cleanup:*", list_only=True, check=False)
+    ids = [trial.id for trial in result.planned]
+    assert ids.index(DRIFT) < ids.index("down:step:3")
+    assert {left_out.fault.kind for left_out in result.left_out if left_out.reason == "skipped"} == {"cleanup"}
+
+
+@pytest.mark.slow
+def test_an_accepted_violation_passes_beside_the_faults_of_a_scenario(kube: LocalCluster, tmp_path: Path):
+    (accepted := tmp_path / "accepted.yaml").write_text('- {faults: "drift:*", symptoms: "*", reason: Not repaired.}')
+    (steps := tmp_path / "steps.yaml").write_text(f"- apply: {SAMPLE}\n- restart: operator")
+    only = [DRIFT, "kill:create:secrets:*"]
+    result = kube.explore(
+        read_scenario(steps), samples=SAMPLE, operator=OPERATOR, only=only, accepted=accepted, patience_s=2
+    )
+    assert [run.verdict for run in result.runs] == ["wrong state", "passed"]
+    assert [alarm.reason for alarm in result.accepted] == ["Not repaired."]

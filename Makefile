@@ -78,7 +78,7 @@ slow: $(TEST_STAMP) $(if $(ARGS),,test-fast)  ## Run what `make test` leaves out
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m slow $(or $(ARGS),-n auto --dist worksteal)
 
 repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and replay each bug ten times
-	cd examples && $(CURDIR)/$(BIN)/python -m pytest faulty_operators -m repeated $(or $(ARGS),-n auto)
+	cd examples && $(CURDIR)/$(BIN)/python -m pytest faulty_operators website_operator -m repeated $(or $(ARGS),-n auto)
 
 lint: $(TEST_STAMP) docs  ## Check style, types, layers, the public API and the documentation
 	$(BIN)/ruff check .

@@ -154,6 +154,12 @@ SCRIPTS = {
             -- python crash.py faulty >report || [ $? = 1 ]
         grep 'ALARM 1 of 1' report
     """,
+    "explore a sample": """
+        cp -r $EXAMPLES/website_operator/. .
+        apiserver explore --setup config/default --sample config/samples --env BUG=drift --patience 3 \\
+            --only drift:website/blog:delete:service/blog -- ./manager.py >report || [ $? = 1 ]
+        grep 'ALARM 1 of 1: drift' report
+    """,
     "envtest": """
         assets=$(apiserver envtest --bin-dir assets)
         $assets/etcd --listen-client-urls=http://127.0.0.1:$PORT_1 --advertise-client-urls=http://127.0.0.1:$PORT_1 \\

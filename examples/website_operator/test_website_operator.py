@@ -1,0 +1,83 @@
+"""The sample alone reveals each planted bug, and the corrected operator has no alarm.
+
+pytest website_operator                one bug
+pytest website_operator -m slow        the other bugs, and the corrected operator, also with faults
+pytest website_operator -m repeated    the properties of the corrected operator ten times
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from apiserver import Exploration, LocalCluster
+
+HERE = Path(__file__).parent
+PATH = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+"""The manager's first line finds this Python."""
+PATIENCE_S = 3
+"""The operator retries after 0.1 s, so a run that stays wrong need not wait for long."""
+REPETITIONS = 10
+BUGS = {
+    "convergence": "website/blog",
+    "restart": "a restart of the operator changes deployment/blog",
+    "path-independence": "spec.image: changing it has no effect on deployment/blog",
+    "drift": "service/blog is not restored after its deletion",
+    "cleanup": "deleting website/blog leaves",
+    "independence": "a second Website with another name disturbs configmap/pages",
+    "recovery": "spec.image: correcting a value that cannot work does not repair deployment/blog",
+}
+"""What the alarm for each bug says."""
+
+pytestmark = pytest.mark.skipif(not shutil.which("kubectl", path=PATH), reason="a kustomization needs kubectl")
+
+
+def explore(kube: LocalCluster, bug: str = "", **options) -> Exploration:
+    kube.apply(HERE / "config/default")
+    return kube.explore(
+        samples=HERE / "config/samples",
+        operator=[HERE / "manager.py"],
+        env={"BUG": bug, "PATH": PATH},
+        patience_s=PATIENCE_S,
+        **options,
+    )
+
+
+def list_complaints(result: Exploration, bug: str) -> str:
+    return "\n".join(run.error for alarm in result.alarms for run in alarm.runs if run.check.kind == bug)
+
+
+def test_a_deleted_dependent_is_missed(kube):
+    result = explore(kube, "drift", only="drift:website/blog:delete:service/blog", check=False)
+    assert BUGS["drift"] in list_complaints(result, "drift")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", BUGS)
+def test_the_sample_reveals_the_bug(kube, bug):
+    assert BUGS[bug] in list_complaints(explore(kube, bug, faults=[], check=False), bug)
+
+
+@pytest.mark.parametrize(
+    "repetition",
+    [
+        pytest.param(0, marks=pytest.mark.slow),
+        *(pytest.param(number, marks=pytest.mark.repeated) for number in range(1, REPETITIONS + 1)),
+    ],
+)
+def test_the_corrected_operator_has_each_property_for_each_field(kube, repetition):
+    result = explore(kube, faults=[], strict=True)
+    assert {run.check.kind for run in result.runs if run.verdict == "passed"} == set(BUGS)
+    changed = {entry.field for entry in result.coverage if entry.status == "changed"}
+    assert changed >= {"spec.image", "spec.replicas", "spec.pages[index.html]"}
+
+
+@pytest.mark.slow
+def test_no_fault_breaks_the_corrected_operator(kube):
+    result = explore(kube, properties=[])
+    # The operator may patch a ConfigMap, but not get it. That must not hide what a patch changes.
+    assert "500:patch:configmaps:blog:no-effect@1:1" in {run.fault.id for run in result.runs}

@@ -5,6 +5,8 @@
 Each version runs the same command with its own defaults, on a terminal. An exploration counts until the command exits.
 The first alarm counts until the progress bar shows a failed run. The results are written to results/explore.json, and to
 the table in README.md.
+
+The row "properties" needs no older commit. It compares the two halves of an exploration from a sample, in a table of its own.
 """
 
 from __future__ import annotations
@@ -34,6 +36,10 @@ BEFORE = "184bbf75"
 """The last commit that compared only end states, and had no faster clock."""
 FASTER_CLOCK = "--clock-rate=10"
 FAULTY, KOPF_OPERATOR = ROOT / "examples/faulty_operators", ROOT / "examples/kopf_operator"
+WEBSITE_OPERATOR = ROOT / "examples/website_operator"
+PROPERTIES = "properties"
+HALVES = {"properties": "--faults=none", "faults": "--properties=none"}
+"""The flag that leaves only this half of an exploration."""
 RUN_KOPF = ("-m", "kopf", "run", "--standalone", "--namespace=default")
 FAULTY_PATIENCE = "--patience=3"
 """As in the tests of these examples. No version can raise an alarm for a wrong state before the patience is over."""
@@ -169,12 +175,42 @@ def format_table(pairs_by_row: dict[str, list[dict[str, list[float]]]], title: s
     return "\n".join(lines)
 
 
+def measure_half(flag: str) -> float:
+    """Returns the seconds that the corrected Website operator takes. Raises CalledProcessError unless it passes."""
+    path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+    environment = {**os.environ, "PYTHONPATH": str(ROOT), "PATH": path}
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)
+    command = [sys.executable, "-m", "apiserver", "explore", "--setup=config/default", "--sample=config/samples", flag]
+    started_s = time.perf_counter()
+    subprocess.run([*command, "--", "./manager.py"], cwd=WEBSITE_OPERATOR, env=environment, check=True)
+    return round(time.perf_counter() - started_s, 1)
+
+
+def compare_halves(count: int) -> None:
+    """Measures the properties and the faults in pairs, and writes their table."""
+    pairs = [{name: measure_half(flag) for name, flag in HALVES.items()} for _ in range(count)]
+    properties_s, faults_s = (statistics.median(pair[name] for pair in pairs) for name in HALVES)
+    ratio = statistics.median(pair["properties"] / pair["faults"] for pair in pairs)
+    table = (
+        f"| pairs: {count} | properties, s | faults, s | ratio |\n|---|---|---|---|\n"
+        f"| `examples/website_operator` | {properties_s:.0f} | {faults_s:.0f} | **{ratio:.2f}** |"
+    )
+    print(table)
+    write("explore-properties", {"work": "explore-properties", "run": describe_run(), "durations_s": pairs})
+    write_table("explore-properties", table)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description="Measures the wall time of `apiserver explore`.")
     parser.add_argument("--before", default=BEFORE, help="a commit, or the directory of a checkout")
     parser.add_argument("--pairs", type=int, default=1)
-    parser.add_argument("--rows", nargs="+", choices=list(ROWS), default=list(ROWS))
+    parser.add_argument("--rows", nargs="+", choices=[*ROWS, PROPERTIES], default=[*ROWS, PROPERTIES])
     options = parser.parse_args()
+    if PROPERTIES in options.rows:
+        options.rows.remove(PROPERTIES)
+        compare_halves(options.pairs)
+    if not options.rows:
+        return
     pairs_by_row = {}
     with tempfile.TemporaryDirectory() as name:
         before = find_packages(options.before, Path(name, "before"))

@@ -23,11 +23,11 @@ PATIENCE_S = 3
 """The operator retries after 0.1 s, so a run that stays wrong need not wait for long."""
 REPETITIONS = 10
 BUGS = {
-    "convergence": "website/blog",
+    "convergence": "after the create of website/blog, the operator keeps sending",
     "restart": "a restart of the operator changes deployment/blog",
     "path-independence": "spec.image: changing it has no effect on deployment/blog",
     "drift": "service/blog is not restored after its deletion",
-    "cleanup": "deleting website/blog leaves",
+    "cleanup": "deleting website/blog leaves service/blog",
     "independence": "a second Website with another name disturbs configmap/pages",
     "recovery": "spec.image: correcting a value that cannot work does not repair deployment/blog",
 }

@@ -1,19 +1,22 @@
-"""A reader of docs/explore.md or of the README finds the bug that the page shows, and the tutorial's fix removes it."""
+"""A reader of the pages on `explore` finds the bugs that they show, the tutorial's fix works, and so do the CI jobs."""
 
 from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.processes import RUN_PYTEST
 
 ROOT = Path(__file__).resolve().parents[2]
 TUTORIAL, README = ((ROOT / page).read_text() for page in ("docs/explore.md", "README.md"))
+ENVIRONMENT = {**os.environ, "PATH": os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])}
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
@@ -36,13 +39,12 @@ def directory(tmp_path: Path) -> Path:
 def run_tests(directory: Path, *snippets: str) -> str:
     """Saves the snippets as a test file, and returns the output of pytest."""
     (directory / "test_sites.py").write_text("\n\n".join(snippets))
-    environment = {**os.environ, "PATH": os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])}
-    return subprocess.run(RUN_PYTEST, cwd=directory, env=environment, capture_output=True, text=True).stdout
+    return subprocess.run(RUN_PYTEST, cwd=directory, env=ENVIRONMENT, capture_output=True, text=True).stdout
 
 
-def assert_shows_report(page: str, output: str) -> None:
+def assert_shows_report(page: str, output: str, opening: str = "text") -> None:
     """Checks that the output has each line of the page's report, apart from times and the widths of columns."""
-    [report] = blocks(page, "text")
+    [report] = blocks(page, opening)
     shown, printed = (re.sub(r" +", " ", re.sub(r"[\d:]{8}\.\d+", "", text)) for text in (report, output))
     assert [line for line in shown.splitlines() if line.strip() not in printed] == [], output
 
@@ -60,6 +62,42 @@ def test_the_tutorial_leads_from_a_passing_test_to_a_bug_and_its_fix(directory: 
     assert "2 passed in" in run_tests(directory, *tests)
 
 
-def test_the_readme_shows_the_alarm_of_its_test(directory: Path):
-    setup = 'import pytest\npytestmark = pytest.mark.kube(apply=["site-crd.yaml"])'
-    assert_shows_report(README, run_tests(directory, setup, *blocks(README, 'python title="test_sites.py"')))
+def run_command(command: str, directory: Path) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(["bash", "-c", command], cwd=directory, env=ENVIRONMENT, capture_output=True, text=True)
+
+
+def read_job_command(page: str) -> str:
+    """Returns the exploration of a page's CI job. It gets a budget that suits a test."""
+    [workflow] = blocks((ROOT / "docs" / page).read_text(), "yaml")
+    steps = yaml.safe_load(workflow)["jobs"]["explore"]["steps"]
+    [command] = [step["run"] for step in steps if step.get("run", "").startswith("apiserver")]
+    return command.replace("--budget 10m", "--budget 90s")
+
+
+def test_the_one_command_shows_the_alarm_of_the_tutorial_and_of_the_readme():
+    [command] = re.findall(r"^    (apiserver explore .*BUG=.*\n.*)", TUTORIAL, re.M)
+    result = run_command(command, ROOT / "examples/website_operator")
+    assert result.returncode == 1, result.stderr
+    for page in (TUTORIAL, README):
+        assert_shows_report(page, result.stdout, 'text title="report"')
+
+
+def test_the_job_for_kubebuilder_passes(tmp_path: Path):
+    shutil.copytree(ROOT / "examples/website_operator", tmp_path, dirs_exist_ok=True)
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin/manager").symlink_to("../manager.py")
+    result = run_command(read_job_command("explore-kubebuilder.md"), tmp_path)
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
+def test_the_job_for_kopf_finds_that_drift_is_not_repaired(tmp_path: Path):
+    for name, target in {
+        "site-crd.yaml": "deploy/crd.yaml",
+        "site.yaml": "samples/site.yaml",
+        "sites.py": "handlers.py",
+    }.items():
+        (tmp_path / target).parent.mkdir(exist_ok=True)
+        shutil.copy(ROOT / "examples/kopf_operator" / name, tmp_path / target)
+    narrowed = "explore --only drift:site/blog:delete:deployment/blog --patience 5 --setup"
+    result = run_command(read_job_command("explore-kopf.md").replace("explore --setup", narrowed), tmp_path)
+    assert "deployment/blog is not restored after its deletion" in result.stdout, result.stderr

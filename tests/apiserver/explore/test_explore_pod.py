@@ -7,6 +7,7 @@ import http.server
 import os
 import socket
 import sys
+import tempfile
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -173,6 +174,17 @@ def test_mount_points_exist_only_in_the_pod_and_other_files_are_the_hosts(
         assert (tmp_path / "result").read_text() == "first, read-only\n"
         for path in (own, "/no-such-operator.yaml", "/etc/no-such-operator", "/var/lib/no-such-operator"):
             assert not os.path.lexists(path)
+
+
+def test_a_certificate_that_the_operator_writes_does_not_replace_the_developers(
+    kube: LocalCluster, namespaces: None, manager: list[str], monkeypatch: pytest.MonkeyPatch
+):
+    install(kube, has_webhook=False)
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory:  # in place of the developer's k8s-webhook-server
+        monkeypatch.setattr(operator_pod, "DEFAULT_CERT_DIR", f"{os.path.basename(directory)}/serving-certs")
+        (key := Path(directory, "tls.key")).write_text("the developer's")
+        with kube.run_operator(["sh", "-c", f"echo new >{key} && exec {manager[0]}"]):
+            assert key.read_text() == "the developer's"
 
 
 def test_the_start_waits_for_a_certificate_that_arrives_later(kube: LocalCluster, namespaces: None, manager: list[str]):

@@ -15,6 +15,7 @@ import base64
 import os
 import re
 import socket
+import tempfile
 from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
@@ -240,6 +241,8 @@ class OperatorPod:
         own = [
             Mount(f"{self._directory}/account", ACCOUNT_DIR, True),
             Mount(f"{self._directory}/hosts", "/etc/hosts", True),
+            # Developers keep certificates there for `make run`, which an operator that makes its own would overwrite.
+            Mount(tempfile.mkdtemp(dir=self._directory), f"/tmp/{os.path.dirname(DEFAULT_CERT_DIR)}", False),
         ]
         mounts = _merge_mounts(own, mounts)
         api = (server.hostname or LOCALHOST, server.port or API_PORT)

@@ -30,6 +30,8 @@ def find_host_pod_obstacle() -> str:
     with host, pod:
         command = [*_COMMAND, str(pod.fileno()), json.dumps(HostPodSpec("check"))]
         result = subprocess.run(command, input="", capture_output=True, text=True, pass_fds=[pod.fileno()], check=False)
+    if result.returncode < 0:  # a seccomp filter may kill it, without a message
+        return f"a trial was killed by signal {-result.returncode}"
     return result.stderr.strip().rpartition("\n")[2].rpartition("] ")[2]
 
 

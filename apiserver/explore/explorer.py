@@ -163,7 +163,7 @@ class _Faults:
 
     def __init__(self, pool: ClusterPool, masks: Masks, selection: Selection, *, has_budget: bool) -> None:
         self.references: list[Run] = []
-        self.plan = Plan([], [], [], [])
+        self.plan = Plan([], [], [])
         self.order: list[PlannedFault] = []
         self.notes: list[str] = []
         self._pool = pool

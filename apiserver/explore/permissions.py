@@ -60,10 +60,11 @@ def find_missing_rule(request: LoggedRequest) -> MissingRule | None:
 
 
 def list_missing_rules(requests: Iterable[LoggedRequest]) -> list[MissingRule]:
-    """Returns each rule once, however many namespaces lack it."""
+    """Returns each rule once, however many namespaces lack it. A write counts before its dry run."""
     rules: dict[str, MissingRule] = {}
     for missing in filter(None, map(find_missing_rule, requests)):
-        rules.setdefault(missing.rule, missing)
+        if rules.setdefault(missing.rule, missing).is_read and not missing.is_read:
+            rules[missing.rule] = missing
     return [*rules.values()]
 
 

@@ -42,13 +42,11 @@ class Plan(NamedTuple):
         faults: The faults to inject, in the order of the report.
         left_out: The other faults that can happen.
         notes: Remarks about the selection.
-        exact_ids: The ids in `only` that are no patterns. They override all other arguments.
     """
 
     faults: list[PlannedFault]
     left_out: list[LeftOut]
     notes: list[str]
-    exact_ids: list[str]
 
 
 class Selection:
@@ -141,7 +139,7 @@ class Selection:
             if skip not in self._used and not any(fnmatchcase(fault.id, skip) for fault in (*classes, *asked))
         ]
         left_out = [LeftOut(fault, reasons.get(fault, "not selected")) for fault in classes if fault not in chosen]
-        return Plan(chosen, left_out, notes, self.exact_ids)
+        return Plan(chosen, left_out, notes)
 
     def _find_omissions(
         self, faults: Sequence[PlannedFault], classes: Mapping[PlannedFault, Hashable]

@@ -23,11 +23,13 @@ from apiserver.explore.results import FAILURES, PROPERTIES, Check, FieldCoverage
 from apiserver.explore.running.baseline import REFERENCES
 from apiserver.explore.running.pool import AnyRun, ClusterPool
 from apiserver.explore.running.runs import Subject
+from apiserver.server.fault_injection import LoggedRequest
 
 CHECKS_PER_SERIES = 3
 """Another series starts when so many checks wait for each. Fewer are over before a new operator has created the sample."""
 IGNORED = "the operator ignores the sample: it writes nothing after its creation"
 RESTLESS = "the operator does not become idle after the creation of the sample"
+UNWORKABLE = "the changed sample does not work when it is created"
 
 
 class _Job(NamedTuple):
@@ -193,8 +195,9 @@ class Study:
         self._running[run] = job
         self._pool.start(run, on_new_copy=job.on_new_copy)
 
-    def _skip(self, check: Check, reason: str) -> None:
-        self._results[check] = Run(None, "not checked", remark=reason, check=check)
+    def _skip(self, check: Check, reason: str, requests: Sequence[LoggedRequest] = ()) -> None:
+        """`requests` are those of a run that has led to this. A denied one is reported, although the check is not run."""
+        self._results[check] = Run(None, "not checked", requests=requests, remark=reason, check=check)
 
     # ---- the references ----
 
@@ -226,7 +229,11 @@ class Study:
         own = {request.resource for reference in self.references for request in reference.requests if is_write(request)}
         empty = [reference.empty for reference in self.references]
         self.judge = Judge(self.sample, empty, states, {*own, self.sample.plural}, self._masks)
-        drifts = derive_drifts(states, self.references[0].list_dependents())
+        drifts = [
+            drift
+            for drift in derive_drifts(states, self.references[0].list_dependents())
+            if not self._masks.find_reason(drift.name, drift.field)  # its check could not fail
+        ]
         self.scripts = write_scripts(self.sample, self.survey.changes, self.survey.broken, drifts, self.survey.main)
 
     def _give_up(self, obstacle: str, blocked: Sequence[Any]) -> None:
@@ -280,7 +287,7 @@ class Study:
         assert self.judge is not None
         target = self.judge.learn_target([recording.state])
         if defect := self._find_defect(recording, target):
-            self._skip(script.check, f"the changed sample does not work when it is created: {defect}")
+            self._skip(script.check, f"{UNWORKABLE}: {defect}", recording.requests)
         else:
             self.judge.own_resources |= {request.resource for request in recording.requests if is_write(request)}
             self._has_effect[script.check] = bool(self.judge.list_effects(target.effects))
@@ -310,7 +317,7 @@ class Study:
         assert task.target is not None
         if defect := self._find_defect(recording, self.judge.learn_target([recording.state])):
             del self._attempts[task.script.check]
-            self._skip(task.script.check, f"the changed sample does not work when it is created: {defect}")
+            self._skip(task.script.check, f"{UNWORKABLE}: {defect}", recording.requests)
         else:
             target = self.judge.learn_target([*task.target.states, recording.state])
             self._urgent.append(self._check(task._replace(target=target), is_patient=True))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,21 @@ from tests.apiserver.explore.installations import BLOG, deployment, installation
 
 EVENTS = 'missing RBAC rule in the namespace default: {apiGroups: [""], resources: [events], verbs: [create]}'
 PODS = 'missing RBAC rule in the namespace default: {apiGroups: [""], resources: [pods], verbs: [list]}'
+EXAMPLES = Path(__file__).resolve().parents[3] / "examples/faulty_operators"
+SITE_OPERATOR = f"""
+import http.client, json, sys
+sys.path.insert(0, {str(Path(__file__).parent)!r})
+from mirror_operator import CLUSTER, HEADERS, TLS, send
+
+connection = http.client.HTTPSConnection(CLUSTER["server"].removeprefix("https://"), context=TLS)
+connection.request("GET", "/apis/example.com/v1/sites?watch=true", headers=HEADERS)
+for line in connection.getresponse():
+    send("POST", "secrets", {{"metadata": {{"name": "blog"}}}})
+    if json.loads(line)["object"]["spec"]["image"] != "nginx:1.28":
+        send("POST", "configmaps?dryRun=All", {{"metadata": {{"name": "migration"}}}})
+        send("POST", "configmaps", {{"metadata": {{"name": "migration"}}}})
+"""
+"""For another image than the sample's, it creates a ConfigMap, after a dry run."""
 
 
 def scenario(kube: LocalCluster) -> None:
@@ -48,6 +64,19 @@ def test_an_operator_that_cannot_read_is_told_which_rule_it_lacks(kube: LocalClu
     kube.apply(installation(secret_verbs=("create",)))
     with pytest.raises(ExplorationError, match=r"wrote nothing.*resources: \[secrets\], verbs: \[get\]"):
         kube.explore(lambda kube: kube.apply(BLOG), operator=mirror())
+
+
+@pytest.mark.slow
+def test_a_denial_for_a_changed_sample_is_an_alarm_and_a_masked_dependent_does_not_pass(kube: LocalCluster):
+    manifests = installation()
+    manifests[2]["rules"].append({"apiGroups": ["example.com"], "resources": ["*"], "verbs": ["*"]})
+    kube.apply([EXAMPLES / "site-crd.yaml", *manifests])
+    result = kube.explore(
+        samples=EXAMPLES / "site.yaml", operator=[sys.executable, "-c", SITE_OPERATOR], masks=["secret/blog"],
+        only=["path-independence:*:value:spec.image", "drift:*", "convergence:*"], patience_s=1, check=False,
+    )  # fmt: skip
+    assert [alarm.symptoms for alarm in result.alarms] == [[EVENTS.replace("events", "configmaps")]]
+    assert [run.verdict for run in result.runs if run.check.kind == "drift"] == ["not checked"]
 
 
 @pytest.mark.parametrize(

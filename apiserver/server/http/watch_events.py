@@ -119,7 +119,7 @@ def encode_bookmark(resource: Resource, revision: int, format: ResponseFormat, *
         }
     elif format.form != OBJECT:
         obj = partial_object(obj)
-    else:
+    elif not resource.is_custom:  # it has no zero values, and the hub of its versions has no schema
         obj = with_zero_values(obj, resource.schema)
     if format.form == OBJECT and format.media == PROTOBUF:
         message = encode_message(resource.schema_name, obj)

@@ -148,6 +148,15 @@ async def test_watches_convert_their_events(world: World):
     assert events == [("ADDED", "ex.io/v2", 1), ("MODIFIED", "ex.io/v2", 2), ("DELETED", "ex.io/v2", 2)]
 
 
+async def test_converted_watches_have_bookmarks(world: World):
+    await world.create("a", "v1", address="a:1")
+    query = {"sendInitialEvents": "true", "resourceVersionMatch": "NotOlderThan", "allowWatchBookmarks": "true"}
+    async with aclosing(world.watch(SITES.format("v2"), **query)) as watch:
+        received = [await anext(watch), await anext(watch)]
+    events = [(event["type"], event["object"]["apiVersion"]) for event in received]
+    assert events == [("ADDED", "ex.io/v2"), ("BOOKMARK", "ex.io/v2")]
+
+
 async def test_fields_are_selected_in_the_requested_version(world: World):
     await world.create("a", "v1", address="x:1")
     await world.create("b", "v2", host="x", port=2)

@@ -29,6 +29,7 @@ Verdict = Literal[
     "never idle",
     "scenario failed",
     "permission denied",
+    "operator exited",
 ]
 FAILURES: tuple[Verdict, ...] = (
     "wrong state",
@@ -36,6 +37,7 @@ FAILURES: tuple[Verdict, ...] = (
     "never idle",
     "scenario failed",
     "permission denied",
+    "operator exited",
 )
 """The verdicts that raise an alarm."""
 WARNINGS: tuple[Verdict, ...] = ("unconfirmed", "also without a fault", "transient object")

@@ -13,7 +13,7 @@ from time import monotonic
 from typing import NamedTuple
 
 from apiserver.explore.comparing.end_state import EndState
-from apiserver.explore.differences import Difference
+from apiserver.explore.differences import VALUE_VARIES, Difference, NotCompared
 from apiserver.explore.planning.tracker import is_write
 from apiserver.explore.properties.goals import Judge, Start, Target
 from apiserver.explore.properties.sample_runs import STEP_ERRORS, SampleRun
@@ -23,6 +23,7 @@ from apiserver.explore.results import FAILURES, Run, Verdict
 from apiserver.explore.running.durations import QUIET_S, SLEEP_S
 from apiserver.explore.running.runs import Subject
 
+INCOMPLETE = "in this run, the sample did not reach the state that it has in the references"
 WITHIN_RUN = (Goal.UNCHANGED, Goal.UNDISTURBED, Goal.INTACT)
 """These goals hold until the operator reacts, so it must have been idle for as long as in a reference."""
 
@@ -93,6 +94,7 @@ class CheckRun(SampleRun[bool]):
         self._is_patient = is_patient
         self._noise: frozenset[Hashable] = frozenset()
         self._is_late = False
+        self._check_request = 0  # the first of the present check
 
     async def _drive(self) -> bool:
         await self._start_up()
@@ -100,13 +102,21 @@ class CheckRun(SampleRun[bool]):
             await self._apply(self.sample.companions)
             await self._settle(QUIET_S)
         empty = await self._record("before")
-        self._start = Start(empty, empty)
+        self._start, is_complete = Start(empty, empty), True
         if self._task is None or self._task.script.needs_sample:
             await self._apply([self.sample.obj])
             # Until its check begins, each run is a control: what differs now, differs by chance.
-            self._noise = frozenset(difference.key for difference in await self._reach(Goal.SAMPLE) or ())
+            noise = await self._reach(Goal.SAMPLE)
+            if noise and any(difference.kind == "missing" for difference in noise):
+                noise = await self._reach(Goal.SAMPLE, is_patient=True)
+            is_complete = noise is not None and not any(difference.kind == "missing" for difference in noise)
+            self._noise = frozenset(difference.key for difference in noise or ())
+            self._judge.excused |= {NotCompared(one.name, one.path, VALUE_VARIES): None for one in noise or ()}
         self.has_begun = True
         task = self._task or await self._take_next()
+        if task is not None and not is_complete:
+            self._queue.attempts.append((task, await self._conclude(task, "not checked", INCOMPLETE)))
+            return True
         while task is not None:
             self._start = Start(empty, await self._record("start"))
             self._queue.attempts.append((task, await self._attempt(task)))
@@ -137,6 +147,8 @@ class CheckRun(SampleRun[bool]):
                     break
                 return failure or await self._conclude(task, "not checked", f"the server rejects a step: {error}")
             violations = await self._reach(stage.goal, task.target, is_patient=self._is_patient)
+            if self._has_exited:
+                return failure or await self._fail(task, number, None)
             if obstacle := await self._find_obstacle(stage, violations or ()):
                 return failure or await self._conclude(task, "not checked", obstacle)
             if violations != []:
@@ -201,11 +213,15 @@ class CheckRun(SampleRun[bool]):
     async def _fail(self, task: Task, number: int, violations: Sequence[Difference] | None) -> Attempt:
         judge, (script, target) = self._judge, task
         stage = script.stages[number]
-        run = (await self._conclude(task, "never idle" if violations is None else "wrong state")).run
+        verdict: Verdict = (
+            "operator exited" if self._has_exited else "never idle" if violations is None else "wrong state"
+        )
+        run = (await self._conclude(task, verdict)).run
         state = self._states["end"]
+        shown: Sequence[Difference]
         if violations is None:
             symptoms: frozenset[Hashable] = frozenset([(number, run.verdict)])
-            shown, error = (), f"{script.check.action}: afterwards, {self._describe_activity()}"
+            shown, error = (), f"{script.check.action}; afterwards, {self._describe_activity()}"
         else:
             symptoms = frozenset((number, violation.key) for violation in violations)
             shown = drop_consequences(violations, judge)

@@ -15,7 +15,7 @@ from apiserver.explore.properties.survey import Survey
 from apiserver.explore.reporting.evidence import describe_failure
 from apiserver.explore.reporting.layout import pluralize
 from apiserver.explore.reporting.progress import Progress
-from apiserver.explore.results import Check, Exploration, ExplorationError, LeftOut, Omission
+from apiserver.explore.results import Check, Exploration, ExplorationError, FieldCoverage, LeftOut, Omission, Run
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.runs import Subject
 
@@ -135,7 +135,9 @@ class Checker:
     def add_results(self, exploration: Exploration) -> Exploration:
         """Adds all that is known, even if the checks were stopped."""
         reason: Omission = "interrupted" if exploration.interrupted else "over budget"
-        results, coverage, not_compared, notes = {}, [], [], []
+        results: dict[Check, Run] = {}
+        coverage: list[FieldCoverage] = []
+        not_compared, notes = [], []
         for study in self._studies:
             own = {} if study.learned_pause_s else study.sum_up(is_final=True)
             results |= own

@@ -74,7 +74,9 @@ def derive_drifts(references: Sequence[EndState], dependents: Collection[ObjectN
 
 
 def _read_labels(obj: Object) -> Object:
-    return obj["metadata"].get("labels") or {}
+    """Omits the labels that a pod gets from its node."""
+    labels = obj["metadata"].get("labels") or {}
+    return {key: value for key, value in labels.items() if not key.startswith("topology.kubernetes.io/")}
 
 
 def _is_finished(obj: Object) -> bool:

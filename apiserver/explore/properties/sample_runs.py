@@ -21,7 +21,7 @@ from apiserver.explore.planning.tracker import is_write
 from apiserver.explore.properties.goals import compare_within_run, is_warming_up
 from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.properties.wording import format_steps
-from apiserver.explore.results import ExplorationError, Run
+from apiserver.explore.results import ExplorationError, Run, Verdict
 from apiserver.explore.running.checked_runs import LOOP_RATE
 from apiserver.explore.running.durations import QUIET_S, SLEEP_S, START_S
 from apiserver.explore.running.runs import BaseRun, Result, Subject
@@ -56,6 +56,7 @@ class SampleRun(BaseRun[Result]):
         self._first_request = 0  # of the present step
         self._writes: Counter[str] = Counter()
         self._counted = 0
+        self._earlier_exits = 0
 
     def _find_habits(self) -> Habits:
         watched = self._operator.watched if self._watched is None else self._watched
@@ -90,6 +91,7 @@ class SampleRun(BaseRun[Result]):
         operator = self._operator
         self._waiting_since_s, self._first_request = operator.now_s, len(operator.own_requests)
         self._writes.clear()
+        self._earlier_exits = len(operator.exit_codes)
         self._recorder.mark_step()
         for method, arguments, options in (call for step in steps for call in parse_step(step, Path())):
             invoke = self.restart_operator if method == RESTART else getattr(self._seat.kube.commands, method)
@@ -117,11 +119,16 @@ class SampleRun(BaseRun[Result]):
         return self._operator.own_requests[self._first_request :]
 
     @property
+    def _has_exited(self) -> bool:
+        """Whether the operator has exited by itself since the last step."""
+        return len(self._operator.exit_codes) > self._earlier_exits
+
+    @property
     def _is_restless(self) -> bool:
         """Whether it is clear that the operator will not become idle. It gets a period more than the patience."""
         is_late = self._waited_s > self.patience_s + SLEEP_S and self._operator.idle_s < QUIET_S
         is_overdue = self._waited_s > self.patience_s + START_S + SLEEP_S
-        return is_late or is_overdue or max(self._writes.values(), default=0) > HOT_WRITES
+        return self._has_exited or is_late or is_overdue or max(self._writes.values(), default=0) > HOT_WRITES
 
     def _is_final(self, idle_s: float) -> bool:
         """Returns whether the operator has been idle for so long, and no pod is about to become ready."""
@@ -143,8 +150,8 @@ class SampleRun(BaseRun[Result]):
         return state
 
     def _describe_activity(self) -> str:
-        if len(self._operator.exit_codes) > 1:
-            return "the operator keeps exiting"
+        if self._has_exited:
+            return f"the operator exits with code {self._operator.exit_codes[-1]}"
         return f"the operator keeps sending: {self._operator.find_frequent_request(self._first_request)}"
 
 
@@ -157,7 +164,7 @@ class Recording(NamedTuple):
     """The result of a run that has created a sample, or a changed one.
 
     Attributes:
-        run: The run, whose verdict is "passed" or "never idle".
+        run: The run, whose verdict is "passed", "never idle" or "operator exited".
         empty: The state before the create.
         state: The state after it.
         watched: The resources that the operator watches once it has started.
@@ -213,10 +220,11 @@ class RecordingRun(SampleRun[Recording]):
             error = self._describe_activity()
         if operator.exit_codes and self.changed is None:
             await self._fail_for_exit()
-        elif operator.exit_codes:
+        verdict: Verdict = "operator exited" if operator.exit_codes else "never idle" if error else "passed"
+        if operator.exit_codes:
             error = f"the operator exits with code {operator.exit_codes[0]}"
         state = await self._record("end")
-        run = self._report(state, "never idle" if error else "passed", error=error)
+        run = self._report(state, verdict, error=error)
         rejected = [one for one in operator.requests[first:] if is_write(one) and one.status in (400, 403, 422)]
         recording = Recording(run, empty, state, self._watched or frozenset(), self._step_requests, rejected)
         if self.survey is not None and not error:
@@ -269,8 +277,10 @@ class WatchRun(SampleRun[Watching]):
         state = await self._record("end")
         moved: Sequence[Difference] = compare_within_run(first, state, self._masks)
         steps = format_steps(sample, [], state)
-        if has_settled and not is_looping:
+        if has_settled and not is_looping and not operator.exit_codes:
             run = self._report(state, "passed")._replace(reproduction=steps)
             return Watching(run, max(pauses_s) if moved and pauses_s else 0.0)
+        if operator.exit_codes:  # perhaps because of another run, and otherwise the references report it
+            await self._fail_for_exit()
         error = f"after the create of {sample.label}, {self._describe_activity()}"
         return Watching(self._report(state, "never idle", moved, error)._replace(reproduction=steps), 0.0)

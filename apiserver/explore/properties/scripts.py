@@ -129,10 +129,16 @@ def _patch(sample: Sample, patch: Object) -> list[Object]:
 
 def _change_and_undo(sample: Sample, change: Change) -> Script:
     stages = [
-        Stage(_patch(sample, change.patch), Goal.CHANGED, "changing it ends differently for {} than creating it so"),
+        Stage(_patch(sample, change.patch), Goal.CHANGED, "a change and a direct create end differently for {}"),
         Stage(_patch(sample, change.undo), Goal.SAMPLE, "changing it back does not restore {}"),
     ]
     return Script(name_change(sample, change), stages, change)
+
+
+def create_directly(script: Script) -> Script:
+    """Returns a check that only creates the changed sample. It confirms that this makes the operator exit."""
+    assert script.change is not None
+    return Script(script.check, [Stage([{"apply": script.change.changed}], Goal.HANDLED)], needs_sample=False)
 
 
 def _break_and_undo(sample: Sample, change: Change) -> Script:

@@ -17,7 +17,7 @@ from apiserver.explore.properties.dependents import derive_drifts
 from apiserver.explore.properties.goals import Judge, Target, has_stuck_pod
 from apiserver.explore.properties.sample_runs import Recording, RecordingRun, Watching, WatchRun
 from apiserver.explore.properties.samples import Sample
-from apiserver.explore.properties.scripts import Script, block, name_convergence, write_scripts
+from apiserver.explore.properties.scripts import Script, block, create_directly, name_convergence, write_scripts
 from apiserver.explore.properties.survey import Survey
 from apiserver.explore.results import FAILURES, PROPERTIES, Check, FieldCoverage, Run
 from apiserver.explore.running.baseline import REFERENCES
@@ -286,7 +286,12 @@ class Study:
     def _on_target(self, script: Script, recording: Recording) -> None:
         assert self.judge is not None
         target = self.judge.learn_target([recording.state])
-        if defect := self._find_defect(recording, target):
+        if recording.run.verdict == "operator exited":
+            symptoms = frozenset([(0, recording.run.verdict)])
+            self._attempts[script.check].append(Attempt(recording.run._replace(check=script.check), symptoms))
+            self._has_effect[script.check] = True
+            self._urgent.append(self._check(Task(create_directly(script)), is_patient=True))
+        elif defect := self._find_defect(recording, target):
             self._skip(script.check, f"{UNWORKABLE}: {defect}", recording.requests)
         else:
             self.judge.own_resources |= {request.resource for request in recording.requests if is_write(request)}
@@ -331,6 +336,9 @@ class Study:
 
     def _on_attempt(self, task: Task, attempt: Attempt) -> None:
         check = task.script.check
+        if check.kind == "path-independence" and task.target is None and not attempt.has_failed:
+            self._results[check] = _doubt(self._attempts.pop(check)[0].run, "it did not in another run")
+            return
         (attempts := self._attempts[check]).append(attempt)
         if (result := _decide(attempts)) is not None:
             self._results[check] = result

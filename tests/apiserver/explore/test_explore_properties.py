@@ -89,3 +89,43 @@ def test_an_accepted_violation_passes_beside_the_faults_of_a_scenario(kube: Loca
     )
     assert [run.verdict for run in result.runs] == ["wrong state", "passed"]
     assert [alarm.reason for alarm in result.accepted] == ["Not repaired."]
+
+
+@pytest.mark.slow
+def test_an_operator_that_crashes_on_a_valid_spec_raises_an_alarm(kube: LocalCluster):
+    source = (
+        "import controller, crash\n"
+        "controller.run(lambda api, site: [site['spec']['image'].split(':1.28')[1], crash.corrected(api, site)])"
+    )
+    options = {
+        "env": {"PYTHONPATH": str(EXAMPLES)},
+        "only": "path-independence:*:value:spec.image",
+        "faults": [],
+        "check": False,
+    }
+    [alarm] = kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=2, **options).alarms
+    assert alarm.verdict == "operator exited"
+    assert alarm.symptoms[0].endswith("afterwards, the operator exits with code 1")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(("pause_s", "probe_s"), [(3, 0), (0, 15)], ids=["operator's timer", "readiness probe"])
+def test_a_quiet_state_is_not_taken_for_the_final_one(kube: LocalCluster, pause_s: int, probe_s: int):
+    source = f"""
+import controller, manifests, time
+def reconcile(api, site):
+    api.set_phase(site, "Ready")
+    if api.get("pods", "blog") is None:
+        time.sleep({pause_s})
+        pod = manifests.build_pod(site, name="blog")
+        pod["spec"]["containers"][0]["readinessProbe"] = dict(tcpSocket=dict(port=80), initialDelaySeconds={probe_s})
+        api.create("pods", pod)
+controller.run(reconcile, watch=["pods"])
+"""
+    options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "properties": ["convergence", "drift"], "faults": []}
+    result = kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=30, **options)
+    assert {run.check.id: run.verdict for run in result.runs} == {
+        "convergence:site/blog": "passed",
+        "drift:site/blog:delete:pod/blog": "passed",
+    }

@@ -222,7 +222,9 @@ class Study:
         self.references.append(recording)
         if len(self.references) < REFERENCES:
             return
-        if not any(is_write(request) for reference in self.references for request in reference.requests):
+        # A webhook of the operator may add a finalizer, and the operator may have no other work until the deletion.
+        has_finalizer = recording.state.objects.get(self.sample.name, {}).get("metadata", {}).get("finalizers")
+        if not has_finalizer and not any(is_write(request) for one in self.references for request in one.requests):
             self._give_up(IGNORED, PROPERTIES)
             return
         states = [reference.state for reference in self.references]

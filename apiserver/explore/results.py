@@ -24,6 +24,7 @@ Verdict = Literal[
     "unconfirmed",
     "also without a fault",
     "transient object",
+    "edit not reverted",
     "wrong state",
     "extra creates or deletes",
     "never idle",
@@ -40,7 +41,7 @@ FAILURES: tuple[Verdict, ...] = (
     "operator exited",
 )
 """The verdicts that raise an alarm."""
-WARNINGS: tuple[Verdict, ...] = ("unconfirmed", "also without a fault", "transient object")
+WARNINGS: tuple[Verdict, ...] = ("unconfirmed", "also without a fault", "transient object", "edit not reverted")
 """The verdicts that raise an alarm only in a strict exploration."""
 
 Omission = Literal["interrupted", "over budget", "other shard", "skipped", "not selected", "equal write"]

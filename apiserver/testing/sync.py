@@ -320,6 +320,8 @@ class LocalCluster(FakeCluster):
             raise TypeError(
                 "the scenario must be a plain function that takes the cluster, and not a coroutine function"
             )
+        if scenario is not None and samples and faults is not None and not faults:
+            raise ValueError("a scenario is run only with faults, but none is selected")
         self._check_simulated("explore")
         selection = Selection(
             faults=faults, properties=properties, has_samples=bool(samples), only=only, skip=skip, shard=shard,

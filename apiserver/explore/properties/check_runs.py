@@ -157,6 +157,11 @@ class CheckRun(SampleRun[bool]):
                     break
         return failure or await self._conclude(task, "recovered late" if self._is_late else "passed", remark)
 
+    @property
+    def _unwatched(self) -> frozenset[str]:
+        """The resources that the operator watches in the references, but not now."""
+        return (self._watched or frozenset()) - self._operator.watched
+
     def _find(self, goal: Goal, state: EndState, target: Target | None = None) -> list[Difference]:
         violations = self._judge.find_violations(goal, state, self._start, target)
         return [violation for violation in violations if violation.key not in self._noise]
@@ -170,6 +175,9 @@ class CheckRun(SampleRun[bool]):
             while (operator.unchanged_s < timers.settled_s or operator.is_busy) and self._waited_s < SLEEP_S:
                 await self._sample()
             return []
+        # A new process may wait for its predecessor to expire, as with kopf's peering.
+        while goal is Goal.UNCHANGED and self._unwatched and self._waited_s < self.patience_s and not self._has_exited:
+            await self._sample()
         min_idle_s = timers.settled_s if goal in (*WITHIN_RUN, Goal.HANDLED) else QUIET_S
         compared, violations = -1, list[Difference]()
         while True:
@@ -195,8 +203,11 @@ class CheckRun(SampleRun[bool]):
         if stage.goal in (Goal.HANDLED, Goal.UNDISTURBED) and not any(map(is_write, self._step_requests)):
             return "the operator ignores the new object"
         if stage.goal is Goal.BROKEN:
-            effects = self._judge.list_effects(self._judge.expected.compare(await self._recorder.read()).differences)
-            return "" if effects else "the spec that cannot work has no effect, so there is nothing to recover from"
+            effects = self._find(Goal.UNCHANGED, await self._recorder.read())
+            if all(effect.name == self.sample.name for effect in effects):
+                return "the spec that cannot work has no effect on another object, so there is nothing to recover from"
+        if stage.goal is Goal.UNCHANGED and not violations and self._unwatched:
+            return f"the restarted operator does not watch {', '.join(sorted(self._unwatched))}"
         if stage.goal in (Goal.SAMPLE, Goal.CHANGED) and (
             spec := next(filter(self._judge.is_in_spec, violations), None)
         ):

@@ -101,7 +101,9 @@ def write_scripts(
         ),
         *(
             [_break_and_undo(sample, change) for change in broken]
-            or [block(sample, "recovery", "the sample has no image or resource request that could be changed")]
+            or [
+                block(sample, "recovery", "the sample has no image or resource request whose change the server accepts")
+            ]
         ),
         *_add_second(sample, main),
         *_delete(sample),

@@ -167,7 +167,7 @@ class Study:
             if run.verdict not in FAILURES:
                 results[check] = run
             elif convergence is not None:
-                results[check] = _discount(run, convergence)
+                results[check] = _soften(_discount(run, convergence))
             elif is_final:
                 results[check] = _doubt(
                     run, "the exploration ended before it was known whether the sample's state is final"
@@ -368,6 +368,12 @@ def _decide(attempts: Sequence[Attempt]) -> Run | None:
 
 def _doubt(run: Run, reason: str) -> Run:
     return run._replace(verdict="unconfirmed", remark=f"{run.verdict}, but {reason}")
+
+
+def _soften(run: Run) -> Run:
+    """Turns an edit that stays into a warning. In public operators, it is usually deliberate."""
+    is_edit = run.check is not None and run.check.kind == "drift" and run.check.place.startswith("edit:")
+    return run._replace(verdict="edit not reverted") if is_edit and run.verdict == "wrong state" else run
 
 
 def _discount(failure: Run, convergence: Run) -> Run:

@@ -27,6 +27,7 @@ EXPLANATIONS: Mapping[str, str] = {
     "also without a fault": "This also happens without a fault, so the fault is not to blame.",
     "transient object": "An object existed that the references never had. It is gone again, and the state is right.",
     "denied read": "This happens without a fault. If the operator only probes for an optional right, accept this warning.",
+    "edit not reverted": "Many operators leave edits alone on purpose. If yours does, skip the checks drift:*:edit:*.",
     "unused entry": "If the bug is fixed, remove the entry from the accepted alarms.",
 }
 """What each kind of warning means."""

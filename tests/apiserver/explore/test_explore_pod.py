@@ -176,6 +176,20 @@ def test_mount_points_exist_only_in_the_pod_and_other_files_are_the_hosts(
             assert not os.path.lexists(path)
 
 
+def test_an_operator_cannot_delete_the_hosts_temporary_files(
+    kube: LocalCluster, namespaces: None, manager: list[str], tmp_path: Path
+):
+    install(kube, has_webhook=False)
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory:
+        (other := Path(directory, "other")).write_text("kept\n")
+        script = f"""
+            ls -A "$TMPDIR" >{tmp_path}/result
+            cd /tmp; rm -r {other.parent.name}; cat {other.parent.name}/other >>{tmp_path}/result
+            exec {manager[0]}"""
+        with kube.run_operator(["sh", "-c", script]):
+            assert (tmp_path / "result").read_text() == "k8s-webhook-server\nkept\n"
+
+
 def test_a_certificate_that_the_operator_writes_does_not_replace_the_developers(
     kube: LocalCluster, namespaces: None, manager: list[str], monkeypatch: pytest.MonkeyPatch
 ):

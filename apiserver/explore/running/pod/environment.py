@@ -29,6 +29,12 @@ CACHE_VARIABLES = {"XDG_CACHE_HOME": ".cache", "GOPATH": "go"}
 """The variables that lead to a cache that does not exist yet. Otherwise each process would fill one of its own."""
 
 
+def list_caches() -> list[str]:
+    """Returns the paths on the host that the operator's tools may write to, because of HOME or an inherited variable."""
+    named = [value for name, value in os.environ.items() if "CACHE" in name or name in ("GOPATH", "GOCOVERDIR")]
+    return [*filter(os.path.isabs, named), *(os.path.expanduser(f"~/{shared}") for shared in SHARED_PATHS)]
+
+
 def build_environment(home: Path, kubeconfig: dict[str, Any]) -> dict[str, str]:
     """Fills an empty private directory, and returns an environment in which it is HOME."""
     path = home / ".kube" / "config"

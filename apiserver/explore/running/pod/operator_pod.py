@@ -33,6 +33,7 @@ from apiserver.explore.running.pod.container import (
     omit_leader_election,
     relocate,
 )
+from apiserver.explore.running.pod.environment import list_caches
 from apiserver.explore.running.pod.process import OperatorProcess
 from apiserver.explore.running.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, PodServices
 from apiserver.explore.running.pod.volumes import Mount, PodVolumes
@@ -53,6 +54,8 @@ LOCALHOST = "127.0.0.1"
 ACCOUNT_DIR = "/var/run/secrets/kubernetes.io/serviceaccount"
 API_NAMES = ("kubernetes.default.svc.cluster.local", "kubernetes.default.svc", "kubernetes.default")
 API_PORT = 443
+TEMPORARY_DIR = "/tmp/operator-tmp"
+"""The pod's TMPDIR. An operator may empty it, and /tmp itself may contain the working directory."""
 WEBHOOK_POLL_S = 0.05
 WEBHOOK_BACKOFF = 1.05
 """The first interval between attempts to reach the webhooks of a new process, and the factor by which it grows.
@@ -60,6 +63,7 @@ WEBHOOK_BACKOFF = 1.05
 A start is delayed by at most a twentieth, and failed handshakes do not push all else out of the operator's log.
 """
 _LOCAL_URL = re.compile(r"[/@](?:localhost|127\.0\.0\.1):(\d{1,5})\b")
+_ABSOLUTE_PATH = re.compile(r"""(?<![\w./])/[^\s:,;'"]+""")
 
 
 def describe_limitations(deployment: Object | None) -> str:
@@ -223,7 +227,7 @@ class OperatorPod:
         return {mount.target: mount.source for mount in mounts}
 
     async def _isolate(self, mounts: list[Mount], kubeconfig: dict[str, Any], settings: str) -> dict[str, str]:
-        """Prepares the namespaces, and returns their variables. The local URLs in `settings` lead to the host."""
+        """Prepares the namespaces, and returns their variables. URLs and paths in `settings` lead to the host."""
         pod, cluster = self._downward.pod, kubeconfig["clusters"][0]["cluster"]
         service = await self._cluster.registry.find_cached("services", "default", "kubernetes")
         assert service is not None
@@ -245,19 +249,30 @@ class OperatorPod:
             Mount(tempfile.mkdtemp(dir=self._directory), f"/tmp/{os.path.dirname(DEFAULT_CERT_DIR)}", False),
         ]
         mounts = _merge_mounts(own, mounts)
+        mounts.append(self._make_temporary_dir(mounts))
+        named = [path if os.path.exists(path) else os.path.dirname(path) for path in _ABSOLUTE_PATH.findall(settings)]
+        writable = [str(self._directory), *list_caches(), *named]
         api = (server.hostname or LOCALHOST, server.port or API_PORT)
         routes = {(LOCALHOST, int(port)): (LOCALHOST, int(port)) for port in _LOCAL_URL.findall(settings)}
         routes |= {(api_address, API_PORT): api, (LOCALHOST, api[1]): api}
         targets = list(routes.values())
-        spec = HostPodSpec(hostname_of(pod), sorted({self._address, api_address} - {LOCALHOST}), list(routes), mounts)
+        addresses = sorted({self._address, api_address} - {LOCALHOST})
+        spec = HostPodSpec(hostname_of(pod), addresses, list(routes), mounts, writable)
         self._namespaces = HostPod(spec, lambda index, listener: self._spawn(_forward(listener, *targets[index])))
         return {
             "HOSTNAME": spec.hostname,
-            "TMPDIR": "/tmp",
+            "TMPDIR": TEMPORARY_DIR,
             "KUBERNETES_SERVICE_HOST": api_address,
             **dict.fromkeys(("KUBERNETES_SERVICE_PORT", "KUBERNETES_SERVICE_PORT_HTTPS"), str(API_PORT)),
             "KUBERNETES_PORT": f"tcp://{api_address}:{API_PORT}",
         }
+
+    def _make_temporary_dir(self, mounts: Sequence[Mount]) -> Mount:
+        """Returns the pod's TMPDIR. It has links to the volumes under /tmp, since controller-runtime looks there."""
+        directory = Path(tempfile.mkdtemp(dir=self._directory))
+        for name in {mount.target.split("/")[2] for mount in mounts if mount.target.startswith("/tmp/")}:
+            (directory / name).symlink_to(f"/tmp/{name}")
+        return Mount(str(directory), TEMPORARY_DIR, False)
 
     # ---- connections ----
 

@@ -2,7 +2,7 @@
 
     network     only the loopback interface, with the pod's address and those at which the host listens
     host name   the pod's
-    files       the host's, with the pod's volumes and a /tmp of its own
+    files       the host's, with the pod's volumes and a /tmp of its own, in which the host's entries are read-only
 
 It is no security boundary: the process has the rights of its user, and its changes to the host's files remain.
 
@@ -25,8 +25,10 @@ from apiserver.nodes.runtimes.sandbox import kernel, netlink
 from kvcluster.process import guard
 
 HOST_ROOT = "/.host"
+HOST_TMP = "/.host-tmp"
+"""The host's /tmp, read-only except for the `writable` paths. Programs take what is in /tmp for their own."""
 MAX_BIND_MOUNTS = 200
-"""In a directory with more entries, such as a neglected /tmp, most become symlinks into HOST_ROOT, which are cheaper."""
+"""In a directory with more entries, such as a neglected /tmp, most become symlinks, which are cheaper."""
 _KEPT_FLAGS = os.ST_NOSUID | getattr(os, "ST_NODEV", 0) | getattr(os, "ST_NOEXEC", 0)
 
 
@@ -38,12 +40,14 @@ class HostPodSpec(NamedTuple):
         addresses: The IPv4 addresses of its loopback interface, besides 127.0.0.1.
         listeners: The addresses and ports in the pod at which the host accepts TCP connections.
         mounts: For each volume its path on the host, its path in the pod, and whether it is read-only.
+        writable: The paths in the host's /tmp that the pod may change, besides its working directory.
     """
 
     hostname: str
     addresses: Sequence[str] = ()
     listeners: Sequence[tuple[str, int]] = ()
     mounts: Sequence[tuple[str, str, bool]] = ()
+    writable: Sequence[str] = ()
 
 
 def main() -> int:
@@ -62,7 +66,7 @@ def main() -> int:
         kernel.unshare(kernel.CLONE_NEWNS | kernel.CLONE_NEWNET | kernel.CLONE_NEWUTS)
         socket.sethostname(spec.hostname)
         _set_up_network(spec, host)
-        _change_root(spec.mounts)
+        _change_root(spec.mounts, spec.writable)
     except OSError as error:
         print(f"the pod cannot be set up: {error}", file=sys.stderr)
         return guard.CANNOT_START
@@ -89,7 +93,7 @@ def _serve_sockets(host: socket.socket) -> None:
                 socket.send_fds(host, [b"new"], [unconnected.fileno()])
 
 
-def _change_root(mounts: Sequence[tuple[str, str, bool]]) -> None:
+def _change_root(mounts: Sequence[tuple[str, str, bool]], writable: Sequence[str]) -> None:
     working_dir = os.getcwd()
     volumes = sorted((os.path.realpath(target), os.path.realpath(source), flag) for source, target, flag in mounts)
     missing = {
@@ -99,11 +103,15 @@ def _change_root(mounts: Sequence[tuple[str, str, bool]]) -> None:
     }
     temporary = os.path.realpath("/tmp")
     rebuilt = {temporary, *(parent for path in (temporary, *missing) for parent in _list_parents(path))}
+    exempt = {path for path in map(os.path.realpath, (working_dir, *writable)) if temporary in _list_parents(path)}
     kernel.mount("pod", temporary, "tmpfs", options="mode=755")
     os.mkdir(temporary + HOST_ROOT)
     kernel.pivot_root(temporary, HOST_ROOT)
+    _mount_host_tmp(temporary, exempt)
     for directory in sorted(rebuilt):
-        _rebuild(directory, {*rebuilt, *missing, HOST_ROOT}, working_dir)
+        is_temporary = temporary in (directory, *_list_parents(directory))
+        origin = HOST_TMP + directory.removeprefix(temporary) if is_temporary else HOST_ROOT + directory
+        _rebuild(directory, origin, {*rebuilt, *missing, HOST_ROOT, HOST_TMP}, working_dir)
     os.chmod(temporary, 0o1777)
     mounted: set[str] = set()
     for target, source, _ in volumes:
@@ -117,17 +125,28 @@ def _change_root(mounts: Sequence[tuple[str, str, bool]]) -> None:
     os.chdir(working_dir)
 
 
+def _mount_host_tmp(temporary: str, writable: Collection[str]) -> None:
+    os.mkdir(HOST_TMP)
+    kernel.mount(HOST_ROOT + temporary, HOST_TMP, flags=kernel.MS_BIND | kernel.MS_REC)
+    kernel.make_tree_read_only(HOST_TMP)
+    for path in sorted(writable):
+        with suppress(OSError):  # it does not exist, or this user may not reach it
+            kernel.mount(
+                HOST_ROOT + path, HOST_TMP + path.removeprefix(temporary), flags=kernel.MS_BIND | kernel.MS_REC
+            )
+
+
 def _list_parents(path: str) -> Iterator[str]:
     while path != "/":
         path = os.path.dirname(path)
         yield path
 
 
-def _rebuild(directory: str, omitted: Collection[str], working_dir: str) -> None:
-    """Creates a directory in the new root, with the entries that it has on the host."""
+def _rebuild(directory: str, origin: str, omitted: Collection[str], working_dir: str) -> None:
+    """Creates a directory in the new root, with the entries of `origin`, which is the host's directory."""
     os.makedirs(directory, exist_ok=True)
     try:
-        entries = list(os.scandir(HOST_ROOT + directory))
+        entries = list(os.scandir(origin))
     except OSError:  # the host has no such directory, or this user may not read it
         return
     for entry in entries:

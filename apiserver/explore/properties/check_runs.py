@@ -15,6 +15,7 @@ from typing import NamedTuple
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import VALUE_VARIES, Difference, NotCompared
 from apiserver.explore.planning.tracker import is_write
+from apiserver.explore.properties.contacts import find_contact
 from apiserver.explore.properties.goals import Judge, Start, Target
 from apiserver.explore.properties.sample_runs import STEP_ERRORS, SampleRun
 from apiserver.explore.properties.scripts import Goal, Script, Stage
@@ -139,6 +140,7 @@ class CheckRun(SampleRun[bool]):
         self._is_late, failure, remark = False, None, ""
         self._began_s, self._check_request = monotonic(), len(self._operator.own_requests)
         for number, stage in enumerate(task.script.stages):
+            earlier_log = set(self._operator.read_last_lines())
             try:
                 await self._take(stage.steps)
             except STEP_ERRORS as error:
@@ -152,6 +154,10 @@ class CheckRun(SampleRun[bool]):
             if obstacle := await self._find_obstacle(stage, violations or ()):
                 return failure or await self._conclude(task, "not checked", obstacle)
             if violations != []:
+                log = [line for line in self._operator.read_last_lines() if line not in earlier_log]
+                if contact := find_contact(self._step_requests, log, await self._recorder.read()):
+                    remark = f"the goal was missed, but the operator needs a pod that is only simulated ({contact})"
+                    return failure or await self._conclude(task, "not checked", remark)
                 failure = failure or await self._fail(task, number, violations)
                 if self._task is not None or violations is None:
                     break

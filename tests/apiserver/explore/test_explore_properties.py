@@ -129,3 +129,20 @@ controller.run(reconcile, watch=["pods"])
         "convergence:site/blog": "passed",
         "drift:site/blog:delete:pod/blog": "passed",
     }
+
+
+@pytest.mark.slow
+def test_an_operator_that_needs_its_simulated_pods_is_not_blamed(kube: LocalCluster):
+    source = """
+import controller, manifests
+def reconcile(api, site):
+    api.ensure("services", manifests.build_service("blog"))
+    if api.get("pods", "blog") is None:
+        api.create("pods", manifests.build_pod(site, name="blog"))
+    elif site["metadata"]["generation"] > 1:
+        print("cannot drain the pod: dial tcp blog.default.svc:80: connection refused", flush=True)
+controller.run(reconcile)
+"""
+    options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "only": "path-independence:*:value:spec.image", "faults": []}
+    with pytest.raises(ExplorationError, match=r"no property could be checked: .* only simulated \(blog.default\)"):
+        kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=2, **options)

@@ -89,10 +89,10 @@ class OperatorRunner:
             raise
 
     async def stop(self) -> None:
-        """Kills the operator. Raises AssertionError if it has exited, and no call has said so."""
+        """Kills the operator. Raises AssertionError if it has exited, even if a call has: the test may have caught that."""
         self.is_running = False
         try:
-            await self.check_exit(is_once=True)
+            await self.check_exit()
         finally:
             await asyncio.shield(self.close())
 
@@ -184,6 +184,12 @@ class OperatorRunner:
         """
         await self.check_exit(is_once=True)
         await self.supervisor.kill()
+        self._exit_message = ""
+
+    def note_failure(self, error: object) -> None:
+        """Takes the error that ends the block. If it is the operator's exit, `stop` does not repeat it."""
+        if isinstance(error, AssertionError) and error.args == (self._exit_message,):
+            self._exit_message = ""
 
     async def restart(self) -> None:
         """Kills the operator if it is running, starts a new process, and waits for it as the `with` statement does.
@@ -248,9 +254,9 @@ class OperatorRunner:
 class Operator(SyncFacade[OperatorRunner]):
     """An operator that runs as a process during a `with` block, as returned by `kube.run_operator`.
 
-    If it exits by itself, the call that the test is waiting for raises AssertionError with its log, or else the end of the
-    block does. If RBAC has denied a request, the end of the block issues a warning that names the missing rule. A `reset`
-    or `restore` of the cluster restarts it.
+    If it exits by itself, the call that the test is waiting for raises AssertionError with its log. So does the end of the
+    block, unless the test has called `kill` or `restart` since. If RBAC has denied a request, the end of the block issues a
+    warning that names the missing rule. A `reset` or `restore` of the cluster restarts it.
 
     Example:
 
@@ -279,7 +285,7 @@ class Operator(SyncFacade[OperatorRunner]):
         """Kills the operator, as the end of the block does. Does nothing if it is not running.
 
         Raises:
-            AssertionError: It has exited by itself, and no call has said so.
+            AssertionError: It has exited by itself, and was not killed or restarted since.
         """
         if self._thread.is_running and self._inner.is_running:
             self._thread.run(self._inner.stop)
@@ -288,6 +294,14 @@ class Operator(SyncFacade[OperatorRunner]):
     async def __aenter__(self) -> Self:
         await self._thread.run_from_loop(self._inner.start)
         return self
+
+    def __exit__(self, *error: object) -> None:
+        self._inner.note_failure(error[1])
+        self.stop()
+
+    async def __aexit__(self, *error: object) -> None:
+        self._inner.note_failure(error[1])
+        await super().__aexit__(*error)
 
     def _warn_of_missing_rules(self) -> None:
         for missing in self._inner.list_missing_rules():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Iterator
+from contextlib import nullcontext, suppress
 
 import pytest
 
@@ -39,9 +40,24 @@ def test_an_exit_fails_the_waiting_call_with_the_log_but_without_secrets(kube: L
     kube.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "login"}, "data": data})
     kube.fail(verb="create", resource="secrets")
     message = r"(?s)exited with code 1.*failed to bind the secret: address <secret>"
-    with kube.run_operator(mirror("exit-on-error")), pytest.raises(AssertionError, match=message):
+    with pytest.raises(AssertionError, match=message) as raised, kube.run_operator(mirror("exit-on-error")):
         kube.apply(BLOG)
         kube.wait("secret/blog-a", timeout_s=3600)
+    assert not isinstance(raised.value.__context__, AssertionError)  # it is reported once
+
+
+@pytest.mark.parametrize("is_expected", [False, True])
+def test_an_exit_that_the_test_catches_fails_the_block_unless_the_operator_is_killed(
+    kube: LocalCluster, is_expected: bool
+):
+    kube.fail(verb="create", resource="secrets")
+    outcome = nullcontext() if is_expected else pytest.raises(AssertionError, match="exited with code 1")
+    with outcome, kube.run_operator(mirror("exit-on-error")) as operator:
+        with suppress(AssertionError):
+            kube.apply(BLOG)
+            kube.wait("secret/blog-a", timeout_s=3600)
+        if is_expected:
+            operator.kill()
 
 
 def test_an_operator_that_exits_at_its_start_fails_the_with_statement(kube: LocalCluster):

@@ -36,6 +36,11 @@ SLOW_POLL_S = 0.2
 """The sampling interval of a run that waits for a timer. Dozens may do so at once, beside the active ones."""
 MAX_DELAY_S = POLL_S / 2
 """A sample that comes later than this shows that the cluster waits for a CPU. The run's clock omits the rest."""
+ASSUMED_WEBHOOKS_S = 3.0
+"""Without a Deployment, how long after the operator's first request a scenario waits for webhooks.
+
+They may be another server's, which the scenario is about to route. controller-runtime serves its own before it watches.
+"""
 
 Result = TypeVar("Result")
 
@@ -130,8 +135,14 @@ class BaseRun(Generic[Result]):
 
     async def _drive(self) -> Result:
         """Follows the scenario, once the operator has been started."""
+        operator, unconnected_s = self._operator, 0.0
         while self.state in TRANSITIONS:
             await self._sample()
+            if self.state is State.STARTING and self._subject.command.deployment is None:
+                if not operator.has_connected:
+                    unconnected_s = operator.now_s
+                elif operator.now_s - unconnected_s > ASSUMED_WEBHOOKS_S:
+                    operator.skip_webhooks()
             await self._advance()
         return await self._finish()
 
@@ -341,6 +352,11 @@ class ReferenceRun(BaseRun[Reference]):
         if self.state is State.NEVER_IDLE:
             message = await self._describe_failure(self._describe_restlessness())
             raise ExplorationError(message + self._describe_limitations())
+        if self._subject.command.deployment is None and (
+            problem := operator.pod.webhook_problem
+        ):  # see ASSUMED_WEBHOOKS_S
+            cause = f"; the scenario fails: {self._describe_scenario_error()}" if self._scenario.error else ""
+            raise ExplorationError(f"{await self._describe_failure(problem + cause)}\n\n{operator.pod.limitations}")
         error = self._describe_scenario_error() if self.state is State.SCENARIO_FAILED else self._find_unused_fault()
         if error:
             message = await self._describe_failure(f"the scenario fails without a fault: {error}")

@@ -180,7 +180,7 @@ class Supervisor:
         It gets no events and cannot write, like a replica that is not the leader.
         """
         async with self._switching:
-            if self._process is None or not self.pod.has_webhooks:
+            if self._process is None or not await self.pod.serves_webhooks():
                 self.pod.kill()
             else:
                 faults = self._cluster.fault_injector.faults
@@ -188,6 +188,10 @@ class Supervisor:
                 for verb in ("create", "update", "patch", "delete*"):
                     faults.fail(503, verb=verb, process=self._name)
             await self._forget_process()
+
+    def skip_webhooks(self) -> None:
+        """Lets the present process become ready although its webhooks do not respond."""
+        self._awaits_webhooks = False
 
     async def _forget_process(self) -> None:
         activity = self._activity

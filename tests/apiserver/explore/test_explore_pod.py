@@ -10,6 +10,7 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +23,7 @@ from apiserver.explore.running.pod import operator_pod, services
 from apiserver.explore.running.pod.container import find_arguments
 from apiserver.nodes.runtimes.node_network.host_pod import find_host_pod_obstacle
 from kvcluster.security.pki import make_self_signed
+from tests.apiserver.explore.installations import BLOG, mirror
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.process
@@ -295,6 +297,24 @@ def test_without_a_deployment_webhooks_get_the_defaults_of_controller_runtime(
     assert [run.verdict for run in exploration.runs] == ["passed"]
     assert "Without a Deployment, the operator has no ServiceAccount" in exploration.notes[-2]
     assert exploration.notes[-1].endswith("so the runs took turns.")
+
+
+@pytest.mark.parametrize("is_routed", [True, False])
+def test_without_a_deployment_a_webhook_must_respond_unless_the_scenario_routes_it(
+    kube: LocalCluster, free_port: int, monkeypatch: pytest.MonkeyPatch, is_routed: bool
+):
+    monkeypatch.setattr(services, "DEFAULT_PORT", free_port)
+    monkeypatch.setattr(runs, "ASSUMED_WEBHOOKS_S", 0.0)
+    kube.apply(yaml.safe_load(WEBHOOK))
+
+    def scenario(kube: LocalCluster) -> None:
+        if is_routed:
+            kube.service("system/hook", "https://127.0.0.1:1")
+        kube.apply(BLOG)
+        kube.wait("secret/blog-b")
+
+    with nullcontext() if is_routed else pytest.raises(ExplorationError, match="^webhook hook.example.com does not"):
+        assert [run.verdict for run in kube.explore(scenario, operator=mirror(), faults=["down"]).runs] == ["passed"]
 
 
 @pytest.mark.parametrize(

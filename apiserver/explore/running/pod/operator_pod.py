@@ -146,7 +146,7 @@ class OperatorPod:
                 command, variables = await self._prepare(self._volumes, command, env, kubeconfig)
             except RuntimeFailure as error:
                 raise ExplorationError(f"the operator's pod cannot start: {error.message}") from None
-        self.has_webhooks = bool(await services.list_own_webhooks())
+        self.has_webhooks = await self.serves_webhooks()
         self.process = OperatorProcess(
             command, env, kubeconfig, self._directory, self.log, clock=clock, now_s=self._cluster.clock.now_s(),
             container_env=variables, namespaces=self._namespaces,
@@ -154,6 +154,10 @@ class OperatorPod:
         self.webhook_problem = "its webhooks have not been called yet" if self.has_webhooks else ""
         self._spawn(self._await_webhooks(services))
         return self.process
+
+    async def serves_webhooks(self) -> bool:
+        """Returns whether webhooks lead to the process now. A scenario may have routed them elsewhere since `start`."""
+        return self._services is not None and bool(await self._services.list_own_webhooks())
 
     def kill(self) -> None:
         """Kills the process with all its descendants. This method is idempotent."""

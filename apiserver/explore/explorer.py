@@ -99,7 +99,7 @@ def explore(
         exploration = exploration._replace(interrupted=True)
     exploration = checker.add_results(faults.add_results(exploration))._replace(duration_s=monotonic() - began_s)
     hints = [
-        describe_limitations(deployment),
+        describe_limitations(deployment, command.arguments[0]),
         *pool.list_notes(),
         *checked_masks.list_notes(),
         None if command.clock else suggest_faster_clock(exploration.runs, exploration.duration_s, command.arguments),

@@ -21,7 +21,7 @@ import re
 from collections.abc import Hashable, Sequence
 from typing import NamedTuple
 
-from apiserver.explore.reporting.evidence import READS
+from apiserver.explore.permissions import READS
 from apiserver.explore.results import Alarm, Run
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 

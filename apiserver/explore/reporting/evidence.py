@@ -7,7 +7,7 @@ from fnmatch import fnmatchcase
 from itertools import groupby
 
 from apiserver.explore.differences import Difference
-from apiserver.explore.permissions import find_missing_rule, list_missing_rules
+from apiserver.explore.permissions import READS, find_missing_rule, list_missing_rules
 from apiserver.explore.reporting.layout import align, pluralize, section
 from apiserver.explore.results import LOG_LINES, Run
 from apiserver.server.fault_injection import LoggedRequest
@@ -20,7 +20,6 @@ MAX_TOUCHING = 10
 """How many writes of differing objects are shown besides: the last ones, since they have left the state."""
 MAX_LOG_CHARS = 500
 """Longer lines of the log are cut. controller-runtime puts the error at the end of a line, after the object and two ids."""
-READS = ("get", "list", "watch")
 
 
 def describe_failure(message: str, run: Run) -> str:

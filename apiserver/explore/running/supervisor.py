@@ -121,7 +121,7 @@ class Supervisor:
         self._restart_s: float | None = None
         self._switching = asyncio.Lock()  # the scenario's task kills, while the run's task restarts
         self._awaits_webhooks = False
-        self.pod = OperatorPod(cluster, command.deployment)
+        self.pod = OperatorPod(cluster, command.deployment, command.arguments[0])
         cluster.fault_injector.requests.listeners.append(self._record)
 
     async def __aenter__(self) -> Supervisor:

@@ -29,15 +29,9 @@ from kvcluster.process.user_files import read_file
 from kvcluster.security.pki import KeyPair, issue_client, issue_serving
 from kvcluster.security.trust import load_ca_bundle, load_certificate, split_certificates
 
-CLUSTER_NAMES = (
-    "kubernetes",
-    "kubernetes.default",
-    "kubernetes.default.svc",
-    "kubernetes.default.svc.cluster.local",
-    "localhost",
-    "127.0.0.1",
-    "::1",
-)
+SERVICE_NAMES = ("kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local")
+"""The names of the API server in a pod of any namespace."""
+CLUSTER_NAMES = ("kubernetes", *SERVICE_NAMES, "localhost", "127.0.0.1", "::1")
 
 
 class ApiServerTls:

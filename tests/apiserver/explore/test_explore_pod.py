@@ -266,6 +266,32 @@ def test_a_webhook_that_never_responds_is_named(
         kube.explore(create_site, operator=manager, jobs=1)
 
 
+def test_the_operator_can_listen_at_a_local_url(
+    kube: LocalCluster, namespaces: None, manager: list[str], free_port: int
+):
+    install(kube, free_port)
+    with kube.run_operator(manager, env={"LISTEN": f"http://localhost:{free_port}"}):
+        assert create_site(kube)
+
+
+def test_a_volume_that_would_hide_the_working_directory_is_named(
+    kube: LocalCluster, namespaces: None, manager: list[str], caplog: pytest.LogCaptureFixture
+):
+    kube.apply(yaml.safe_load(MANIFESTS.replace("PORT", "9443").replace("/var/lib/no-such-operator", os.getcwd())))
+    with kube.run_operator(manager):
+        assert f"volume node is not mounted at {os.getcwd()}" in caplog.text
+
+
+@pytest.mark.parametrize("reference", ["serviceaccount/operator", "deployment/operator"])
+def test_a_pod_without_a_token_does_not_start(kube: LocalCluster, manager: list[str], reference: str):
+    install(kube, has_webhook=False)
+    setting = {"automountServiceAccountToken": False}
+    patch = {"spec": {"template": {"spec": setting}}} if reference.startswith("deployment") else setting
+    kube.patch(reference, patch, namespace="system")
+    with pytest.raises(ValueError, match="has no token: automountServiceAccountToken is false"):
+        kube.run_operator(manager).start()
+
+
 def test_a_missing_secret_is_named(kube: LocalCluster, manager: list[str]):
     install(kube, has_webhook=False)
     kube.delete("secret/certificate", namespace="system")

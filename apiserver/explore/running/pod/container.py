@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from apiserver.client import Object, Objects, is_deleting
 from apiserver.nodes.pods import FILE_KINDS, expand
 
+ACCOUNT_DIR = "/var/run/secrets/kubernetes.io/serviceaccount"
 DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 _INTERPRETER = re.compile(r"(ba|da|a)?sh|env|python[\d.]*|node|java|ruby|dotnet|tini|dumb-init")
 """The commands whose arguments name files of the image, or another command."""
@@ -42,6 +43,23 @@ def choose_container(pod: Object) -> Object:
     preferred = (pod["metadata"].get("annotations") or {}).get(DEFAULT_CONTAINER)
     containers: Objects = pod["spec"]["containers"]
     return min(containers, key=lambda c: (c["name"] != preferred, c["name"] != "manager", "proxy" in c["name"]))
+
+
+def automounts_token(pod: Object, account: Object) -> bool:
+    """Returns whether admission would mount the ServiceAccount's token. The pod's setting overrides the account's."""
+    field = "automountServiceAccountToken"
+    return bool(pod["spec"].get(field, account.get(field, True)))
+
+
+def mounts_token(pod: Object) -> bool:
+    """Returns whether the operator's container itself mounts a projected token, or a volume at the token's path."""
+    projected = {
+        volume["name"]
+        for volume in pod["spec"]["volumes"]
+        if any("serviceAccountToken" in source for source in (volume.get("projected") or {}).get("sources") or ())
+    }
+    mounts = choose_container(pod).get("volumeMounts") or ()
+    return any(mount["name"] in projected or ACCOUNT_DIR.removeprefix("/var") in mount["mountPath"] for mount in mounts)
 
 
 def find_arguments(container: Object, executable: str, variables: Mapping[str, str]) -> list[str]:

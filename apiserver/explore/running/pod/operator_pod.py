@@ -16,7 +16,7 @@ import os
 import re
 import socket
 import tempfile
-from collections.abc import Coroutine, Mapping, Sequence
+from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,10 +26,13 @@ from apiserver.client import Object
 from apiserver.explore.results import ExplorationError
 from apiserver.explore.running.faster_clock import FasterClock
 from apiserver.explore.running.pod.container import (
+    ACCOUNT_DIR,
+    automounts_token,
     choose_container,
     choose_pod,
     find_arguments,
     list_omissions,
+    mounts_token,
     omit_leader_election,
     relocate,
 )
@@ -44,6 +47,7 @@ from apiserver.nodes.runtimes import RuntimeFailure
 from apiserver.nodes.runtimes.node_network.host_pod import HostPod, find_host_pod_obstacle
 from apiserver.nodes.runtimes.sandbox.host_pod import HostPodSpec
 from apiserver.protocols.forwarding import forward, new_local_socket
+from apiserver.server.assembly.tls import SERVICE_NAMES
 from kvcluster.process.private_dir import PrivateDir
 from kvcluster.process.tasks import cancel_tasks
 
@@ -51,8 +55,6 @@ if TYPE_CHECKING:
     from apiserver.cluster.in_process import InProcessCluster
 
 LOCALHOST = "127.0.0.1"
-ACCOUNT_DIR = "/var/run/secrets/kubernetes.io/serviceaccount"
-API_NAMES = ("kubernetes.default.svc.cluster.local", "kubernetes.default.svc", "kubernetes.default")
 API_PORT = 443
 TEMPORARY_DIR = "/tmp/operator-tmp"
 """The pod's TMPDIR. An operator may empty it, and /tmp itself may contain the working directory."""
@@ -66,7 +68,7 @@ _LOCAL_URL = re.compile(r"[/@](?:localhost|127\.0\.0\.1):(\d{1,5})\b")
 _ABSOLUTE_PATH = re.compile(r"""(?<![\w./])/[^\s:,;'"]+""")
 
 
-def describe_limitations(deployment: Object | None) -> str:
+def describe_limitations(deployment: Object | None, executable: str) -> str:
     """Returns one sentence on what the operator's process lacks, compared with a pod; "" if nothing."""
     if deployment is None:
         return (
@@ -74,6 +76,10 @@ def describe_limitations(deployment: Object | None) -> str:
             f"must listen on port {DEFAULT_PORT} with the certificate in $TMPDIR/{DEFAULT_CERT_DIR}."
         )
     omissions = list_omissions(deployment)
+    for mount in choose_container(deployment["spec"]["template"]).get("volumeMounts") or ():
+        target = os.path.normpath(os.path.join("/", mount["mountPath"]))
+        if target != "/tmp" and _hides(target, [executable]):
+            omissions.append(f"volume {mount['name']} is not mounted at {target}, where it would hide the operator")
     if obstacle := find_host_pod_obstacle():
         lacks = (
             "it shares the host's ports, has no in-cluster configuration, and finds volumes only by flags and variables"
@@ -88,6 +94,7 @@ class OperatorPod:
     Args:
         cluster: The cluster.
         deployment: The operator's Deployment as it is stored, or None.
+        executable: The first word of the operator's command.
 
     Attributes:
         log: The file with the output of all processes.
@@ -96,12 +103,13 @@ class OperatorPod:
         has_webhooks: Whether the process serves webhooks. It is valid after the first `start`.
     """
 
-    def __init__(self, cluster: InProcessCluster, deployment: Object | None) -> None:
+    def __init__(self, cluster: InProcessCluster, deployment: Object | None, executable: str) -> None:
         self.process: OperatorProcess | None = None
         self.webhook_problem = ""
         self.has_webhooks = False
         self._cluster = cluster
         self._deployment = deployment
+        self._executable = executable
         self._client = cluster.client(user_agent="kubelet/kvcluster/operator")
         self._cleanup = AsyncExitStack()
         self._directory = Path(self._cleanup.enter_context(PrivateDir()))
@@ -119,7 +127,7 @@ class OperatorPod:
     @property
     def limitations(self) -> str:
         """One sentence on what the process lacks, compared with a pod; "" if nothing."""
-        return describe_limitations(self._deployment)
+        return describe_limitations(self._deployment, self._executable)
 
     @property
     def needs_host_port(self) -> bool:
@@ -210,11 +218,19 @@ class OperatorPod:
         linked = [service for service in services if service["metadata"]["name"] != "kubernetes"]
         variables = await build_environment(self._downward, container, linked, registry.find_cached)
         mounts = await volumes.mount(kubeconfig["users"][0]["user"].get("token", ""), variables)
-        mounts = _omit_hiding(mounts, [command[0], self._directory])
+        mounts = [mount for mount in mounts if not _hides(mount.target, [command[0], self._directory])]
         self._changes_at_start = volumes.changes
         arguments = [] if command[1:] else find_arguments(container, command[0], variables)
+        account = await registry.find_cached(
+            "serviceaccounts", pod["metadata"]["namespace"], pod["spec"]["serviceAccountName"]
+        )
+        if not (is_automounted := automounts_token(pod, account or {})) and not mounts_token(pod):
+            raise ExplorationError(
+                "the operator's pod has no token: automountServiceAccountToken is false, and no volume provides one"
+            )
         if self._is_isolated:
-            own = await self._isolate(mounts, kubeconfig, " ".join([*command, *env.values()]))
+            settings = " ".join([*command, *env.values()])
+            own = await self._isolate(mounts, kubeconfig, settings, has_account=is_automounted)
             return [*command, *arguments], own | variables
         paths = self._link_temporary(mounts)
         arguments = [relocate(argument, paths) for argument in omit_leader_election(arguments)]
@@ -230,7 +246,9 @@ class OperatorPod:
                     link.symlink_to(mount.source)
         return {mount.target: mount.source for mount in mounts}
 
-    async def _isolate(self, mounts: list[Mount], kubeconfig: dict[str, Any], settings: str) -> dict[str, str]:
+    async def _isolate(
+        self, mounts: list[Mount], kubeconfig: dict[str, Any], settings: str, *, has_account: bool
+    ) -> dict[str, str]:
         """Prepares the namespaces, and returns their variables. URLs and paths in `settings` lead to the host."""
         pod, cluster = self._downward.pod, kubeconfig["clusters"][0]["cluster"]
         service = await self._cluster.registry.find_cached("services", "default", "kubernetes")
@@ -244,20 +262,19 @@ class OperatorPod:
             "namespace": pod["metadata"]["namespace"].encode(),
         }
         write_files(self._directory / "account", {name: File(content, 0o600) for name, content in account.items()})
-        hosts = hosts_file(pod, self._address, ClusterDns().domain) + "\t".join([api_address, *API_NAMES]) + "\n"
+        hosts = hosts_file(pod, self._address, ClusterDns().domain) + "\t".join([api_address, *SERVICE_NAMES]) + "\n"
         (self._directory / "hosts").write_text(hosts)
         own = [
-            Mount(f"{self._directory}/account", ACCOUNT_DIR, True),
+            *([Mount(f"{self._directory}/account", ACCOUNT_DIR, True)] if has_account else []),
             Mount(f"{self._directory}/hosts", "/etc/hosts", True),
             # Developers keep certificates there for `make run`, which an operator that makes its own would overwrite.
             Mount(tempfile.mkdtemp(dir=self._directory), f"/tmp/{os.path.dirname(DEFAULT_CERT_DIR)}", False),
         ]
         mounts = _merge_mounts(own, mounts)
         mounts.append(self._make_temporary_dir(mounts))
-        named = [path if os.path.exists(path) else os.path.dirname(path) for path in _ABSOLUTE_PATH.findall(settings)]
-        writable = [str(self._directory), *list_caches(), *named]
+        writable = [str(self._directory), *list_caches(), *_list_named_paths(settings)]
         api = (server.hostname or LOCALHOST, server.port or API_PORT)
-        routes = {(LOCALHOST, int(port)): (LOCALHOST, int(port)) for port in _LOCAL_URL.findall(settings)}
+        routes = {(LOCALHOST, port): (LOCALHOST, port) for port in _list_host_ports(settings)}
         routes |= {(api_address, API_PORT): api, (LOCALHOST, api[1]): api}
         targets = list(routes.values())
         addresses = sorted({self._address, api_address} - {LOCALHOST})
@@ -309,10 +326,25 @@ class OperatorPod:
         return connection
 
 
-def _omit_hiding(mounts: Sequence[Mount], needed: Sequence[str | Path]) -> list[Mount]:
-    """Omits the mounts that would hide these paths or the working directory. The pod has a /tmp of its own anyway."""
-    paths = [Path(path).absolute() for path in (*needed, ".", "/tmp")]
-    return [mount for mount in mounts if not any(path.is_relative_to(mount.target) for path in paths)]
+def _hides(target: str, needed: Sequence[str | Path]) -> bool:
+    """Returns whether a mount would hide these paths, the working directory, or /tmp, which is the pod's own anyway."""
+    return any(Path(path).absolute().is_relative_to(target) for path in (*needed, ".", "/tmp"))
+
+
+def _list_named_paths(settings: str) -> list[str]:
+    """Returns the absolute paths in a text, and for a file that does not exist yet its directory."""
+    return [path if os.path.exists(path) else os.path.dirname(path) for path in _ABSOLUTE_PATH.findall(settings)]
+
+
+def _list_host_ports(settings: str) -> Iterator[int]:
+    """Yields the ports of the local URLs in a text at which the host listens. At others, the operator may want to."""
+    for port in map(int, _LOCAL_URL.findall(settings)):
+        with socket.socket() as probe, suppress(OverflowError):
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # the probes of parallel runs do not collide
+            try:
+                probe.bind((LOCALHOST, port))
+            except OSError:
+                yield port
 
 
 def _merge_mounts(defaults: Sequence[Mount], mounts: Sequence[Mount]) -> list[Mount]:

@@ -24,10 +24,8 @@ from apiserver.nodes.pods import (
     expand_sub_path,
     mount_failure,
 )
+from apiserver.server.auth import EXTENDED_SECONDS
 from kvcluster.process.tasks import cancel_tasks
-
-TOKEN_S = 365 * 86_400
-"""The lifetime of a token for another audience. It is never renewed, and a test may advance the clock by months."""
 
 
 class Mount(NamedTuple):
@@ -115,8 +113,10 @@ class PodVolumes:
 
     async def _issue(self, source: Object) -> str:
         audience = source.get("audience") or ""
-        if audience not in self._tokens:
-            issued = await self._client.request_token(self._downward.pod, audience=audience, duration_s=TOKEN_S)
+        if audience not in self._tokens:  # it is never renewed, and a test may advance the clock by months
+            issued = await self._client.request_token(
+                self._downward.pod, audience=audience, duration_s=EXTENDED_SECONDS
+            )
             self._tokens[audience] = issued["token"]
         return self._tokens[audience]
 

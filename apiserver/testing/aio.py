@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, cast
 from weakref import WeakKeyDictionary
 
-from apiserver.client import Manifests, Object
+from apiserver.client import Manifests, Object, load_manifests
 from apiserver.cluster.builtin_components import ComponentSettings
 from apiserver.cluster.control_plane import ControlPlane
 from apiserver.cluster.in_process import InProcessCluster, StoreSettings
@@ -43,7 +43,7 @@ from apiserver.nodes.simulated import Devices, DeviceSource
 from apiserver.scheduler import SchedulerConfig
 from apiserver.testing.applied import load_applied, read_crds, store_crds
 from apiserver.testing.client_files import ClientFiles
-from apiserver.testing.installation import InstallingCommands
+from apiserver.testing.installation import InstallingCommands, OperatorSetup, is_installation
 from apiserver.testing.kube import Backend
 from apiserver.testing.objects import ObjectCommands
 from kvcluster.configuration.argument_types import checked_except
@@ -169,6 +169,7 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         server = add_features(server, version, feature_gates, runtime_config)
         features = features_of(server)
         self._applied = load_applied(apply)
+        self._expects_operator = isinstance(apply, OperatorSetup)
         if devices and runtime != "simulated":
             raise ValueError(
                 f"devices: only for simulated nodes; with the runtime {runtime}, real drivers publish them"
@@ -222,7 +223,11 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         objects: Sequence[Object | str] = applied.others if self._starts_empty else [*applied.crds, *applied.others]
         if objects:
             await self.wait_ready()
-            await self.objects.apply(objects)
+            loaded = load_manifests(objects)
+            if is_installation(loaded, is_operator_expected=self._expects_operator or bool(applied.crds)):
+                await cast(InstallingCommands, self.objects).install(loaded)
+            else:
+                await self.objects.apply(loaded)
             await self.settle_briefly()
         if applied.crds or applied.others:
             await self.set_baseline()

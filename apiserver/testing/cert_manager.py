@@ -9,7 +9,7 @@ Source: https://cert-manager.io/docs/usage/certificate/ and https://cert-manager
 from __future__ import annotations
 
 from base64 import b64decode, b64encode
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from apiserver.client import Client, ManifestError, Object
@@ -45,8 +45,10 @@ def wants_ca(obj: Object) -> bool:
     return obj["kind"] in INJECTABLE and not _read_annotations(obj).keys().isdisjoint([FROM_CERTIFICATE, FROM_SECRET])
 
 
-async def issue_certificates(client: Client, objects: Sequence[Object], default_namespace: str) -> list[str]:
-    """Writes the Secrets of the Certificates among `objects`, unless they have a certificate.
+async def issue_certificates(
+    client: Client, objects: Sequence[Object], default_namespace: str, on_note: Callable[[str], None]
+) -> list[str]:
+    """Writes the Secrets of the Certificates among `objects`, unless they have a certificate or lack their issuer.
 
     Returns their names, as NAMESPACE/NAME. Raises ManifestError for a Certificate without a name or a secretName.
     """
@@ -66,12 +68,15 @@ async def issue_certificates(client: Client, objects: Sequence[Object], default_
             raise ManifestError(f"the Certificate {name or 'without a name'} needs metadata.name and spec.secretName")
         if (await _read_data(client, namespace, secret_name)).get("tls.crt"):
             continue
+        if (issuer := await _find_issuer(client, certificate, objects, default_namespace)) is None:
+            on_note(f"The Certificate {namespace}/{name} was not issued, because its issuer does not exist.")
+            continue
         secret = {
             "apiVersion": "v1",
             "kind": "Secret",
             "metadata": {"name": secret_name, "namespace": namespace, "annotations": {CERTIFICATE_NAME: name}},
             "type": "kubernetes.io/tls",
-            "data": _issue(certificate, await _find_authority(client, certificate, provided)),
+            "data": _issue(certificate, await _find_authority(client, certificate, issuer)),
         }
         with ignoring("NotFound"):  # the manifests may have an empty Secret, whose type cannot change
             secret["type"] = (await client.get("secrets", secret_name, namespace))["type"]
@@ -80,20 +85,31 @@ async def issue_certificates(client: Client, objects: Sequence[Object], default_
     return issued
 
 
-async def _find_authority(client: Client, certificate: Object, issuers: Sequence[Object]) -> KeyPair | None:
+async def _find_issuer(
+    client: Client, certificate: Object, objects: Sequence[Object], default_namespace: str
+) -> Object | None:
+    """Returns a Certificate's issuer, from `objects` or else from the cluster. Only a ClusterIssuer serves all namespaces."""
+    reference, namespace = certificate["spec"].get("issuerRef") or {}, certificate["metadata"]["namespace"]
+    kind, name = reference.get("kind") or "Issuer", reference.get("name")
+    for obj in objects:
+        metadata = obj.get("metadata") or {}
+        is_near = "Cluster" in kind or (metadata.get("namespace") or default_namespace) == namespace
+        if (obj["kind"], metadata.get("name")) == (kind, name) and is_near:
+            return obj
+    if name and kind in KINDS:
+        with ignoring("NotFound"):
+            return await client.get(f"{API_VERSION}/{kind.lower()}s", name, "" if "Cluster" in kind else namespace)
+    return None
+
+
+async def _find_authority(client: Client, certificate: Object, issuer: Object) -> KeyPair | None:
     """Returns the CA of a Certificate's issuer, if that is a CA issuer whose Secret is in the same namespace."""
     from kvcluster.security.pki import KeyPair  # noqa: PLC0415 - cryptography is slow to load
 
-    reference = certificate["spec"].get("issuerRef") or {}
-    for issuer in issuers:
-        is_named = (issuer["kind"], issuer["metadata"].get("name")) == (
-            reference.get("kind") or "Issuer",
-            reference.get("name"),
-        )
-        if is_named and (secret_name := (issuer["spec"].get("ca") or {}).get("secretName")):
-            data = await _read_data(client, certificate["metadata"]["namespace"], secret_name)
-            if data.get("tls.crt") and data.get("tls.key"):
-                return KeyPair(b64decode(data["tls.crt"]), b64decode(data["tls.key"]))
+    if secret_name := ((issuer.get("spec") or {}).get("ca") or {}).get("secretName"):
+        data = await _read_data(client, certificate["metadata"]["namespace"], secret_name)
+        if data.get("tls.crt") and data.get("tls.key"):
+            return KeyPair(b64decode(data["tls.crt"]), b64decode(data["tls.key"]))
     return None
 
 

@@ -12,6 +12,7 @@ All other manifests are applied as they are, so that a test notices what would f
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
 
 from apiserver.client import Client, Manifests, Object, load_manifests
 from apiserver.testing import cert_manager
@@ -27,10 +28,22 @@ MONITORING_GROUPS = (
 """The API groups of scrape targets, alerts and dashboards."""
 
 
-def is_installation(objects: Sequence[Object]) -> bool:
-    """Returns whether objects install an operator: a Deployment gets a role, or cert-manager is to inject a CA."""
+class OperatorSetup(tuple[Path, ...]):
+    """Manifests for the argument `apply` that are meant for an operator, even if they have no CRD."""
+
+    __slots__ = ()
+
+
+def is_installation(objects: Sequence[Object], *, is_operator_expected: bool = False) -> bool:
+    """Returns whether objects install an operator: they extend the API and give a Deployment a role, or want a CA injected.
+
+    Many applications have a Deployment with a role too, and their tests must fail where a real cluster would reject them.
+    `is_operator_expected` takes the place of the extension: CRDs were applied separately, or the caller says so.
+    """
     kinds = {obj["kind"] for obj in objects}
-    return ("Deployment" in kinds and not kinds.isdisjoint(BINDINGS)) or any(map(cert_manager.wants_ca, objects))
+    extends_api = is_operator_expected or not kinds.isdisjoint(["CustomResourceDefinition", *CALLERS])
+    has_controller = "Deployment" in kinds and not kinds.isdisjoint(BINDINGS)
+    return (extends_api and has_controller) or any(map(cert_manager.wants_ca, objects))
 
 
 class InstallingCommands(ObjectCommands):
@@ -55,11 +68,18 @@ class InstallingCommands(ObjectCommands):
         self._settle = settle
         self._on_note = on_note
 
-    async def _write_all(self, manifests: Manifests, namespace: str, *, may_update: bool) -> list[Object]:
+    async def _write_all(self, manifests: Manifests, namespace: str | None, *, may_update: bool) -> list[Object]:
         objects = load_manifests(manifests)
-        if not is_installation(objects):
-            return await self._write_objects(objects, namespace, may_update=may_update)
-        if namespace == "default" and (intended := _find_intended_namespace(objects)):
+        if is_installation(objects):
+            return await self.install(objects, namespace, may_update=may_update)
+        return await super()._write_all(objects, namespace, may_update=may_update)
+
+    async def install(
+        self, objects: Sequence[Object], given: str | None = None, *, may_update: bool = True
+    ) -> list[Object]:
+        """Writes objects that are known to install an operator. `given` is the caller's namespace, if there is one."""
+        namespace = "default" if given is None else given
+        if given is None and (intended := _find_intended_namespace(objects)):
             namespace = intended
             self._on_note(
                 f"Objects without a namespace were put into {namespace}, where their role bindings expect them."
@@ -75,7 +95,7 @@ class InstallingCommands(ObjectCommands):
         absent = await self._find_absent(objects)
         await self._create_namespaces([obj for obj in objects if obj not in absent], namespace)
         await write(lambda obj: obj["kind"] in (*PREREQUISITES, "Secret"))
-        if secrets := await cert_manager.issue_certificates(self._client, objects, namespace):
+        if secrets := await cert_manager.issue_certificates(self._client, objects, namespace, self._on_note):
             self._on_note(f"These Secrets were issued in place of cert-manager: {', '.join(secrets)}.")
         await write(lambda obj: obj["kind"] not in CALLERS and obj not in absent)
         if any(obj["kind"] in CALLERS for obj in objects):

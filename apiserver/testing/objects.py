@@ -135,7 +135,7 @@ class ObjectCommands:
     async def _read(self, target: Reference) -> Object:
         return await self._client.get(target.resource.name, target.name, target.namespace)
 
-    async def apply(self, manifests: Manifests, *, namespace: str = "default") -> list[Object]:
+    async def apply(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
         """Creates or updates objects with server-side apply, like `kubectl apply --server-side --force-conflicts`.
 
         Objects are applied in order. After a CRD, it waits until the CRD is established, so custom resources can follow
@@ -144,7 +144,7 @@ class ObjectCommands:
 
         Args:
             manifests: A file, a directory, a YAML string, an object, or several of these.
-            namespace: The namespace for objects that do not specify one.
+            namespace: The namespace for objects that do not specify one. The default is "default".
 
         Returns:
             The objects as the server has stored them.
@@ -155,12 +155,12 @@ class ObjectCommands:
         """
         return await self._write_all(manifests, namespace, may_update=True)
 
-    async def create(self, manifests: Manifests, *, namespace: str = "default") -> list[Object]:
+    async def create(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
         """Creates objects, like `kubectl create`. Unlike `apply`, it fails if an object exists.
 
         Args:
             manifests: A file, a directory, a YAML string, an object, or several of these.
-            namespace: The namespace for objects that do not specify one.
+            namespace: The namespace for objects that do not specify one. The default is "default".
 
         Returns:
             The objects as the server has stored them, with their generated names.
@@ -171,8 +171,10 @@ class ObjectCommands:
         """
         return await self._write_all(manifests, namespace, may_update=False)
 
-    async def _write_all(self, manifests: Manifests, namespace: str, *, may_update: bool) -> list[Object]:
-        return await self._write_objects(load_manifests(manifests), namespace, may_update=may_update)
+    async def _write_all(self, manifests: Manifests, namespace: str | None, *, may_update: bool) -> list[Object]:
+        return await self._write_objects(
+            load_manifests(manifests), "default" if namespace is None else namespace, may_update=may_update
+        )
 
     async def _write_objects(self, objects: Sequence[Object], namespace: str, *, may_update: bool) -> list[Object]:
         return [

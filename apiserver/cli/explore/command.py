@@ -21,6 +21,7 @@ from apiserver.explore.reporting.report import find_outcome
 from apiserver.explore.results import ExplorationError, ExplorationInterrupted
 from apiserver.explore.steps import read_scenario
 from apiserver.features import KubernetesVersion
+from apiserver.testing.installation import OperatorSetup
 from apiserver.testing.sync import LocalCluster
 from kvcluster.cli.running import UsageError
 from kvcluster.configuration.settings import parse_duration, split_list
@@ -96,7 +97,8 @@ def run_explore(
             raise UsageError("--list injects no fault, so it cannot be combined with --rbac or --output junit")
         if rbac is not None:
             _check_rbac_path(rbac)
-        with LocalCluster(nodes=nodes, version=version, apply=setup, controllers=split_list(controllers)) as kube:
+        manifests = OperatorSetup(setup)
+        with LocalCluster(nodes=nodes, version=version, apply=manifests, controllers=split_list(controllers)) as kube:
             try:
                 exploration = kube.explore(scenario, check=False, **options)
             except (ExplorationInterrupted, ExplorationError) as stopped:

@@ -21,12 +21,13 @@ def deployment(name: str, account: str = "default") -> dict:
 
 
 def installation(secret_verbs: tuple[str, ...] = ("get", "create")) -> list[dict]:
-    """Returns the operator's objects in the namespace `ops`, which they lack. It may not create Events."""
+    """Returns the operator's objects in the namespace `ops`. It may not create Events."""
     rules = [
         {"apiGroups": [""], "resources": ["configmaps"], "verbs": ["list", "watch"]},
         {"apiGroups": [""], "resources": ["secrets"], "verbs": list(secret_verbs)},
     ]
     return [
+        {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "ops"}},
         deployment("mirror", "mirror"),
         {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "mirror", "namespace": "ops"}},
         {"apiVersion": f"{RBAC}/v1", "kind": "ClusterRole", "metadata": {"name": "mirror"}, "rules": rules},

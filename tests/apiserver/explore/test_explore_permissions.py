@@ -69,7 +69,7 @@ def test_an_operator_that_cannot_read_is_told_which_rule_it_lacks(kube: LocalClu
 @pytest.mark.slow
 def test_a_denial_for_a_changed_sample_is_an_alarm_and_a_masked_dependent_does_not_pass(kube: LocalCluster):
     manifests = installation()
-    manifests[2]["rules"].append({"apiGroups": ["example.com"], "resources": ["*"], "verbs": ["*"]})
+    manifests[3]["rules"].append({"apiGroups": ["example.com"], "resources": ["*"], "verbs": ["*"]})
     kube.apply([EXAMPLES / "site-crd.yaml", *manifests])
     result = kube.explore(
         samples=EXAMPLES / "site.yaml", operator=[sys.executable, "-c", SITE_OPERATOR], masks=["secret/blog"],

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from base64 import b64decode
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
+import yaml
 from cryptography import x509
 
 from apiserver import LocalCluster, StatusError
 from apiserver.client import ManifestError
+from apiserver.testing.installation import OperatorSetup
 from tests.apiserver.explore.installations import deployment, installation
 
+EXAMPLES = Path(__file__).parents[3] / "examples"
 WEBHOOKS = """
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
@@ -62,7 +66,7 @@ metadata: {name: self-signed}
 spec: {selfSigned: {}}
 """
 MONITOR = {"apiVersion": "monitoring.coreos.com/v1", "kind": "ServiceMonitor", "metadata": {"name": "metrics"}}
-MANIFESTS = [WEBHOOKS, CERTIFICATES, MONITOR, *installation()]
+MANIFESTS = [WEBHOOKS, CERTIFICATES, MONITOR, *installation()[1:]]  # without the namespace
 
 
 @pytest.fixture
@@ -97,8 +101,31 @@ def test_an_installation_gets_what_it_presupposes(is_argument: bool, caplog: pyt
 
 
 def test_a_chart_goes_into_the_namespace_that_only_its_binding_names(kube: LocalCluster):
-    kube.apply([{**obj, "metadata": {"name": obj["metadata"]["name"]}} for obj in installation()])
+    chart = [WEBHOOKS.split("---")[1], *({**obj, "metadata": {"name": "mirror"}} for obj in installation()[1:])]
+    kube.apply(chart, namespace="default")
+    assert [obj["metadata"]["namespace"] for obj in kube.list("deployments", namespace="")] == ["default"]
+    kube.apply(chart)
     kube.wait("deployment/mirror", "Available", namespace="ops")
+
+
+@pytest.mark.parametrize("wrong", ["{name: other, namespace: ops}", "{name: root, namespace: default}"])
+def test_a_certificate_without_its_issuer_is_not_issued(
+    kube: LocalCluster, wrong: str, caplog: pytest.LogCaptureFixture
+):
+    kube.apply([WEBHOOKS, CERTIFICATES.replace("{name: root, namespace: ops}", wrong, 1), *installation()])
+    assert kube.get("secret/serving-cert", namespace="ops") is None
+    assert "ops/serving was not issued, because its issuer does not exist" in caplog.text
+
+
+def test_the_crd_of_an_installation_counts_although_the_start_stores_it_separately():
+    with LocalCluster(apply=[EXAMPLES / "faulty_operators/site-crd.yaml", *installation()[1:]]) as kube:
+        assert kube.get("deployment/mirror", namespace="ops")
+
+
+def test_the_setup_of_explore_needs_no_crd(tmp_path: Path):
+    (path := tmp_path / "operator.yaml").write_text(yaml.safe_dump_all(installation()[1:]))
+    with LocalCluster(apply=OperatorSetup([path])) as kube:
+        assert kube.get("deployment/mirror", namespace="ops")
 
 
 def test_other_manifests_fail_as_on_a_real_cluster(kube: LocalCluster):
@@ -106,4 +133,4 @@ def test_other_manifests_fail_as_on_a_real_cluster(kube: LocalCluster):
         with pytest.raises(ManifestError, match="its CustomResourceDefinition is not installed"):
             kube.apply(manifests)
     with pytest.raises(StatusError, match='namespaces "shop" not found'):
-        kube.apply({**deployment("web"), "metadata": {"name": "web", "namespace": "shop"}})
+        kube.apply([{**deployment("web"), "metadata": {"name": "web", "namespace": "shop"}}, *installation()])

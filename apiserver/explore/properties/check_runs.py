@@ -16,7 +16,7 @@ from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import VALUE_VARIES, Difference, NotCompared
 from apiserver.explore.planning.tracker import is_write
 from apiserver.explore.properties.contacts import find_contact
-from apiserver.explore.properties.goals import Judge, Start, Target
+from apiserver.explore.properties.goals import Judge, Start, Target, has_stuck_pod
 from apiserver.explore.properties.sample_runs import STEP_ERRORS, SampleRun
 from apiserver.explore.properties.scripts import Goal, Script, Stage
 from apiserver.explore.properties.wording import build_wait, complain, drop_consequences, format_steps
@@ -140,6 +140,8 @@ class CheckRun(SampleRun[bool]):
         self._is_late, failure, remark = False, None, ""
         self._began_s, self._check_request = monotonic(), len(self._operator.own_requests)
         for number, stage in enumerate(task.script.stages):
+            if stage.goal is Goal.BESIDE:
+                self._start = self._start._replace(state=await self._recorder.read())
             earlier_log = set(self._operator.read_last_lines())
             try:
                 await self._take(stage.steps)
@@ -212,6 +214,10 @@ class CheckRun(SampleRun[bool]):
             effects = self._find(Goal.UNCHANGED, await self._recorder.read())
             if all(effect.name == self.sample.name for effect in effects):
                 return "the spec that cannot work has no effect on another object, so there is nothing to recover from"
+        if stage.goal is Goal.BESIDE and violations:
+            is_rejected = any(is_write(request) and request.status in (403, 422) for request in self._step_requests)
+            if is_rejected or has_stuck_pod(await self._recorder.read()):
+                return "the two objects compete for something, such as a node port or the capacity of the nodes"
         if stage.goal is Goal.UNCHANGED and not violations and self._unwatched:
             return f"the restarted operator does not watch {', '.join(sorted(self._unwatched))}"
         if stage.goal in (Goal.SAMPLE, Goal.CHANGED) and (

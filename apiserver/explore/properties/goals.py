@@ -11,7 +11,7 @@ from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import POD, EndState
 from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.differences import Difference, NotCompared, ObjectName
-from apiserver.explore.properties.history import CONSEQUENCE, find_excuse
+from apiserver.explore.properties.history import CONSEQUENCE, MARK, find_excuse
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
 
@@ -31,7 +31,8 @@ class Target(NamedTuple):
 
 
 class Start(NamedTuple):
-    """The states of one run before its sample was created, and before the present check."""
+    """The states of one run before its sample was created, and before the present check. For BESIDE, the second
+    is the state right before the sample is created."""
 
     empty: EndState
     state: EndState
@@ -93,6 +94,8 @@ class Judge:
         violations = []
         for difference in self._compare(goal, state, start, target):
             excuse = find_excuse(difference, self.own_resources, is_affected=overlaps(difference, effects))
+            if excuse == MARK and goal is Goal.UNCHANGED and "template" in difference.path:
+                excuse = ""  # it replaces the pods
             # A Service that also selects the pods of a second object shows only in its endpoints.
             if not excuse or (excuse == CONSEQUENCE and goal is Goal.UNDISTURBED):
                 violations.append(difference)
@@ -111,6 +114,9 @@ class Judge:
                 return [one for one in target.expected.compare(state).differences if overlaps(one, unusual)]
             case Goal.GONE:
                 return [one for one in self._empty.compare(state).differences if one.kind == "surplus"]
+            case Goal.BESIDE:
+                differences = self.expected.compare(state).differences
+                return [one for one in differences if one.kind != "surplus" and one.name not in start.state.objects]
             case Goal.UNCHANGED:
                 return compare_within_run(start.state, state, self._masks)
             case Goal.UNDISTURBED | Goal.INTACT:
@@ -127,7 +133,15 @@ class Judge:
 def compare_within_run(before: EndState, after: EndState, masks: Masks) -> list[Difference]:
     """Returns what has changed in one run. With `before` as the only reference, random values count too."""
     comparison = ExpectedState([before], masks).compare(after)
-    return [*comparison.differences, *comparison.recreated]
+    # A rollout creates each new pod before it deletes an old one, so by their numbers, the pods only look transient.
+    lost = {change.name.group_kind for change in after.history[len(before.history) :]
+            if not change.is_create and change.name in before.objects}  # fmt: skip
+    replaced = [
+        one._replace(kind="recreated", text=f"{one.name} was replaced")
+        for one in comparison.transient
+        if one.name.group_kind in lost
+    ]
+    return [*comparison.differences, *comparison.recreated, *replaced]
 
 
 def overlaps(difference: Difference, others: Iterable[Difference]) -> bool:

@@ -1,4 +1,4 @@
-"""The steps of each check, and the goal after each. All but two begin where the sample has been created and is idle.
+"""The steps of each check, and the goal after each. Most begin where the sample has been created and is idle.
 
 | property          | steps                                           | goals                       |
 |-------------------|-------------------------------------------------|-----------------------------|
@@ -9,6 +9,7 @@
 | cleanup           | delete the sample                               | GONE                        |
 |                   | create it in a new namespace; delete that       | HANDLED; GONE               |
 | independence      | create a second object; delete it               | UNDISTURBED; INTACT         |
+|                   | create a second object; create the sample       | HANDLED; BESIDE             |
 | recovery          | change to a spec that cannot work; change back  | BROKEN; SAMPLE              |
 """
 
@@ -44,6 +45,8 @@ class Goal(Enum):
     """The same for the sample and its dependents. Those that it may share with others may have grown."""
     INTACT = auto()
     """The same for the sample and its dependents, without that exception."""
+    BESIDE = auto()
+    """The objects that the sample has added beside another are as if it were alone."""
     HANDLED = auto()
     """Any state. If the operator has written nothing, the check ends without a result."""
     BROKEN = auto()
@@ -192,6 +195,13 @@ def _add_second(sample: Sample, main: Change | None) -> Iterator[Script]:
             Stage([deletion], Goal.INTACT, f"creating and deleting {subject} disturbs {{}}"),
         ]
         yield Script(Check("independence", sample.label, place, f"create and delete {subject}"), stages)
+    if main is not None:  # with the same spec, nothing that the operator carries over from the other object would show
+        stages = [
+            Stage([{"apply": renamed}], Goal.HANDLED),
+            Stage([{"apply": sample.obj}], Goal.BESIDE, f"an earlier {name.kind} with another spec changes {{}}"),
+        ]
+        check = Check("independence", sample.label, "order", f"create it after another {name.kind}")
+        yield Script(check, stages, needs_sample=False)
 
 
 def _rename(value: Any, name: str) -> Any:

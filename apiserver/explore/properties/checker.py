@@ -10,7 +10,7 @@ from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.planning.selection import Selection
 from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.properties.scripts import write_life_cycle
-from apiserver.explore.properties.study import IGNORED, Study
+from apiserver.explore.properties.study import FAILING, IGNORED, Study
 from apiserver.explore.properties.survey import Survey
 from apiserver.explore.reporting.evidence import describe_failure
 from apiserver.explore.reporting.layout import pluralize
@@ -61,15 +61,15 @@ class Checker:
         return Study(self._pool, self._subject, sample, self._masks, survey, pause_s, may_learn=not pause_s)
 
     def plan(self, *, will_run: bool) -> None:
-        """Runs the references, whatever the budget is. Raises ExplorationError if the operator ignores all samples."""
+        """Runs the references, whatever the budget is. Raises ExplorationError if the operator works on no sample."""
         for study in self._studies:
             if will_run and study.scripts is None:
                 study.watch()
         self._drive(lambda: all(study.scripts is not None for study in self._studies), self._relearn)
-        if all(study.obstacle == IGNORED for study in self._studies):
-            labels = ", ".join(study.sample.label for study in self._studies)
-            message = f"the operator ignores the sample {labels}: it writes nothing after the create"
-            raise ExplorationError(describe_failure(message, self._studies[0].references[0].run))
+        if all(study.obstacle.startswith((IGNORED, FAILING)) for study in self._studies):
+            study = self._studies[0]
+            message = study.obstacle.replace("the sample", f"the sample {study.sample.label}", 1)
+            raise ExplorationError(describe_failure(message, study.references[0].run))
         checks = [script.check for study in self._studies for script in study.scripts or ()]
         self.planned, self.left_out = self._selection.choose_checks(checks)
 
@@ -148,6 +148,10 @@ class Checker:
                         f"The schema of {study.sample.label} has further fields. all_fields=True (--all-fields) changes "
                         "them too, and a pattern for `only` selects some."
                     )
+            if study.judge is not None and study.warning:
+                notes.append(
+                    f"The operator reports a problem in each run that creates {study.sample.label}: {study.warning}"
+                )
             if study.judge is not None and own:
                 not_compared += [*study.judge.expected.not_compared(), *list(study.judge.excused)]
         missing = [LeftOut(check, reason) for check in self.planned if check not in results]

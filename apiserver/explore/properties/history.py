@@ -22,7 +22,11 @@ _BOOKKEEPING = re.compile(
     r"metadata\.annotations\[[^\]]*(kopf|last-handled|last-applied)[^\]]*\].*|status\.kopf\b.*", re.IGNORECASE
 )
 _WORDING = re.compile(r"status\b.*\.(\w*(message|reason)|(last|previous)\w+(\..*)?)", re.IGNORECASE)
-_BAD_CONDITION = re.compile(r"conditions\[\w*(Degraded|Fail|Error|Stalled)\w*\]$", re.IGNORECASE)
+_FAILURE = re.compile(
+    r"[.\[](?!last|previous)\w*(degraded|fail|error|stalled)(?!\w*(count|attempts|retries|total|ures))\w*(\]|\[\])?$",
+    re.IGNORECASE,
+)
+"""A field or a condition that reports a present failure, and does not count past ones."""
 _MIRRORS = ("ReplicaSet", "Endpoints", "EndpointSlice", "IPAddress")
 _VOLUMES = ("PersistentVolumeClaim", "PersistentVolume", "VolumeAttachment")
 
@@ -36,14 +40,15 @@ def find_excuse(difference: Difference, own_resources: Collection[str], *, is_af
         is_affected: Whether the field depends on the changed one. It is then no counter, and must follow each change.
     """
     path, kind, is_own = difference.path, difference.name.kind, difference.resource in own_resources
+    is_failure = difference.is_excess and bool(_FAILURE.search(path))
     is_growth = difference.is_excess and not is_affected
     excuses = {
         BOOKKEEPING: bool(_BOOKKEEPING.fullmatch(path)),
         CONSEQUENCE: kind in _MIRRORS and not is_own,
         KEPT_VOLUME: kind in _VOLUMES and not is_own and difference.kind == "surplus",
         ORDER: difference.kind == "order",
-        WORDING: bool(_WORDING.fullmatch(path)),
-        GROWTH: is_growth and path.startswith("status") and not _BAD_CONDITION.search(path),
+        WORDING: bool(_WORDING.fullmatch(path)) and not is_failure,
+        GROWTH: is_growth and path.startswith("status") and not is_failure,
         MARK: is_growth and "annotations" in path and "<time>" in difference.text,
     }
     return next((excuse for excuse, applies in excuses.items() if applies), "")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -27,7 +28,8 @@ from apiserver.server.fault_injection import LoggedRequest
 
 CHECKS_PER_SERIES = 3
 """Another series starts when so many checks wait for each. Fewer are over before a new operator has created the sample."""
-IGNORED = "the operator ignores the sample: it writes nothing after its creation"
+IGNORED = "the operator ignores the sample: it creates nothing, and writes no status"
+FAILING = "the operator fails on the sample, and creates nothing"
 RESTLESS = "the operator does not become idle after the creation of the sample"
 UNWORKABLE = "the changed sample does not work when it is created"
 
@@ -50,6 +52,7 @@ class Study:
     Attributes:
         scripts: All checks; None until the references have finished.
         obstacle: Why the sample has no references, if so.
+        warning: An error that the operator has reported in an Event in each of them, if any.
         references: The runs that have created the sample.
         judge: What is known from them.
         learned_pause_s: If it has stopped for a longer pause, that pause; otherwise 0.
@@ -71,6 +74,7 @@ class Study:
         self.pause_s = pause_s
         self.scripts: list[Script] | None = None
         self.obstacle = ""
+        self.warning = ""
         self.references: list[Recording] = []
         self.judge: Judge | None = None
         self.learned_pause_s = 0.0
@@ -222,10 +226,10 @@ class Study:
         self.references.append(recording)
         if len(self.references) < REFERENCES:
             return
-        # A webhook of the operator may add a finalizer, and the operator may have no other work until the deletion.
-        has_finalizer = recording.state.objects.get(self.sample.name, {}).get("metadata", {}).get("finalizers")
-        if not has_finalizer and not any(is_write(request) for one in self.references for request in one.requests):
-            self._give_up(IGNORED, PROPERTIES)
+        warnings = [_find_warning(reference) for reference in self.references]
+        self.warning = recording.state.redact(warnings[-1]) if all(warnings) else ""
+        if not any(map(self._shows_work, self.references)):
+            self._give_up(f"{FAILING}: {self.warning}" if self.warning else IGNORED, PROPERTIES)
             return
         states = [reference.state for reference in self.references]
         own = {request.resource for reference in self.references for request in reference.requests if is_write(request)}
@@ -237,6 +241,17 @@ class Study:
             if not self._masks.find_reason(drift.name, drift.field)  # its check could not fail
         ]
         self.scripts = write_scripts(self.sample, self.survey.changes, self.survey.broken, drifts, self.survey.main)
+
+    def _shows_work(self, recording: Recording) -> bool:
+        """Returns whether the operator has done more than a framework does by itself, which annotates each object."""
+        writes = [request for request in recording.requests if is_write(request) and request.status < 300]
+        if any((request.resource, request.name) != (self.sample.plural, self.sample.name.name) for request in writes):
+            return True
+        stored = recording.state.objects.get(self.sample.name, {})
+        # The operator may have no work until the deletion. Its webhook may have added the finalizer.
+        has_finalizer = any("kopf" not in name for name in stored.get("metadata", {}).get("finalizers") or ())
+        has_status = bool(writes) and bool(set(stored.get("status") or ()) - {"kopf"})
+        return has_status or (has_finalizer and not self.warning)
 
     def _give_up(self, obstacle: str, blocked: Sequence[Any]) -> None:
         self.obstacle = obstacle
@@ -315,7 +330,7 @@ class Study:
             return ""
         if self.references[0].list_dependents() and not recording.list_dependents():
             return "the operator creates nothing for it"
-        if _has_warned(recording) and not any(map(_has_warned, self.references)):
+        if _find_warning(recording) and not any(map(_find_warning, self.references)):
             return "the operator reports an error"
         return ""
 
@@ -384,13 +399,12 @@ def _discount(failure: Run, convergence: Run) -> Run:
     return Run(None, "not checked", requests=failure.requests, remark=RESTLESS, check=failure.check)
 
 
-def _has_warned(recording: Recording) -> bool:
-    """Returns whether the operator has recorded an Event that is not of the type Normal."""
+def _find_warning(recording: Recording) -> str:
+    """Returns the first line of the operator's first Event that is not of the type Normal; "" if there is none."""
     for request in recording.requests:
         if request.resource == "events" and request.verb == "create":
-            try:
-                if request.json().get("type", "Normal") != "Normal":
-                    return True
-            except (LookupError, ValueError):
-                continue
-    return False
+            with suppress(LookupError, ValueError):  # the body was dropped, or cannot be decoded
+                event = request.json()
+                if event.get("type", "Normal") != "Normal":
+                    return str(event.get("message") or event.get("note") or event["type"]).partition("\n")[0]
+    return ""

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
+from time import monotonic
 from typing import NamedTuple
 
 from apiserver.client import Client, ManifestError, Object
@@ -95,12 +96,16 @@ class SampleRun(BaseRun[Result]):
         self._recorder.mark_step()
         for method, arguments, options in (call for step in steps for call in parse_step(step, Path())):
             invoke = self.restart_operator if method == RESTART else getattr(self._seat.kube.commands, method)
+            blocked_s = 0.0
             while True:
+                sent_s = monotonic()
                 try:
                     await invoke(*arguments, **options)
                     break
                 except StatusError as error:
-                    if not is_webhook_down(error) or self._waited_s > max(self.patience_s, START_S):
+                    # The run's clock omits the time without samples, in which a webhook may have timed out.
+                    blocked_s += monotonic() - sent_s
+                    if not is_webhook_down(error) or self._waited_s + blocked_s > max(self.patience_s, START_S):
                         raise
                 await self._sample()
         operator.note_change()

@@ -6,6 +6,7 @@ examples/website_operator has a planted bug for each property.
 from __future__ import annotations
 
 import json
+import socket
 import sys
 from pathlib import Path
 
@@ -13,6 +14,7 @@ import pytest
 
 from apiserver import ExplorationError, LocalCluster
 from apiserver.cli.explore.formats import FORMATS
+from apiserver.explore.properties import sample_runs
 from apiserver.explore.steps import read_scenario
 
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples/faulty_operators"
@@ -69,6 +71,24 @@ def test_a_sample_that_the_operator_ignores_is_an_error(kube: LocalCluster):
     mirror = [sys.executable, str(Path(__file__).with_name("mirror_operator.py"))]
     with pytest.raises(ExplorationError, match="the operator ignores the sample site/blog"):
         kube.explore(samples=SAMPLE, operator=mirror)
+
+
+@pytest.mark.slow
+def test_a_webhook_that_times_out_is_an_error(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(sample_runs, "START_S", 5.0)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        webhook = {
+            "name": "hook.example.com",
+            "clientConfig": {"url": f"https://127.0.0.1:{silent.getsockname()[1]}"},
+            "rules": [{"apiGroups": ["*"], "apiVersions": ["*"], "resources": ["sites"], "operations": ["CREATE"]}],
+            "admissionReviewVersions": ["v1"],
+            "sideEffects": "None",
+            "timeoutSeconds": 2,
+        }
+        kind = {"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration"}
+        kube.apply({**kind, "metadata": {"name": "hook"}, "webhooks": [webhook]})
+        with pytest.raises(ExplorationError, match='site/blog cannot be applied: .*webhook "hook.example.com"'):
+            kube.explore(samples=SAMPLE, operator=OPERATOR, patience_s=1)
 
 
 @pytest.mark.slow

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.cli.app import app
 from apiserver.cli.manifest_check import SERVER
-from apiserver.client import load_manifests
+from apiserver.client import find_kubectl, load_manifests
 from apiserver.dashboard.events import stream_events
 from apiserver.diagnosis.manifest_check import check_manifests
 from apiserver.diagnosis.manifest_files import Finding, Manifest, read_manifests
@@ -111,9 +111,12 @@ def test_try_finds_mistakes_that_no_status_shows():
     assert [each for each in expected if not any(matches(each, line) for line in lines)] == []
 
 
-def test_the_examples_get_no_warning():
+@pytest.mark.process
+@pytest.mark.skipif(not find_kubectl(), reason="kubectl builds the kustomization")
+def test_the_examples_get_no_false_warning():
     manifests = read_manifests([EXAMPLES]).manifests  # some YAML files configure other tools, and are not manifests
     with LocalCluster(nodes=1, time="manual", devices="h100", server=SERVER) as kube:
         findings = kube._call(check_manifests, kube._inner, manifests)
     assert len(manifests) >= 30
-    assert [format_finding(each) for each in findings if each.problem == "warning"] == []
+    [warning] = [format_finding(finding) for finding in findings if finding.problem == "warning"]
+    assert 'secret "webhook-server-cert" not found' in warning  # rightly: the example operator needs cert-manager

@@ -83,9 +83,12 @@ def test_the_operator_experiences_each_kind_of_fault(exploration: Exploration, k
 
 
 TESTED_ELSEWHERE = ("also without a fault", "permission denied")
+OF_CHECKS = ("not checked", "edit not reverted", "operator exited")  # test_explore_properties.py has them
 
 
-@pytest.mark.parametrize("verdict", [verdict for verdict in get_args(Verdict) if verdict not in TESTED_ELSEWHERE])
+@pytest.mark.parametrize(
+    "verdict", [verdict for verdict in get_args(Verdict) if verdict not in TESTED_ELSEWHERE + OF_CHECKS]
+)
 def test_each_verdict_is_given(exploration: Exploration, verdict: str):
     run_id, differences = VERDICTS[verdict]
     runs = [find_run(exploration, run_id)]

@@ -111,7 +111,15 @@ def test_an_accepted_violation_passes_beside_the_faults_of_a_scenario(kube: Loca
     assert [alarm.reason for alarm in result.accepted] == ["Not repaired."]
 
 
-@pytest.mark.slow
+@pytest.mark.process
+def test_an_edit_that_stays_is_a_warning(kube: LocalCluster):
+    edit = "drift:site/blog:edit:configmap/blog"
+    result = kube.explore(samples=SAMPLE, operator=OPERATOR, only=edit, patience_s=1, check=False)
+    assert not result.alarms
+    assert [warning.verdict for warning in result.warnings] == ["edit not reverted"]
+
+
+@pytest.mark.process
 def test_an_operator_that_crashes_on_a_valid_spec_raises_an_alarm(kube: LocalCluster):
     source = (
         "import controller, crash\n"

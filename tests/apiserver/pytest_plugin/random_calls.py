@@ -13,6 +13,7 @@ from unittest.mock import patch
 
 from apiserver import Device, Fault, LocalCluster, Node, Pods, Requests, Rule, StatusError
 from apiserver.client import find_kubectl
+from tests.apiserver.explore.installations import installation, mirror
 from tests.builders import config_map, deployment, pod
 
 Call = Callable[[LocalCluster], object]
@@ -109,6 +110,13 @@ def _read_store_url(kube: LocalCluster) -> None:
         _ = kube.store_url
 
 
+def _run_operator(kube: LocalCluster) -> None:
+    """With a Deployment, it also turns on RBAC and opens a TLS port."""
+    kube.apply(installation())
+    with kube.run_operator(mirror()):
+        pass
+
+
 CALLS: dict[str, Call] = {
     "LocalCluster.create": lambda kube: kube.create(pod("first")),
     "LocalCluster.logs": _read_log,
@@ -141,6 +149,7 @@ CALLS: dict[str, Call] = {
     "LocalCluster.set_baseline": lambda kube: kube.set_baseline(),
     "LocalCluster.reset": lambda kube: kube.reset(),
     "LocalCluster.service": lambda kube: kube.service("default/guard", "http://127.0.0.1:1"),
+    "LocalCluster.run_operator": _run_operator,
     "LocalCluster.install_webhooks": _install_webhook,
     "LocalCluster.requests": lambda kube: str(kube.requests),
     "Requests.count": lambda kube: kube.requests.count(),
@@ -212,7 +221,8 @@ def call_all(kube: LocalCluster) -> None:
 def call_at_random(kube: LocalCluster, seed: int) -> None:
     """Makes some of the calls in a random order. Many fail, because others have not prepared them or have broken them."""
     random = Random(seed)
-    for name in random.choices(list(CALLS), k=random.randrange(len(CALLS))):
+    names = [name for name in CALLS if name != "LocalCluster.run_operator"]  # it waits 30 s for a broken cluster
+    for name in random.choices(names, k=random.randrange(len(names))):
         print(name)
         with suppress(StatusError, TimeoutError, ValueError, LookupError, subprocess.CalledProcessError):
             CALLS[name](kube)

@@ -154,12 +154,6 @@ SCRIPTS = {
             -- python crash.py faulty >report || [ $? = 1 ]
         grep 'ALARM 1 of 1' report
     """,
-    "explore a sample": """
-        cp -r $EXAMPLES/website_operator/. .
-        apiserver explore --setup config/default --sample config/samples --env BUG=drift --patience 3 \\
-            --only drift:website/blog:delete:service/blog -- ./manager.py >report || [ $? = 1 ]
-        grep 'ALARM 1 of 1: drift' report
-    """,
     "envtest": """
         assets=$(apiserver envtest --bin-dir assets)
         $assets/etcd --listen-client-urls=http://127.0.0.1:$PORT_1 --advertise-client-urls=http://127.0.0.1:$PORT_1 \\
@@ -278,9 +272,19 @@ def snippets(page: str, language: str) -> list[str]:
     return re.findall(rf"^```{language}\b.*?\n(.*?)^```", (ROOT / "docs" / page).read_text(), re.M | re.S)
 
 
+def name_test(page: str) -> str:
+    return f"test_tutorial_{Path(page).stem.replace('-', '_')}"
+
+
+def check_one_property(directory: Path, page: str, flags: str) -> str:
+    """Runs the first exploration of a page, narrowed by flags. `directory/bin` is on the PATH."""
+    command = re.findall(r"^    apiserver explore (.*)", (ROOT / "docs" / page).read_text(), re.M)[0]
+    return run(directory, f"PATH=$PWD/bin:$PATH apiserver explore {flags} {command}")
+
+
 def test_every_tutorial_has_a_test():
     (line,) = re.findall(r"Tutorials: (.*)", (ROOT / "mkdocs.yml").read_text())
-    assert [page for page in yaml.safe_load(line) if f"test_tutorial_{Path(page).stem}" not in globals()] == []
+    assert [page for page in yaml.safe_load(line) if name_test(page) not in globals()] == []
 
 
 def test_tutorial_testing(directory: Path):
@@ -294,6 +298,24 @@ def test_tutorial_explore(directory: Path):
     for name, code in zip(("sites.py", "test_sites.py"), snippets("explore.md", "python"), strict=False):
         (directory / name).write_text(code)
     assert "1 passed" in run(directory, "pytest")
+
+
+def test_tutorial_explore_kubebuilder(directory: Path):
+    shutil.copytree(ROOT / "examples/website_operator", directory, dirs_exist_ok=True)
+    (directory / "bin").mkdir()
+    (directory / "bin/manager").symlink_to("../manager.py")
+    flags = "--only drift:website/blog:delete:service/blog"
+    assert "1 passed" in check_one_property(directory, "explore-kubebuilder.md", flags)
+
+
+def test_tutorial_explore_kopf(directory: Path):
+    """kopf is installed for the operator alone, so that it changes no version under test."""
+    shutil.copytree(ROOT / "examples/kopf_operator", directory, dirs_exist_ok=True)
+    install = [sys.executable, "-m", "pip", "install", "--quiet", "--target", directory / "libraries"]
+    subprocess.run([*install, "--constraint", ROOT / "constraints.txt", "kopf", "kubernetes"], check=True)
+    (directory / "bin").symlink_to("libraries/bin")
+    flags = "--env PYTHONPATH=$PWD/libraries --only cleanup:site/blog:object"
+    assert "1 passed" in check_one_property(directory, "explore-kopf.md", flags)
 
 
 def test_tutorial_store(directory: Path):

@@ -186,10 +186,12 @@ def test_an_operator_cannot_delete_the_hosts_temporary_files(
         (other := Path(directory, "other")).write_text("kept\n")
         script = f"""
             ls -A "$TMPDIR" >{tmp_path}/result
-            cd /tmp; rm -r {other.parent.name}; cat {other.parent.name}/other >>{tmp_path}/result
+            cd /tmp; rm {other.parent.name}/other; cat {other.parent.name}/other >>{tmp_path}/result
+            rm -r {other.parent.name}  # in a crowded /tmp, this removes a symlink of the pod
             exec {manager[0]}"""
         with kube.run_operator(["sh", "-c", script]):
             assert (tmp_path / "result").read_text() == "k8s-webhook-server\nkept\n"
+        assert other.read_text() == "kept\n"
 
 
 def test_a_certificate_that_the_operator_writes_does_not_replace_the_developers(

@@ -220,7 +220,7 @@ def test_another_member_leads_after_the_leader_is_killed(page, kube):
 
 def test_pods_wait_while_the_scheduler_is_paused(page, kube):
     page.get_by_role("button", name="Scheduler").click()
-    page.get_by_role("button", name="Pause", exact=True).last.click()
+    page.get_by_role("dialog").get_by_role("button", name="Pause", exact=True).click()  # the page has one, too
     page.get_by_text("Done: apiserver pause scheduler").wait_for()
     kube.apply(WEB)
     sync_api.expect(page.get_by_role("region", name="pods without a node").get_by_role("listitem")).to_have_count(2)

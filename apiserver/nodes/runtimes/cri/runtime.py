@@ -65,6 +65,13 @@ later one waits for the next regular poll.
 _EVENTS = 'topic~="/tasks/(start|exit|oom)"'
 _Response = TypeVar("_Response")
 _MISSING = "not found"
+_SHIM_GONE = "ttrpc: closed"
+"""The error of containerd if a container exits by itself while it is being stopped, and its shim ends during the call."""
+_RETRY_DELAYS_S = (0.0, 0.1, 0.5, 2.0)
+"""The delays before a call is repeated after `_SHIM_GONE`.
+
+containerd must first record the exit, so they grow like DELAYS_AFTER_EVENT_S. After the last, the caller gets the error.
+"""
 
 
 class CriRuntime:
@@ -155,11 +162,16 @@ class CriRuntime:
 
     async def _call_idempotent(self, method: str, request: Any) -> None:
         """Makes an idempotent call. Does nothing if the sandbox, container or image no longer exists."""
-        try:
-            await self._call(method, request, pb.CriId)
-        except RuntimeFailure as failure:
-            if _MISSING not in failure.message:
-                raise
+        for delay_s in (*_RETRY_DELAYS_S, None):
+            try:
+                await self._call(method, request, pb.CriId)
+                return
+            except RuntimeFailure as failure:
+                if _MISSING in failure.message:
+                    return
+                if _SHIM_GONE not in failure.message or delay_s is None:
+                    raise
+            await asyncio.sleep(delay_s)
 
     async def version(self) -> tuple[str, str]:
         response = await self._call("Version", pb.CriId(), pb.CriVersion)

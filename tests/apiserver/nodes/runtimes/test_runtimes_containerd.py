@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
+
+import grpc
 import pytest
 
+from apiserver.nodes.runtimes import RuntimeFailure
+from apiserver.nodes.runtimes.cri import CriRuntime
 from tests.apiserver.nodes.runtimes.conftest import find_user
 
 
@@ -31,3 +36,34 @@ async def test_containers_survive_a_crash_of_containerd(user, containerds, pods_
     assert await attached.stdout.read() == b"sleep\n"
     await pods.runtime.stop_container(container, grace_s=0)
     assert (await pods.end(container)).exit_code == 137  # so the runtime receives events again
+
+
+@pytest.mark.parametrize(
+    ("message", "is_repeated"), [("failed to kill container: ttrpc: closed", True), ("permission denied", False)]
+)
+async def test_a_stop_is_repeated_if_the_shim_ends_during_the_call(tmp_path_factory, message, is_repeated):
+    errors = [message]
+
+    async def respond(request, context):
+        return b""
+
+    async def fail_once(request, context):
+        if errors:
+            await context.abort(grpc.StatusCode.UNKNOWN, errors.pop())
+        return b""
+
+    methods = {"Version": respond, "StopPodSandbox": fail_once}
+    handlers = {name: grpc.unary_unary_rpc_method_handler(method) for name, method in methods.items()}
+    server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("runtime.v1.RuntimeService", handlers)])
+    path = tmp_path_factory.mktemp("cri") / "socket"
+    server.add_insecure_port(f"unix://{path}")
+    await server.start()
+    runtime = CriRuntime(str(path), "node-1")
+    await runtime.open()
+    try:
+        with contextlib.nullcontext() if is_repeated else pytest.raises(RuntimeFailure, match=message):
+            await runtime.stop_sandbox("sandbox-1")
+        assert not errors
+    finally:
+        await runtime.close()
+        await server.stop(grace=None)

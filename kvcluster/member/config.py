@@ -75,9 +75,13 @@ class MemberConfig:
     catch_up_entries: int = 5_000
     # The size is reached first if entries average more than 6.7 kB. A member that lags more needs a snapshot.
     max_catch_up_bytes: int = 32 << 20
-    # Limit on the log's size in memory. An unfinished snapshot, which delays the removal of entries, is aborted at this
-    # size. So it bounds what clients can write while a snapshot is sent; it must be well above `max_catch_up_bytes`.
+    # Limit on the log's size in memory, unless the last snapshot is larger. At this size an unfinished snapshot is
+    # aborted, and no entries are kept for a follower that catches up. So it bounds what clients can write while a
+    # snapshot is sent; it must be well above `max_catch_up_bytes`.
     max_log_bytes: int = 256 << 20
+    # A follower that catches up from a snapshot counts as gone after this time without a response. Heartbeats queue
+    # behind the snapshot, so it is silent during the transfer. In two minutes, 100 Mbit/s carry the largest one (1 GiB).
+    max_silent_ticks: int = 1200
     # Number of records written to a snapshot in one step: about a millisecond of work.
     snapshot_step_records: int = 1000
     # How long a snapshot is kept in memory if no member seems to need it. Two election timeouts, in which a lagging
@@ -101,7 +105,8 @@ class MemberConfig:
             raise ValueError(f"tick_ms must be from 1 to 1000, not {self.tick_ms}")
         for name in ("request_timeout_ticks", "max_request_bytes", "max_pending_requests", "snapshot_entries",
                      "max_catch_up_bytes", "max_log_bytes", "snapshot_step_records", "snapshot_hold_ticks",
-                     "read_retry_ticks", "lease_check_ticks", "max_expired_leases", "max_lease_revokes"):  # fmt: skip
+                     "read_retry_ticks", "lease_check_ticks", "max_expired_leases", "max_lease_revokes",
+                     "max_silent_ticks"):  # fmt: skip
             if getattr(self, name) < 1:
                 raise ValueError(f"{name} must be at least 1")
         if self.max_log_bytes < 2 * self.max_catch_up_bytes:

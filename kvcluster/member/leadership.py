@@ -11,7 +11,7 @@ from kvcluster.apply import Membership
 from kvcluster.errors import BadLeaderTransfereeError, EtcdError, LeaderTransferTimeoutError, NotLeaderError
 from kvcluster.member.config import MemberConfig
 from kvcluster.member.membership import READY_FRACTION
-from kvcluster.raft import NO_MEMBER, ProgressState, RawNode
+from kvcluster.raft import NO_MEMBER, ProgressStatus, RawNode
 
 Done = Callable[[EtcdError | None], object]
 
@@ -52,26 +52,53 @@ class Leadership:
             self._node.transfer_leader(target)
 
     def find_successor(self, is_up: Callable[[int], bool]) -> int:
-        """Returns the best transferee: the reachable voter with the longest log, or 0 if there is none."""
+        """Returns the best transferee: the connected voter with the longest log, or 0 if there is none.
+
+        A frozen or partitioned voter stays connected, so those that respond come first.
+        """
         progress = self._node.status().progress  # empty except on the leader
         candidates = [id for id in self._membership.voters if id in progress and id != self._config.id and is_up(id)]
-        return max(candidates, key=lambda id: progress[id].match, default=NO_MEMBER)
+        return max(
+            candidates, key=lambda id: (self._is_responsive(progress[id]), progress[id].match), default=NO_MEMBER
+        )
 
     def is_in_sync(self, learner: int) -> bool:
-        """Returns whether a learner has nearly the whole log. Always False except on the leader."""
+        """Returns whether a learner responds and has nearly the whole log. Always False except on the leader.
+
+        etcd checks only the log. But a learner that has stopped keeps its share of the log for a long time, and its
+        promotion can cost the quorum that would be needed to remove it again.
+        """
         progress = self._node.status().progress
         learner_progress = progress.get(learner)
         return (
-            learner_progress is not None and learner_progress.match >= READY_FRACTION * progress[self._config.id].match
+            learner_progress is not None
+            and self._is_responsive(learner_progress)
+            and learner_progress.match >= READY_FRACTION * progress[self._config.id].match
         )
 
-    def followers_lagging(self) -> bool:
-        """Returns whether this member is the leader, and a follower is waiting for a snapshot or receiving one."""
-        return any(
-            progress.recent_active and progress.state != ProgressState.REPLICATE
-            for id, progress in self._node.status().progress.items()
-            if id != self._config.id
-        )
+    def is_snapshot_awaited(self) -> bool:
+        """Returns whether this member leads, and a follower needs a snapshot that has not been sent yet."""
+        return any(progress.awaits_snapshot for progress in self._present_members())
+
+    def catch_up_positions(self) -> list[int]:
+        """Returns, for each follower that was sent a snapshot in this term, the index after which it needs the log.
+
+        The follower still counts after it has acknowledged the snapshot: it must yet fetch what was written meanwhile,
+        and what made it fall behind may last.
+        """
+        return [
+            max(progress.match, progress.sent_snapshot)
+            for progress in self._present_members()
+            if progress.sent_snapshot
+        ]
+
+    def _present_members(self) -> list[ProgressStatus]:
+        """Returns the progress of the members that do not count as gone. Empty except on the leader."""
+        limit = self._config.max_silent_ticks
+        return [progress for progress in self._node.status().progress.values() if progress.silent_ticks < limit]
+
+    def _is_responsive(self, progress: ProgressStatus) -> bool:
+        return progress.silent_ticks <= self._config.election_ticks
 
     # ---- called by the member ----
 

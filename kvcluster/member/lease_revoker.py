@@ -42,7 +42,8 @@ class LeaseRevoker:
         taken: list[int] = []
         while self._due and self._in_flight < self._max_in_flight:
             id = self._due.popleft()
-            if lessor.find(id) is not None:  # otherwise a client has revoked it, or it was found twice
+            # Since the search, the lease may have been revoked, and a client may have granted a new one with its ID.
+            if lessor.find(id) is not None and lessor.is_expired(id):
                 self._in_flight += 1
                 taken.append(id)
         return taken

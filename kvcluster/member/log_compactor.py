@@ -1,9 +1,14 @@
 """Raft log compaction: limits the size of the in-memory log, and takes snapshots on demand, incrementally.
 
-Applied entries are dropped continuously, but not those after a snapshot that is in progress, or that another member
-still needs. The last `catch_up_entries`, limited to `max_catch_up_bytes`, are always kept for slow followers; without
-other members the limit is SINGLE_MEMBER_CATCH_UP_BYTES. The log never exceeds `max_log_bytes`: at that size the unfinished
-snapshot is aborted, and must be requested again.
+Applied entries are dropped continuously. These are kept (decision 0044):
+
+- The last `catch_up_entries`, limited to `max_catch_up_bytes`, for slow followers. Without other members the limit is
+  SINGLE_MEMBER_CATCH_UP_BYTES.
+- Those after a snapshot that is being created, or that waits to be sent.
+- On the leader, those that a follower lacks which was sent a snapshot, until it is silent for `max_silent_ticks`.
+
+The last two end when the log exceeds both `max_log_bytes` and the size of the last snapshot. The follower then needs
+another snapshot, which costs less than the log.
 
 The size of an entry is that of its data plus ENTRY_OVERHEAD_BYTES.
 
@@ -13,11 +18,11 @@ Upstream: snapshot and compactRaftLog in server/etcdserver/server.go.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
 from typing import Final
 
 from kvcluster.apply import State
 from kvcluster.member.config import MemberConfig
+from kvcluster.member.leadership import Leadership
 from kvcluster.member.snapshot import StateEncoder, encode_state
 from kvcluster.raft import ConfState, LogStorage, Snapshot
 
@@ -58,10 +63,12 @@ class LogCompactor:
     """Controls the snapshots and compaction of a member's storage. The member reports what it has applied."""
 
     __slots__ = ("applied_index", "log_bytes", "created_index", "_config", "_storage", "_state", "_spans", "_encoder",
-                 "_encoder_index", "_encoder_members",
+                 "_encoder_index", "_encoder_members", "_leadership", "_max_log_bytes", "_is_retaining",
                  "_snapshot_index", "_snapshot_tick", "_idle_until_tick")  # fmt: skip
 
-    def __init__(self, config: MemberConfig, storage: LogStorage, state: State, snapshot: Snapshot) -> None:
+    def __init__(
+        self, config: MemberConfig, storage: LogStorage, state: State, snapshot: Snapshot, leadership: Leadership
+    ) -> None:
         """Starts at `snapshot`, from which the state was loaded."""
         self.applied_index = snapshot.index
         self.log_bytes = 0
@@ -71,6 +78,9 @@ class LogCompactor:
         self._config = config
         self._storage = storage
         self._state = state
+        self._leadership = leadership
+        self._max_log_bytes = config.max_log_bytes
+        self._is_retaining = False  # whether the last `_prune` had to consider a follower that catches up
         self._spans: deque[tuple[int, int, int]] = deque()  # groups of those entries: (last index, number, size)
         self._encoder: StateEncoder | None = None
         self._encoder_index = 0
@@ -100,21 +110,20 @@ class LogCompactor:
         self.log_bytes = 0
         self._spans.clear()
 
-    def step(self, now_tick: int, followers_lag: Callable[[], bool]) -> bool:
-        """Does one step of the pending work. Returns whether there is more to do.
-
-        `followers_lag` returns whether this member is the leader and is bringing a follower up to date.
-        """
+    def step(self, now_tick: int) -> bool:
+        """Does one step of the pending work. Returns whether there is more to do."""
         if self._is_being_replaced:
             self._abort_snapshot()
             return False
         if now_tick < self._idle_until_tick and not self._storage.wants_snapshot:
             return False
         if self._encoder is None:
-            self._start_or_release_snapshot(now_tick, followers_lag)
+            self._start_or_release_snapshot(now_tick)
         is_encoding = self._encoder is not None and self._write(self._encoder, now_tick)
         has_more = self._prune() or is_encoding
-        if not has_more:
+        if self._is_retaining:  # the follower may advance or be gone without another entry being applied
+            self._idle_until_tick = 0 if has_more else now_tick + 1
+        elif not has_more:
             self._idle_until_tick = (
                 self._snapshot_tick + self._config.snapshot_hold_ticks if self._snapshot_index else _NEVER_TICK
             )
@@ -141,14 +150,14 @@ class LogCompactor:
         """
         return self._storage.first_index() > self.applied_index + 1
 
-    def _start_or_release_snapshot(self, now_tick: int, followers_lag: Callable[[], bool]) -> None:
+    def _start_or_release_snapshot(self, now_tick: int) -> None:
         if self._storage.wants_snapshot:
             if self.applied_index > self._snapshot_index:
                 self._begin()
         elif (
             self._snapshot_index
             and now_tick - self._snapshot_tick >= self._config.snapshot_hold_ticks
-            and not followers_lag()
+            and not self._leadership.is_snapshot_awaited()
         ):
             self._release_snapshot()
 
@@ -164,7 +173,9 @@ class LogCompactor:
         index = self._snapshot_index = self.created_index = self._encoder_index
         chunks = encoder.chunks()
         self._abort_snapshot()
-        self._storage.create_snapshot(index, chunks, self._encoder_members)
+        snapshot = self._storage.create_snapshot(index, chunks, self._encoder_members)
+        # A link that is faster than the clients' writes carries the snapshot before the log has grown by its size.
+        self._max_log_bytes = max(self._config.max_log_bytes, snapshot.size_bytes)
         return False
 
     def _abort_snapshot(self) -> None:
@@ -182,14 +193,17 @@ class LogCompactor:
         config = self._config
         spans = self._spans
         storage = self._storage
-        if self.log_bytes > config.max_log_bytes:
-            self._abort_snapshot()
-            self._release_snapshot()
-        limit = self._encoder_index or self._snapshot_index or self.applied_index
-        target = min(limit, self.applied_index - config.catch_up_entries)
+        first = storage.first_index()
+        target = self.applied_index - config.catch_up_entries
+        stride = min(stride, max(config.catch_up_entries, 1))
         max_bytes, kept_bytes = config.max_catch_up_bytes, self.log_bytes
         if kept_bytes > SINGLE_MEMBER_CATCH_UP_BYTES and sum(map(len, storage.initial_state()[1])) == 1:
             max_bytes = min(max_bytes, SINGLE_MEMBER_CATCH_UP_BYTES)
+        self._is_retaining = False
+        if kept_bytes <= max_bytes and target + 1 - first < stride:
+            return False
+        limit = self._find_limit(first)
+        target = min(target, limit)
         if kept_bytes > max_bytes:
             for last_index, _, weight in spans:
                 if last_index > limit or kept_bytes <= max_bytes:
@@ -197,14 +211,24 @@ class LogCompactor:
                 kept_bytes -= weight
                 target = max(target, last_index)
                 stride = 1
-        first = storage.first_index()
         count = target + 1 - first
-        if count < min(stride, max(config.catch_up_entries, 1)):
+        if count < stride:
             return False
         target = min(target, first + MAX_PRUNE_ENTRIES - 1)
         storage.compact(target)
         self._trim_spans(target)
         return count > MAX_PRUNE_ENTRIES
+
+    def _find_limit(self, first: int) -> int:
+        """Returns the last index that may be dropped from a log that begins at `first`. Enforces the size limit."""
+        if self.log_bytes > self._max_log_bytes:
+            self._abort_snapshot()
+            self._release_snapshot()
+            return self.applied_index
+        # A follower whose next entry is dropped already gains nothing from the later ones.
+        positions = [index for index in self._leadership.catch_up_positions() if index + 1 >= first]
+        self._is_retaining = bool(positions)
+        return min([self._encoder_index or self._snapshot_index or self.applied_index, *positions])
 
     def _trim_spans(self, index: int) -> None:
         """Updates the entry groups after entries up to `index` were dropped. A partly dropped group's size is prorated."""

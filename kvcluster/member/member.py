@@ -150,7 +150,6 @@ class Member:
         self.applied_index, self.applied_term = snapshot.index, snapshot.term
         self._replay_end = storage.last_index()
         """Index of the last entry written before this start; 0 once that entry has been applied."""
-        self.log = LogCompactor(config, storage, self.applier.state, snapshot)
         self._snapshot_receiver = SnapshotReceiver(config.tier_limits)
         self._is_tiering_due = False
         self._node = RawNode(
@@ -174,6 +173,7 @@ class Member:
         self.term = 0
         self.leadership = Leadership(config, self._node, self.membership, self._respond)
         """Leadership transfer, and the followers' progress while this member leads."""
+        self.log = LogCompactor(config, storage, self.applier.state, snapshot, self.leadership)
         self.leader_requests = LeaderRequests(
             config, self.lessor, self.leadership.is_in_sync, self._respond, self._when_applied, self.read_barrier
         )
@@ -399,7 +399,7 @@ class Member:
                 self._forwarded.clear()
             self._forwarded.update(decoded)
             self._step(message)
-        else:
+        elif not self._snapshot_receiver.is_early(message):
             self._step(message)
 
     def _step(self, message: Message) -> None:
@@ -525,7 +525,7 @@ class Member:
         more_watchers = self.hub.catch_up()
         more_compaction = self.store.compact_step()
         more_tiering = self._is_tiering_due = self._is_tiering_due and self.store.tier_step()
-        more_log = self.log.step(self.now_tick, self.leadership.followers_lagging)
+        more_log = self.log.step(self.now_tick)
         # Read before the step: the last step gives Raft a message, which needs another turn too.
         is_reading = self._snapshot_receiver.is_reading
         try:

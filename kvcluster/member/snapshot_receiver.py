@@ -18,7 +18,7 @@ from kvcluster.apply import State
 from kvcluster.errors import CorruptSnapshotError
 from kvcluster.member.snapshot import StateDecoder, load_state
 from kvcluster.mvcc import TierLimits
-from kvcluster.raft import Message, Snapshot, chunks_of
+from kvcluster.raft import Message, MessageType, Snapshot, chunks_of
 
 STEP_RECORDS: Final = 300
 """Number of records decoded in one step: about a millisecond of work.
@@ -55,6 +55,13 @@ class SnapshotReceiver:
     @property
     def is_reading(self) -> bool:
         return self._message is not None
+
+    def is_early(self, message: Message) -> bool:
+        """Returns whether the message is an append that follows the snapshot being decoded. It must be dropped.
+
+        Raft would reject it, and the leader would conclude that the snapshot was lost, and send another one.
+        """
+        return self._message is not None and message.type is MessageType.APP and message.index >= self._index
 
     def step(self) -> Message | None:
         """Decodes some records.

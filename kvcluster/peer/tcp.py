@@ -88,9 +88,9 @@ Deliver = Callable[[PeerMessage], object]
 class PeerLimits(NamedTuple):
     """Limits of the connections to other members."""
 
-    # Messages to a slow member are dropped while more than this many bytes are unsent. That is 64 full append messages;
-    # Raft sends dropped ones again.
-    max_buffer_bytes: int = 64 * 1024 * 1024
+    # Messages to a slow member are dropped while more than this many bytes are unsent. It must exceed Raft's window
+    # of 256 full append messages: after a drop, Raft sends the whole window again, which would overflow it again.
+    max_buffer_bytes: int = 320 * 1024 * 1024
     # Size of the messages that are buffered while a link is dialing. It holds an election and the first appends. Further
     # messages are dropped.
     max_held_bytes: int = 1024 * 1024

@@ -96,6 +96,18 @@ def handle_snapshot(raft: Raft, m: Message) -> None:
         raft.send(APP_RESP, m.sender, index=raft.log.committed)
 
 
+def handle_old_snapshot(raft: Raft, snapshot: Snapshot) -> None:
+    """Restores a snapshot from the leader of an earlier term, without a response. Upstream ignores it.
+
+    A snapshot contains only committed entries, so the leaders of all later terms have them too. A transfer can itself
+    cause an election: a leader whose quorum depends on this member hears nothing from it meanwhile, and steps down. If
+    the snapshot were ignored then, every further transfer would end in the same way.
+    """
+    if snapshot.index > raft.log.committed and raft.role is not FOLLOWER:
+        raft.become_follower(raft.term, NO_MEMBER)
+    _try_restore(raft, snapshot)
+
+
 def _try_restore(raft: Raft, snapshot: Snapshot) -> bool:
     """Replaces the log with the snapshot, unless the log already contains it.
 

@@ -52,7 +52,7 @@ def tick_leader(raft: Raft) -> None:
         raft.transferee = NO_MEMBER
     if len(raft.tracker.progress) == 1:
         return
-    replication.tick_snapshots(raft)
+    replication.tick_followers(raft)
     if raft.heartbeat_elapsed >= config.heartbeat_ticks:
         raft.heartbeat_elapsed = 0
         raft.heartbeat_due = True

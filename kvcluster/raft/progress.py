@@ -42,7 +42,10 @@ class Progress:
         "sent_commit",
         "pending_snapshot",
         "snapshot_ticks",
+        "awaits_snapshot",
+        "sent_snapshot",
         "recent_active",
+        "silent_ticks",
         "probe_sent",
         "inflights",
     )
@@ -54,7 +57,12 @@ class Progress:
         self.sent_commit = 0  # the newest commit index that was sent to the member in an append
         self.pending_snapshot = 0  # SNAPSHOT: the index of the snapshot that was sent
         self.snapshot_ticks = 0  # SNAPSHOT: ticks since the snapshot was sent
-        self.recent_active = False  # whether the member has responded since the last quorum check
+        self.awaits_snapshot = False  # whether it needs a snapshot that the storage did not have yet
+        self.sent_snapshot = 0  # the index of the last snapshot that was sent in this term; it outlasts SNAPSHOT
+        # Whether the member has responded since the last quorum check. Each check clears it, so False does not mean
+        # that the member is gone. `silent_ticks` shows that.
+        self.recent_active = False
+        self.silent_ticks = 0  # ticks since the member's last response, or since the leader began to track it
         self.probe_sent = False  # PROBE: whether an append is unacknowledged
         self.inflights = Inflights(max_inflight_messages)
 
@@ -82,14 +90,14 @@ class Progress:
     def become_snapshot(self, index: int) -> None:
         """Enters SNAPSHOT: a snapshot at `index` is being sent, and the entries after it are next."""
         self._enter(SNAPSHOT)
-        self.pending_snapshot = index
+        self.pending_snapshot = self.sent_snapshot = index
         self.next = index + 1
 
     def _enter(self, state: ProgressState) -> None:
         self.state = state
         self.pending_snapshot = 0
         self.snapshot_ticks = 0
-        self.probe_sent = False
+        self.awaits_snapshot = self.probe_sent = False
         # The commit index that an append contained is as uncertain as the append itself.
         self.sent_commit = min(self.sent_commit, self.match)
         self.inflights.clear()

@@ -93,7 +93,7 @@ class Config:
     max_uncommitted_size_bytes: int = 256 << 20
     # It bounds the memory of a leader without a quorum. Callers batch their reads, so few are pending otherwise.
     max_pending_reads: int = 4096
-    # Ten election timeouts. If a snapshot takes longer to arrive, the leader may send it again.
+    # Ten election timeouts. The snapshot is sent again only if the member rejects the probe that follows.
     snapshot_timeout_ticks: int = 100
 
     def __post_init__(self) -> None:

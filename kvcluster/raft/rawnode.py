@@ -91,13 +91,29 @@ class Ready:
 
 
 class ProgressStatus(NamedTuple):
-    """A leader's view of one member."""
+    """A leader's view of one member.
+
+    Attributes:
+        match: The last index that the member has acknowledged.
+        next: The index of the next entry to send.
+        state: How the leader replicates to it.
+        recent_active: Whether it has responded since the last quorum check. It is False for a moment in each election
+            timeout, even for a healthy member, so use `silent_ticks` to decide whether the member is gone.
+        is_paused: Whether flow control holds back further entries.
+        silent_ticks: The ticks since its last response.
+        awaits_snapshot: Whether it needs a snapshot that has not been sent yet.
+        sent_snapshot: The index of the last snapshot that was sent to it in this term, or 0. Keep the entries after
+            this index and `match`, or the member will need another snapshot.
+    """
 
     match: int
     next: int
     state: ProgressState
     recent_active: bool
     is_paused: bool
+    silent_ticks: int = 0
+    awaits_snapshot: bool = False
+    sent_snapshot: int = 0
 
 
 class Status(NamedTuple):
@@ -398,7 +414,16 @@ class RawNode:
         progress: dict[int, ProgressStatus] = {}
         if raft.role is LEADER:
             for id, p in raft.tracker.progress.items():
-                progress[id] = ProgressStatus(p.match, p.next, p.state, p.recent_active, p.is_paused)
+                progress[id] = ProgressStatus(
+                    p.match,
+                    p.next,
+                    p.state,
+                    p.recent_active,
+                    p.is_paused,
+                    p.silent_ticks,
+                    p.awaits_snapshot,
+                    p.sent_snapshot,
+                )
         return Status(
             raft.id,
             raft.role,

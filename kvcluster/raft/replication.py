@@ -106,6 +106,7 @@ def _try_send_snapshot(raft: Raft, id: int, progress: Progress) -> bool:
     try:
         snapshot = raft.log.unstable.snapshot or raft.log.storage.snapshot()
     except SnapshotUnavailable:
+        progress.awaits_snapshot = True
         return False
     progress.become_snapshot(snapshot.index)
     raft.send(SNAP, id, snapshot=snapshot)
@@ -130,6 +131,7 @@ def on_append_response(raft: Raft, m: Message) -> None:
     if not m.reject and m.index > raft.log.last_index():
         raise StepRejected(f"member {m.sender} acknowledges entry {m.index} above the last, {raft.log.last_index()}")
     progress.recent_active = True
+    progress.silent_ticks = 0
     if m.reject:
         _on_rejection(raft, m, progress)
         return
@@ -169,14 +171,20 @@ def _on_rejection(raft: Raft, m: Message, progress: Progress) -> None:
 def on_heartbeat_response(raft: Raft, id: int, progress: Progress) -> None:
     """Marks the member as active, and probes it if it lags, because unacknowledged appends may have been lost."""
     progress.recent_active = True
+    progress.silent_ticks = 0
     progress.probe_sent = False
     if progress.match < raft.log.last_index() or progress.state is PROBE:
         try_send_append(raft, id, progress, probe=True)
 
 
-def tick_snapshots(raft: Raft) -> None:
-    """Stops waiting for snapshots that were not acknowledged in time. The next probe shows whether they have arrived."""
-    for progress in raft.tracker.progress.values():
+def tick_followers(raft: Raft) -> None:
+    """Counts each follower's silence, and stops waiting for snapshots that were not acknowledged in time.
+
+    The next probe shows whether such a snapshot has arrived.
+    """
+    for id, progress in raft.tracker.progress.items():
+        if id != raft.id:
+            progress.silent_ticks += 1
         if progress.state is SNAPSHOT:
             progress.snapshot_ticks += 1
             if progress.snapshot_ticks >= raft.config.snapshot_timeout_ticks:

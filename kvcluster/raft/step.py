@@ -3,8 +3,8 @@
 Rules about terms (Raft 5.1), with exceptions that keep a disconnected member from disrupting the group:
   - A message with a higher term makes this member a follower. Exceptions: pre-votes do not change the term, and requests for
     votes are ignored while the leader's messages arrive (check quorum; Raft thesis 6.2).
-  - A message with a lower term is ignored. Exception: a leader or pre-candidate of an old term gets a response; otherwise it
-    could be stuck in a term in which no peer responds.
+  - A message with a lower term is ignored. Exceptions: a leader or pre-candidate of an old term gets a response; otherwise it
+    could be stuck in a term in which no peer responds. And a snapshot is valid in every later term.
 
 Upstream: Step in raft.go.
 """
@@ -16,7 +16,7 @@ from typing import Final
 
 from kvcluster.raft.candidate import campaign, step_candidate
 from kvcluster.raft.errors import LogLost, StepRejected
-from kvcluster.raft.follower import step_follower
+from kvcluster.raft.follower import handle_old_snapshot, step_follower
 from kvcluster.raft.leader import step_leader, tick_leader
 from kvcluster.raft.raft import Raft
 from kvcluster.raft.types import (
@@ -89,7 +89,10 @@ def step(raft: Raft, m: Message) -> None:
         if not _try_adopt_term(raft, m):
             return
     elif m.term < raft.term and m.type not in _TERMLESS:
-        _respond_to_old_term(raft, m)
+        if m.type is SNAP and m.snapshot is not None and raft.role is not LEADER:
+            handle_old_snapshot(raft, m.snapshot)
+        else:
+            _respond_to_old_term(raft, m)
         return
     type = m.type
     if type is VOTE or type is PRE_VOTE:

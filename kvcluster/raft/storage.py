@@ -18,7 +18,10 @@ from typing import Protocol
 
 from kvcluster.raft.confstate import build_conf_state
 from kvcluster.raft.errors import LogCompacted, LogUnavailable, SnapshotUnavailable
-from kvcluster.raft.types import ConfState, Entry, HardState, Snapshot, SnapshotData, limit_size
+from kvcluster.raft.types import ConfState, Entry, HardState, Snapshot, SnapshotData, limit_size, payload_size
+
+_FIRST_SCAN_ENTRIES = 4096
+"""The number of entries that a read measures first. It fills a message of 1 MiB if they average 256 bytes."""
 
 
 class LogStorage(Protocol):
@@ -188,7 +191,11 @@ class MemoryStorage(LogStorage):
             raise LogCompacted(f"entry {lo} is compacted, the first is {first}")
         if hi > first + len(self._entries):
             raise LogUnavailable(f"entry {hi - 1} is above the last, {self.last_index()}")
-        return limit_size(self._entries[lo - first : hi - first], max_bytes)
+        start, count = lo - first, _FIRST_SCAN_ENTRIES
+        # A follower fetches a long backlog in many messages. Measuring all of it for each would take quadratic time.
+        while count < hi - lo and payload_size(self._entries[start : start + count]) <= max_bytes:
+            count *= 2
+        return limit_size(self._entries[start : start + min(count, hi - lo)], max_bytes)
 
     def term(self, index: int) -> int:
         position = index - self._first

@@ -312,7 +312,7 @@ def try_(
 @option("--skip", multiple=True, metavar="PATTERN", help="Leave out the faults whose ids match. Can be repeated.")
 @option("--list", "list_only", is_flag=True, help="Print the faults that would be tried, and inject none.")
 @option("--all-writes", is_flag=True, help="Try each write, and not only one of each class of equal writes.")
-@option("--budget", metavar="DURATION", help="Stop after this time, such as 5m. The most promising faults run first.")
+@option("--budget", metavar="DURATION", help="Start no check or fault after this time, such as 5m.")
 @option("--shard", metavar="N/COUNT", help="Try only one share of the faults, such as 2/4, for a CI matrix.")
 @option("--accepted", type=PATH, metavar="FILE", help="The alarms that do not fail: a YAML list, each with a reason.")
 @option("--strict", is_flag=True, help="Treat each warning as an alarm.")

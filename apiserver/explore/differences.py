@@ -56,6 +56,7 @@ class Difference(NamedTuple):
         text: A sentence. It has no value of a Secret, and of a long value only the part that differs.
         resource: The plural of the object's resource.
         is_excess: Whether the field only has more than in the references: it is additional, or a larger whole number.
+        is_number: Whether such an excess is a whole number.
     """
 
     kind: DifferenceKind
@@ -64,6 +65,7 @@ class Difference(NamedTuple):
     text: str
     resource: str = ""
     is_excess: bool = False
+    is_number: bool = False
 
     @property
     def key(self) -> tuple[DifferenceKind, ObjectName, str]:

@@ -183,7 +183,7 @@ class _Faults:
         self.order = order_for_execution(self.plan.faults, has_budget=self._has_budget)
 
     def run(self, subject: Subject, deadline_s: float, progress: Progress) -> None:
-        """Injects the planned faults, until `time.monotonic` reaches the deadline."""
+        """Injects the planned faults. None begins after `time.monotonic` has reached the deadline."""
         if self.order:
             count = pluralize(len(self.order), "fault")
             progress.say(f"{REFERENCES} runs without a fault have finished; the plan has {count}")

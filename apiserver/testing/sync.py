@@ -282,7 +282,8 @@ class LocalCluster(FakeCluster):
             skip: The runs to leave out, as ids or patterns.
             all_writes: Whether to try every write. By default, one of each class of equal writes is tried.
             shard: The part of the runs to execute, such as `(2, 4)` for the second of four.
-            budget_s: The seconds after which the exploration stops. The most promising faults are tried first.
+            budget_s: The seconds after which no further check or fault starts. The most promising are tried first.
+                Those that have begun are decided, which can take a few times `patience_s`.
             list_only: Whether to stop after the runs without a fault. The result has the faults in `planned`. Since nothing
                 is tested, it raises ExplorationError with the list, unless `check` is false.
             jobs: The number of parallel runs, besides those that wait for a retry. By default, a run starts whenever a

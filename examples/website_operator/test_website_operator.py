@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 
@@ -47,6 +48,13 @@ def explore(kube: LocalCluster, bug: str = "", **options) -> Exploration:
     )
 
 
+def replay(steps: Path, bug: str) -> subprocess.CompletedProcess[str]:
+    """Runs the steps that an alarm has printed. With `--list`, no fault is injected."""
+    flags = ["--setup", HERE / "config/default", "--steps", steps, "--list", "--patience=3", f"--env=BUG={bug}"]
+    command = ["apiserver", "explore", *flags, "--", HERE / "manager.py"]
+    return subprocess.run(command, env={**os.environ, "PATH": PATH}, capture_output=True, text=True, check=False)
+
+
 def list_complaints(result: Exploration, bug: str) -> str:
     return "\n".join(run.error for alarm in result.alarms for run in alarm.runs if run.check.kind == bug)
 
@@ -58,8 +66,17 @@ def test_a_deleted_dependent_is_missed(kube):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS)
-def test_the_sample_reveals_the_bug(kube, bug):
-    assert BUGS[bug] in list_complaints(explore(kube, bug, faults=[], check=False), bug)
+def test_the_sample_reveals_the_bug(kube, bug, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)  # the steps name the sample relative to the working directory
+    result = explore(kube, bug, faults=[], check=False)
+    assert BUGS[bug] in list_complaints(result, bug)
+
+    steps = next(run.reproduction for run in result.runs if BUGS[bug] in run.error)
+    (tmp_path / "steps.yaml").write_text(steps)
+    corrected = replay(tmp_path / "steps.yaml", "")
+    assert corrected.returncode == 0, corrected.stderr
+    if "- wait:" in steps:
+        assert "the scenario fails without a fault: TimeoutError" in replay(tmp_path / "steps.yaml", bug).stderr
 
 
 @pytest.mark.parametrize(

@@ -70,6 +70,7 @@ class _Finding(NamedTuple):
     path: str
     predicate: str
     is_excess: bool = False
+    is_number: bool = False
 
 
 class ExpectedState:
@@ -171,7 +172,7 @@ class ExpectedState:
     def _compare_fields(self, name: ObjectName, run: StableState) -> Iterator[_Finding]:
         resource = self._find_resource(name, run)
         mismatches = self._expect(name, resource).find_mismatches(run.trees(name, resource), "")
-        for path, predicate, is_of_order, is_excess in mismatches:
+        for path, predicate, is_of_order, *excess in mismatches:
             if path == DELETION:
                 yield _Finding(
                     "field", name, path, f" is {'not' if predicate == 'is missing' else 'still'} being deleted"
@@ -179,7 +180,7 @@ class ExpectedState:
             else:
                 shown = path.removesuffix("[]")
                 predicate = f"has {predicate[3:]}" if shown != path and predicate.startswith("is ") else predicate
-                yield _Finding("order" if is_of_order else "field", name, shown, f": {shown} {predicate}", is_excess)
+                yield _Finding("order" if is_of_order else "field", name, shown, f": {shown} {predicate}", *excess)
 
     # ---- copies of random values ----
 
@@ -244,7 +245,8 @@ class ExpectedState:
         text = name.describe(with_group=namesakes[name.kind] > 1) + finding.predicate
         path, text = (run.state.redact(self._redact(part)) for part in (finding.path, text))
         resource = self._find_resource(name, run)
-        return Difference(finding.kind, name, path, text, resource.plural if resource else "", finding.is_excess)
+        plural = resource.plural if resource else ""
+        return Difference(finding.kind, name, path, text, plural, finding.is_excess, finding.is_number)
 
     @cached_property
     def _kinds(self) -> set[tuple[str, str]]:

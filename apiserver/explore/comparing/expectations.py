@@ -30,6 +30,7 @@ class Mismatch(NamedTuple):
     predicate: str
     is_of_order: bool = False
     is_excess: bool = False
+    is_number: bool = False
 
 
 class Expectation:
@@ -93,7 +94,8 @@ class _Scalar(Expectation):
             return
         if isinstance(node, Value) and not self.is_secret and not node.is_secret:
             is_larger = _read_count(node) > _read_count(self.example) >= 0
-            yield Mismatch(path, self._template.describe_mismatch(node), self._template.is_reordered(node), is_larger)
+            predicate, is_of_order = self._template.describe_mismatch(node), self._template.is_reordered(node)
+            yield Mismatch(path, predicate, is_of_order, is_excess=is_larger, is_number=is_larger)
         else:
             yield self._describe_other_type(node, path)
 
@@ -265,7 +267,9 @@ def _describe_extra(node: Node, path: str) -> Iterator[Mismatch]:
     elif has_entries or _has_secret(node):
         yield Mismatch(path, "is set, but should not be", is_excess=True)
     else:
-        yield Mismatch(path, f"is {_render(node)}, but should not be set", is_excess=True)
+        yield Mismatch(
+            path, f"is {_render(node)}, but should not be set", is_excess=True, is_number=_read_count(node) > 0
+        )
 
 
 def _describe_extra_item(node: Node, path: str) -> Mismatch:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, NamedTuple
@@ -23,7 +24,7 @@ from apiserver.explore.comparing.times import Period
 from apiserver.explore.comparing.tokens import Token, Tokenizer, is_terminating_pod
 from apiserver.explore.differences import ObjectName
 from apiserver.objects.kinds import Resource
-from apiserver.objects.meta import Type
+from apiserver.objects.meta import Type, canonical_quantity
 
 LIST_KEYS = ("name", "type")
 ROLLOUT_HISTORY = "it only records a rollout"
@@ -200,6 +201,9 @@ class _TreeBuilder:
         if keys[-1] == "observedGeneration":
             token = CURRENT if value == self._object["metadata"].get("generation") else OUTDATED
             return Value(token.text, False, False, [token], self._state.periods)
+        if _is_quantity(self._resource, keys):  # an operator in Go rewrites 10 as "10" with each update
+            with suppress(ValueError):
+                value = canonical_quantity(value)
         text = value if isinstance(value, str) else json.dumps(value)
         is_in_secret = self._name.group_kind == SECRET and path.startswith(("data", "metadata.annotations"))
         is_secret = is_secret or is_in_secret or self._state.redact(text) != text
@@ -242,6 +246,23 @@ def _parse_document(text: str) -> Object | list[Any] | None:
     return document
 
 
+def _find_schema(resource: Resource | None, keys: _Keys) -> Object:
+    """Returns the schema of a field of a custom resource. It is empty if there is none."""
+    schema: Any = resource.openapi_schema if resource and resource.is_custom else None
+    for key in keys:
+        if not isinstance(schema, dict):
+            break
+        named = schema.get("properties", {}).get(key)
+        schema = schema.get("items") if key is None else named or schema.get("additionalProperties")
+    return schema if isinstance(schema, dict) else {}
+
+
+def _is_quantity(resource: Resource | None, keys: _Keys) -> bool:
+    """Returns whether a field of a custom resource is a quantity. In controller-gen's schemas, a port has no pattern."""
+    schema = _find_schema(resource, keys)
+    return bool(schema.get("x-kubernetes-int-or-string")) and "KMGTPE" in schema.get("pattern", "")
+
+
 def _is_ordered(resource: Resource | None, keys: _Keys) -> bool:
     """Returns whether the order of a list counts: whether it is atomic, as lists are by default.
 
@@ -253,12 +274,7 @@ def _is_ordered(resource: Resource | None, keys: _Keys) -> bool:
     if (keys[-1] or "").lower().endswith("conditions"):
         return False
     if keys[0] == "status" and (resource is None or resource.is_custom):
-        schema: Any = resource and resource.openapi_schema
-        for key in keys:
-            schema = schema if isinstance(schema, dict) else {}
-            named = schema.get("properties", {}).get(key)
-            schema = schema.get("items") if key is None else named or schema.get("additionalProperties")
-        return isinstance(schema, dict) and schema.get("x-kubernetes-list-type") == "atomic"
+        return _find_schema(resource, keys).get("x-kubernetes-list-type") == "atomic"
     type_: Type | None = None if resource is None else resource.schema
     list_type = ""
     for key in keys:

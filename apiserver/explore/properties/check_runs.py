@@ -15,7 +15,6 @@ from typing import NamedTuple
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import VALUE_VARIES, Difference, NotCompared
 from apiserver.explore.planning.tracker import is_write
-from apiserver.explore.properties.contacts import find_contact
 from apiserver.explore.properties.goals import Judge, Start, Target, has_stuck_pod
 from apiserver.explore.properties.sample_runs import STEP_ERRORS, SampleRun
 from apiserver.explore.properties.scripts import Goal, Script, Stage
@@ -37,10 +36,17 @@ class Task(NamedTuple):
 
 
 class Attempt(NamedTuple):
-    """The result of one execution of a check. `symptoms` is what has failed, in a form that is equal in two runs."""
+    """The result of one execution of a check.
+
+    Attributes:
+        run: The run with its verdict.
+        symptoms: What has failed, in a form that is equal in two runs.
+        contact: The evidence that the operator has tried to reach a simulated pod before the failure, if any.
+    """
 
     run: Run
     symptoms: frozenset[Hashable] = frozenset()
+    contact: str = ""
 
     @property
     def has_failed(self) -> bool:
@@ -137,7 +143,8 @@ class CheckRun(SampleRun[bool]):
 
     async def _attempt(self, task: Task) -> Attempt:
         """Returns the first failure. A series executes the other stages too, since they may lead back to the sample."""
-        self._is_late, failure, remark = False, None, ""
+        failure: Attempt | None = None
+        self._is_late, remark = False, ""
         self._began_s, self._check_request = monotonic(), len(self._operator.own_requests)
         for number, stage in enumerate(task.script.stages):
             if stage.goal is Goal.BESIDE:
@@ -156,11 +163,8 @@ class CheckRun(SampleRun[bool]):
             if obstacle := await self._find_obstacle(stage, violations or ()):
                 return failure or await self._conclude(task, "not checked", obstacle)
             if violations != []:
-                log = [line for line in self._operator.read_last_lines() if line not in earlier_log]
-                if contact := find_contact(self._step_requests, log, await self._recorder.read()):
-                    remark = f"the goal was missed, but the operator needs a pod that is only simulated ({contact})"
-                    return failure or await self._conclude(task, "not checked", remark)
-                failure = failure or await self._fail(task, number, violations)
+                contact = self._find_contact(await self._recorder.read(), earlier_log)
+                failure = failure or (await self._fail(task, number, violations))._replace(contact=contact)
                 if self._task is not None or violations is None:
                     break
         return failure or await self._conclude(task, "recovered late" if self._is_late else "passed", remark)
@@ -251,9 +255,9 @@ class CheckRun(SampleRun[bool]):
             error = complain(script, stage, shown, judge.expected.compare(state).differences)
         expected = target.states if target and stage.goal is Goal.CHANGED else judge.references
         steps = [step for taken in script.stages[: number + 1] for step in taken.steps]
-        reproduction = format_steps(
-            self.sample, steps, state, needs_sample=script.needs_sample, last=build_wait(shown, expected)
-        )
+        # A goal that holds until the operator reacts would end the wait at once.
+        last = None if stage.goal in WITHIN_RUN else build_wait(shown, expected)
+        reproduction = format_steps(self.sample, steps, state, needs_sample=script.needs_sample, last=last)
         run = run._replace(differences=shown, error=state.redact(error), reproduction=reproduction)
         if self._task:
             self._last_report = run

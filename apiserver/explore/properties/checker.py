@@ -74,7 +74,7 @@ class Checker:
         self.planned, self.left_out = self._selection.choose_checks(checks)
 
     def run(self, progress: Progress) -> None:
-        """Executes the planned checks, until the budget ends."""
+        """Executes the planned checks. After the budget, it only decides those that have begun."""
         progress.say(f"the samples were created; the plan has {pluralize(len(self.planned), 'check')} of properties")
 
         def show() -> None:
@@ -82,7 +82,10 @@ class Checker:
             progress(runs, len(self.planned), sum(study.waiting for study in self._studies))
 
         def is_over() -> bool:
-            return monotonic() > self._deadline_s or all(study.is_done for study in self._studies)
+            if monotonic() > self._deadline_s:
+                for study in self._studies:
+                    study.drop_waiting()
+            return all(study.is_done for study in self._studies)
 
         begun: set[Study] = set()
         while True:

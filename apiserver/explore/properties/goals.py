@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+import json
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from apiserver.client import Object, is_deleting
 from apiserver.explore.comparing.comparison import ExpectedState
@@ -182,6 +184,27 @@ def list_pods(state: EndState) -> list[Object]:
 def has_stuck_pod(state: EndState) -> bool:
     """Returns whether a pod does not start, in a state that is final."""
     return any(pod.get("status", {}).get("phase") == "Pending" for pod in list_pods(state))
+
+
+def find_failing_handler(state: EndState) -> str:
+    """Returns a sentence about a handler that kopf is going to retry; "" if there is none."""
+    for name in sorted(state.written & state.objects.keys()):
+        for handler, record in _read_progress(state.objects[name]):
+            is_delayed = isinstance(record, dict) and record.get("delayed") and record.get("retries")
+            if is_delayed and not (record.get("success") or record.get("failure")):
+                message = str(record.get("message")).partition("\n")[0]
+                return f"the handler {handler} keeps failing for {name}: {message}"
+    return ""
+
+
+def _read_progress(obj: Object) -> Iterator[tuple[str, Any]]:
+    """Yields what may be kopf's records of handlers, from both of its storages. The annotations can have any prefix."""
+    for key, text in (obj["metadata"].get("annotations") or {}).items():
+        if '"delayed"' in text:
+            with suppress(ValueError):
+                yield key.rpartition("/")[2], json.loads(text)
+    with suppress(LookupError, TypeError, AttributeError):
+        yield from obj["status"]["kopf"]["progress"].items()
 
 
 def is_warming_up(state: EndState) -> bool:

@@ -21,7 +21,14 @@ MARK = "it marks the time of an action"
 _BOOKKEEPING = re.compile(
     r"metadata\.annotations\[[^\]]*(kopf|last-handled|last-applied)[^\]]*\].*|status\.kopf\b.*", re.IGNORECASE
 )
-_WORDING = re.compile(r"status\b.*\.(\w*(message|reason)|(last|previous)\w+(\..*)?)", re.IGNORECASE)
+_WORDING = re.compile(r"status\b.*\.\w*(message|reason)", re.IGNORECASE)
+_PAST = re.compile(r"status\b.*\.(last|previous)\w+(\..*)?", re.IGNORECASE)
+_COUNTER = re.compile(
+    r"(attempt|retr[iy]|start|fail|succe|error|reconcil|sync|revision|version|generation|epoch|serial|sequence|index"
+    r"|update(s|count)|change|rollout|upgrade|runs|create|delet|replace|terminat|time|(?-i:I[dD]\b|\bid\b)|port\b)[^.]*$",
+    re.IGNORECASE,
+)
+"""The name of a number that counts events, or is allocated. Any other describes the present, as `readyReplicas` does."""
 _FAILURE = re.compile(
     r"[.\[](?!last|previous)\w*(degraded|fail|error|stalled)(?!\w*(count|attempts|retries|total|ures))\w*(\]|\[\])?$",
     re.IGNORECASE,
@@ -41,13 +48,15 @@ def find_excuse(difference: Difference, own_resources: Collection[str], *, is_af
     """
     path, kind, is_own = difference.path, difference.name.kind, difference.resource in own_resources
     is_failure = difference.is_excess and bool(_FAILURE.search(path))
-    is_growth = difference.is_excess and not is_affected
+    is_gauge = difference.is_number and is_own and not _COUNTER.search(path)
+    is_growth = difference.is_excess and not is_affected and not is_gauge
+    is_past = bool(_PAST.fullmatch(path)) and not is_affected
     excuses = {
         BOOKKEEPING: bool(_BOOKKEEPING.fullmatch(path)),
         CONSEQUENCE: kind in _MIRRORS and not is_own,
         KEPT_VOLUME: kind in _VOLUMES and not is_own and difference.kind == "surplus",
         ORDER: difference.kind == "order",
-        WORDING: bool(_WORDING.fullmatch(path)) and not is_failure,
+        WORDING: (is_past or bool(_WORDING.fullmatch(path))) and not is_failure,
         GROWTH: is_growth and path.startswith("status") and not is_failure,
         MARK: is_growth and "annotations" in path and "<time>" in difference.text,
     }

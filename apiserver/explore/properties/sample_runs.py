@@ -7,7 +7,7 @@ so each is a coroutine. They share the operator, the clock and the definition of
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from time import monotonic
 from typing import NamedTuple
@@ -19,7 +19,8 @@ from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.differences import Difference, ObjectName
 from apiserver.explore.planning.tracker import is_write
-from apiserver.explore.properties.goals import compare_within_run, is_warming_up
+from apiserver.explore.properties.contacts import find_contact
+from apiserver.explore.properties.goals import compare_within_run, find_failing_handler, is_warming_up
 from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.properties.wording import format_steps
 from apiserver.explore.results import ExplorationError, Run, Verdict
@@ -143,12 +144,26 @@ class SampleRun(BaseRun[Result]):
         return not (is_due and is_warming_up(self._recorder.read_recorded()))
 
     async def _settle(self, idle_s: float | None = None) -> bool:
-        """Waits until nothing more is expected. Returns False if that does not happen."""
-        while not self._is_final(self._timers.settled_s if idle_s is None else idle_s):
+        """Waits until nothing more is expected, not even a retry. Returns False if that does not happen."""
+        while True:
+            if self._is_final(self._timers.settled_s if idle_s is None else idle_s):
+                has_failed = bool(self._find_failure())
+                if not has_failed or self._waited_s > self.patience_s:
+                    return not has_failed
             if self._is_restless:
                 return False
             await self._sample()
-        return True
+
+    def _find_failure(self) -> str:
+        """Returns what the operator has failed to do, and will retry; "" if nothing shows. Its backoff looks like idleness."""
+        if rejected := self._operator.find_rejected_write():
+            return f"the operator keeps sending a write that the server rejects: {rejected}"
+        return find_failing_handler(self._recorder.read_recorded())
+
+    def _find_contact(self, state: EndState, earlier_log: Collection[str] = ()) -> str:
+        """Returns the evidence that the operator has tried to reach one of its pods since the last step, if any."""
+        log = [line for line in self._operator.read_last_lines() if line not in earlier_log]
+        return state.redact(find_contact(self._step_requests, log, state))
 
     async def _record(self, label: str) -> EndState:
         state = self._states[label] = await self._recorder.read()
@@ -157,7 +172,8 @@ class SampleRun(BaseRun[Result]):
     def _describe_activity(self) -> str:
         if self._has_exited:
             return f"the operator exits with code {self._operator.exit_codes[-1]}"
-        return f"the operator keeps sending: {self._operator.find_frequent_request(self._first_request)}"
+        frequent = self._operator.find_frequent_request(self._first_request)
+        return self._find_failure() or f"the operator keeps sending: {frequent}"
 
 
 def _is_update(request: LoggedRequest) -> bool:
@@ -243,10 +259,12 @@ class Watching(NamedTuple):
     Attributes:
         run: The run, whose verdict is "passed" or "never idle". Its differences are what changed after the operator was idle.
         pause_s: If the operator went on after it had seemed idle, and then stopped: its longest pause. Otherwise 0.
+        contact: If the run has failed, the evidence that the operator has tried to reach a simulated pod, if any.
     """
 
     run: Run
     pause_s: float
+    contact: str = ""
 
 
 class WatchRun(SampleRun[Watching]):
@@ -277,6 +295,7 @@ class WatchRun(SampleRun[Watching]):
                 pauses_s.append(unchanged_s)
                 self.is_suspect = len(pauses_s) >= SUSPECT_ROUNDS
                 has_settled = self._waited_s < self.patience_s + hold_s and await self._settle()
+        has_settled = has_settled and (not self._find_failure() or await self._settle())  # a slow retry shows only now
         # A loop of reads or of failing writes changes nothing, and passes for polling in the other runs.
         is_looping = operator.repeats >= max(POLLING_ROUNDS, 2 * LOOP_RATE * operator.unchanged_s)
         state = await self._record("end")
@@ -288,4 +307,5 @@ class WatchRun(SampleRun[Watching]):
         if operator.exit_codes:  # perhaps because of another run, and otherwise the references report it
             await self._fail_for_exit()
         error = f"after the create of {sample.label}, {self._describe_activity()}"
-        return Watching(self._report(state, "never idle", moved, error)._replace(reproduction=steps), 0.0)
+        run = self._report(state, "never idle", moved, error)._replace(reproduction=steps)
+        return Watching(run, 0.0, self._find_contact(state))

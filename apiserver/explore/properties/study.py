@@ -90,6 +90,7 @@ class Study:
         self._awaited_targets = 0
         self._restless = 0
         self._watches: list[Run] = []
+        self._contacts: list[str] = []
         self._started_watches = 0
         self._attempts: defaultdict[Check, list[Attempt]] = defaultdict(list)
         self._results: dict[Check, Run] = {}
@@ -107,7 +108,7 @@ class Study:
                 self._awaited_targets += 1
                 self._later.append(self._create_changed(script, partial(self._on_target, script)))
             elif not script.needs_sample:
-                self._urgent.append(self._check(Task(script)))
+                self._later.appendleft(self._check(Task(script)))
             elif script.stages:
                 self._queue.tasks.append(Task(script))
         self._queue.expects_more = self._awaited_targets > 0
@@ -117,6 +118,12 @@ class Study:
         self._started_watches += 1
         build = partial(WatchRun, self._subject, self.sample, self.pause_s, self._masks)
         self._urgent.append(_Job(build, self._on_watch))
+
+    def drop_waiting(self) -> None:
+        """Drops the checks that have not begun. The others go on, with their confirmation."""
+        self._later.clear()
+        self._queue.tasks.clear()
+        self._queue.expects_more = False
 
     def stop(self) -> None:
         """Cancels all runs."""
@@ -268,6 +275,7 @@ class Study:
 
     def _on_watch(self, watching: Watching) -> None:
         self._watches.append(watching.run)
+        self._contacts.append(watching.contact)
         if self._may_learn and watching.pause_s:
             self.learned_pause_s = watching.pause_s
             self.stop()
@@ -287,7 +295,7 @@ class Study:
         if not failures:
             run = run._replace(verdict="never idle", error=RESTLESS)
             is_confirmed = self._restless > 1
-        return run if is_confirmed else _doubt(run, "another run became idle")
+        return _allow_for_simulation(run, self._contacts) if is_confirmed else _doubt(run, "another run became idle")
 
     # ---- the changed samples ----
 
@@ -374,7 +382,7 @@ def _decide(attempts: Sequence[Attempt]) -> Run | None:
     if not earlier:
         return None if last.has_failed else last.run
     if any(last.symptoms & attempt.symptoms for attempt in earlier):
-        return last.run
+        return _allow_for_simulation(last.run, [attempt.contact for attempt in attempts])
     if len(earlier) == 1:
         return last.run if last.run.verdict in ("recovered late", "not checked") else None
     failure = next((attempt for attempt in attempts[1:] if attempt.has_failed), None)
@@ -383,6 +391,12 @@ def _decide(attempts: Sequence[Attempt]) -> Run | None:
 
 def _doubt(run: Run, reason: str) -> Run:
     return run._replace(verdict="unconfirmed", remark=f"{run.verdict}, but {reason}")
+
+
+def _allow_for_simulation(failure: Run, contacts: Sequence[str]) -> Run:
+    """Turns a failure into a warning if a real pod might have prevented it. Only the operator's author can tell."""
+    contact = next(filter(None, contacts), "")
+    return _doubt(failure, f"the operator has tried to reach a simulated pod ({contact})") if contact else failure
 
 
 def _soften(run: Run) -> Run:

@@ -189,7 +189,7 @@ class FaultRun(CheckedRun):
     Attributes:
         could_span: Whether a step was due while the fault lasted.
         is_suspect: Whether the run is taking so long to recover that it will probably fail.
-        interim: The run so far, while it waits in a wrong state. It is reported if the exploration ends first.
+        interim: The run so far, while it waits in a wrong state. It is reported if the exploration is interrupted.
     """
 
     _fault: PlannedFault

@@ -65,10 +65,15 @@ class Schedule:
         self._unfaulted: defaultdict[int, set[Hashable]] = defaultdict(set)
 
     def run(self, faults: Sequence[PlannedFault], deadline_s: float, progress: Progress) -> None:
-        """Runs the faults in this order, until `time.monotonic` reaches the deadline."""
+        """Runs the faults in this order, until `time.monotonic` reaches the deadline.
+
+        Those that have begun by then are decided: a run that was cut off in a wrong state could neither pass nor fail.
+        """
         self._new.extend(faults)
-        while (self._new or self._cases) and monotonic() < deadline_s:
-            self._start_next(is_hurried=deadline_s < inf)
+        while self._new or self._cases:
+            if monotonic() >= deadline_s:
+                self._new.clear()
+            self._start_next()
             for run, outcome in self._pool.collect():
                 self._record(run, outcome)
             self._watch_controls()
@@ -91,11 +96,11 @@ class Schedule:
 
     # ---- starting runs ----
 
-    def _start_next(self, *, is_hurried: bool) -> None:
+    def _start_next(self) -> None:
         """Starts what is urgent even on a busy core, and the rest on free ones."""
         while self._pool.has_room and (start := next(self._find_urgent(), None)):
             start()
-        while self._pool.has_capacity and (start := next(self._find_others(is_hurried), None)):
+        while self._pool.has_capacity and (start := next(self._find_others(), None)):
             start()
 
     def _find_urgent(self) -> Iterator[Start]:
@@ -108,12 +113,12 @@ class Schedule:
             for case in doubtful[:1]:
                 yield from self._find_checks(case)
 
-    def _find_others(self, is_hurried: bool) -> Iterator[Start]:
-        """Yields the other runs. New faults go before suspects, which may still pass, unless time may run out."""
+    def _find_others(self) -> Iterator[Start]:
+        """Yields the other runs. New faults go before suspects, which may still pass."""
         cases = self._open_cases
         for case in cases:
             yield from self._find_run(case, "run")
-            if case.failures or is_hurried:
+            if case.failures:
                 yield from self._find_checks(case)
         if self._new:
             yield self._open_case

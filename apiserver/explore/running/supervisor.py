@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from apiserver.client import Object
 from apiserver.explore.deployment import find_service_account
 from apiserver.explore.planning.plan import ChangeFilter
+from apiserver.explore.planning.tracker import is_write
 from apiserver.explore.running.durations import QUIET_S, SLEEP_S
 from apiserver.explore.running.faster_clock import FasterClock
 from apiserver.explore.running.pod.operator_pod import OperatorPod
@@ -34,6 +35,8 @@ POLLING_ROUNDS = 3
 
 Two can be a retry; each further round makes every run of a polling operator longer.
 """
+INVALID = (400, 422)
+"""The statuses of a write that no retry repairs. Operators provoke 404 and 409 on purpose, and 403 has its own alarm."""
 
 _run_numbers = itertools.count(1)
 
@@ -113,6 +116,7 @@ class Supervisor:
         self._cluster = cluster
         self._command = command
         self._repeats: Counter[tuple[str, str]] = Counter()
+        self._rejections: Counter[str] = Counter()
         self._is_change = ChangeFilter()
         self._process_numbers = itertools.count(1)
         self._process: OperatorProcess | None = None
@@ -142,6 +146,8 @@ class Supervisor:
             self.own_requests.append(request)
             if request.resource not in ("", *ROUTINE_RESOURCES):
                 self._repeats[request.verb, request.path] += 1
+                if is_write(request) and request.status in INVALID:
+                    self._rejections[f"{request.verb} {request.resource_path} (status {request.status})"] += 1
         if self._is_change(request):
             self.note_change()
 
@@ -150,6 +156,7 @@ class Supervisor:
         self.changed_s = self.now_s
         self.changes += 1
         self._repeats.clear()
+        self._rejections.clear()
 
     # ---- the process ----
 
@@ -314,6 +321,10 @@ class Supervisor:
         requests = (request for request in self.own_requests[first:] if request.resource not in ROUTINE_RESOURCES)
         counts = Counter(f"{request.verb} {request.resource_path or request.path}" for request in requests)
         return max(counts, key=counts.__getitem__, default="none")
+
+    def find_rejected_write(self) -> str:
+        """Returns a write that the server has found invalid again and again since `changed_s`; "" if there is none."""
+        return next((write for write, count in self._rejections.items() if count >= POLLING_ROUNDS), "")
 
     @property
     def repeats(self) -> int:

@@ -29,10 +29,14 @@ LISTS = {
     "atomic": {**STRINGS, "x-kubernetes-list-type": "atomic"},
     "set": {**STRINGS, "x-kubernetes-list-type": "set"},
 }
+NUMBERS = {
+    "port": {"x-kubernetes-int-or-string": True},
+    "quota": {"x-kubernetes-int-or-string": True, "pattern": "^[0-9.]+([KMGTPE]i|[numkMGTPE])?$"},
+}
 
 
 def crd(kind: str) -> Object:
-    plural, part = f"{kind.lower()}s", {**OPEN, "properties": LISTS}
+    plural, part = f"{kind.lower()}s", {**OPEN, "properties": LISTS | NUMBERS}
     schema = {"openAPIV3Schema": {"type": "object", "properties": {"spec": part, "status": part}}}
     return {
         "apiVersion": "apiextensions.k8s.io/v1",

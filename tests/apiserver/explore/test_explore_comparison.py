@@ -47,6 +47,15 @@ def web(version: str) -> Object:
     return obj
 
 
+def test_a_quantity_of_a_custom_resource_is_compared_in_its_canonical_form(play: Play):
+    expected = ExpectedState([play(site(spec={"quota": 10, "port": 80}))])
+    assert differences(expected, play(site(spec={"quota": "10000m", "port": 80}))) == []
+    assert differences(expected, play(site(spec={"quota": 11, "port": "80"}))) == [
+        'site/blog: spec.port is "80" instead of 80',
+        'site/blog: spec.quota is "11" instead of "10"',
+    ]
+
+
 # ---- objects ----
 
 

@@ -271,6 +271,15 @@ def test_a_run_that_is_cut_off_in_a_wrong_state_keeps_its_evidence(kube: LocalCl
 
 
 @slow
+def test_a_fault_that_has_begun_within_the_budget_is_decided(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    times_s = itertools.chain([0.0], itertools.repeat(float("inf")))
+    monkeypatch.setattr("apiserver.explore.running.schedule.monotonic", lambda: next(times_s))
+    options = {"only": f"{AFTER_FIRST}*", "budget_s": 3600, "patience_s": 1, "check": False}
+    [alarm] = kube.explore(scenario, operator=mirror("all-or-nothing"), **options).alarms
+    assert alarm.symptoms == ["secret/blog-b is missing"]
+
+
+@slow
 def test_a_budget_says_what_it_has_left_out(kube: LocalCluster):
     with pytest.raises(ExplorationError, match="no fault was injected") as caught:
         kube.explore(scenario, operator=mirror(), budget_s=0.001)

@@ -14,7 +14,8 @@ import pytest
 
 from apiserver import ExplorationError, LocalCluster
 from apiserver.cli.explore.formats import FORMATS
-from apiserver.explore.properties import sample_runs
+from apiserver.explore.properties import checker, sample_runs
+from apiserver.explore.running import runs
 from apiserver.explore.steps import read_scenario
 
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples/faulty_operators"
@@ -63,7 +64,9 @@ def test_a_violation_is_reported_with_steps_that_reproduce_it(kube: LocalCluster
 
     (steps := tmp_path / "steps.yaml").write_text(alarm.runs[0].reproduction)
     assert steps.read_text().endswith("- wait: configmaps/blog\n  until: exists\n")
-    read_scenario(steps)
+    monkeypatch.setattr(runs, "START_S", 5.0)  # a reference waits for at least so long
+    with pytest.raises(ExplorationError, match="the scenario fails without a fault: TimeoutError: .*configmap"):
+        kube.explore(read_scenario(steps), operator=OPERATOR, patience_s=1)
 
 
 @pytest.mark.slow
@@ -160,7 +163,7 @@ controller.run(reconcile, watch=["pods"])
 
 
 @pytest.mark.slow
-def test_an_operator_that_needs_its_simulated_pods_is_not_blamed(kube: LocalCluster):
+def test_a_violation_is_a_warning_if_the_operator_needs_its_simulated_pods(kube: LocalCluster):
     source = """
 import controller, manifests
 def reconcile(api, site):
@@ -172,5 +175,69 @@ def reconcile(api, site):
 controller.run(reconcile)
 """
     options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "only": "path-independence:*:value:spec.image", "faults": []}
-    with pytest.raises(ExplorationError, match=r"no property could be checked: .* only simulated \(blog.default\)"):
-        kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=2, **options)
+    result = kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=2, check=False, **options)
+    [warning] = result.warnings
+    assert not result.alarms
+    assert warning.symptoms[0] == "spec.image: changing it has no effect on pod/blog"
+    assert warning.runs[0].remark.endswith("has tried to reach a simulated pod (blog.default)")
+
+
+FAILING_HANDLER = """
+import controller, kopf, manifests
+@kopf.on.create("sites")
+def create(name, **_):
+    controller.Api().ensure("secrets", manifests.build_secret(name, "password"))
+    raise RuntimeError("no license")
+kopf.run(standalone=True, clusterwide=True)
+"""
+INVALID_WRITE = """
+import controller, manifests, time
+def reconcile(api, site):
+    api.ensure("secrets", manifests.build_secret("blog", "password"))
+    time.sleep(controller.RETRY_S)
+    controller.RETRY_S *= 2
+    api.create("configmaps", {"metadata": {"name": "Invalid"}})
+controller.run(reconcile)
+"""
+
+
+@pytest.mark.parametrize(
+    ("source", "complaint"),
+    [
+        pytest.param(FAILING_HANDLER, "create keeps failing for site/blog: no license", marks=pytest.mark.slow),
+        pytest.param(INVALID_WRITE, "the server rejects: create configmaps (status 422)", marks=pytest.mark.slow),
+    ],
+    ids=["kopf's handler", "invalid write"],
+)
+def test_an_operator_that_retries_for_ever_does_not_converge(kube: LocalCluster, source: str, complaint: str):
+    options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "properties": ["convergence"], "faults": [], "check": False}
+    [alarm] = kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=3, **options).alarms
+    assert alarm.verdict == "never idle"
+    assert alarm.symptoms[0].endswith(complaint)
+
+
+@pytest.mark.slow
+def test_a_handler_that_succeeds_within_the_patience_converges(kube: LocalCluster):
+    source = FAILING_HANDLER.replace("name, **_", "name, retry, **_").replace(
+        'raise RuntimeError("no license")', 'if not retry: raise kopf.TemporaryError("not yet", delay=12)'
+    )
+    options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "properties": ["convergence"], "faults": []}
+    [run] = kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], **options).runs
+    assert run.verdict == "passed"
+
+
+@pytest.mark.process
+def test_a_check_that_has_begun_within_the_budget_is_decided(kube: LocalCluster, tmp_path: Path, monkeypatch):
+    """The budget ends when the operator sees the change, which it ignores."""
+    source = f"""
+import controller, manifests
+def reconcile(api, site):
+    api.ensure("configmaps", {{"metadata": {{"name": "blog"}}, "data": site["spec"]}})
+    if site["metadata"]["generation"] > 1:
+        open("{tmp_path}/changed", "w")
+controller.run(reconcile)
+"""
+    monkeypatch.setattr(checker, "monotonic", lambda: float("inf") if (tmp_path / "changed").exists() else 0.0)
+    options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "only": "path-*:value:spec.image", "faults": [], "budget_s": 3600}
+    with pytest.raises(AssertionError, match="spec.image: changing it has no effect on configmap/blog"):
+        kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=1, **options)

@@ -21,16 +21,20 @@ import click
 
 from kvcluster.cli.click_flags import INTERRUPTED, PASS_ON_UNKNOWN, PATH, Group, option
 from kvcluster.cli.connection import ConnectionFlags
-from kvcluster.cli.flags import FLAGS, parse_flags
+from kvcluster.cli.flags import parse_flags
 from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
 from kvcluster.cluster import (
     BASE_PORT,
+    HOST,
+    MEMBER_COUNT,
     RESERVED_FLAGS,
+    Layout,
     LogReader,
     ProcessCluster,
     StateDir,
     default_state_dir,
     is_alive,
+    split_flags,
     terminate_cluster,
 )
 from kvcluster.configuration.config import parse_duration
@@ -78,6 +82,10 @@ def _read_credentials(user: str, password: str) -> tuple[str, str]:
         raise UsageError(str(error)) from error
 
 
+def _open_dir(state_dir: Path | None) -> StateDir:
+    return StateDir(state_dir or default_state_dir())
+
+
 Done = tuple[str, Mapping[str, Any]]
 """A command's result: a message, and a JSON document."""
 
@@ -115,7 +123,7 @@ def _admin_command(command: Callable[..., Awaitable[Done]]) -> click.Command:
     "--members",
     "--replicas",
     type=click.IntRange(1, 5),
-    default=3,
+    default=MEMBER_COUNT,
     metavar="NUMBER",
     help="Number of members of a new cluster.",
 )
@@ -127,7 +135,7 @@ def _admin_command(command: Callable[..., Awaitable[Done]]) -> click.Command:
     metavar="PORT",
     help="Client port of the first member; 0 means any free ports.",
 )
-@option("--host", default="127.0.0.1", metavar="ADDRESS", help="Address that the members listen on.")
+@option("--host", default=HOST, metavar="ADDRESS", help="Address that the members listen on.")
 @option("--faults", is_flag=True, help="Route peer traffic through a proxy, to enable partition, delay and drop.")
 @option(
     "--from-snapshot",
@@ -162,7 +170,8 @@ def up(
 ) -> None:
     """Start a cluster in the background.
 
-    If members of a running cluster have exited, only those are started.
+    If members of a running cluster have exited, only those are started. That cluster, like one in --data-dir, keeps
+    its members and ports; a flag that contradicts them is rejected.
 
     Extra `kvcluster serve` flags are passed on to all members, such as --data-dir, --election-timeout,
     --quota-backend-bytes, --cert-file and --key-file. Without --data-dir the data is in memory.
@@ -170,52 +179,86 @@ def up(
 
     from kvcluster.cli.status import show_status  # noqa: PLC0415 - rich is slow to load
 
+    def if_given(name: str) -> Any:
+        return None if context.get_parameter_source(name) is click.ParameterSource.DEFAULT else context.params[name]
+
     async def command() -> int:
         credentials = _read_credentials(user, password)
         try:
-            flags, _ = parse_flags(context.args, {})
-            for name in RESERVED_FLAGS:
-                if name != "data-dir" and flags[name] != FLAGS[name][0]:
-                    raise ConfigError(f"--{name} differs between members; `up` sets it")
+            flags = _read_serve_flags(context.args)
+            layout = Layout(if_given("members"), if_given("base_port"), if_given("host"))
             cluster = ProcessCluster(
-                members=members, base_port=base_port, host=host, state_dir=state_dir, serve_args=context.args,
-                data_dir=Path(flags["data-dir"]) if flags["data-dir"] else None, faults=faults, ready_s=timeout,
+                members=layout.members, base_port=layout.base_port, host=layout.host, state_dir=state_dir,
+                serve_args=context.args, data_dir=flags.get("data-dir") or None, faults=faults, ready_s=timeout,
                 snapshot=from_snapshot, credentials=credentials,
             )  # fmt: skip
         except ConfigError as error:
             raise UsageError(str(error)) from error
-        incomplete = None if from_snapshot else _find_degraded_cluster(state_dir, credentials)
-        if incomplete is None:
+        if from_snapshot or not _is_degraded(_open_dir(state_dir)):
             try:
                 await cluster.start()
             except asyncio.CancelledError:
                 return fail("interrupted; all members were stopped", INTERRUPTED)
         else:
-            cluster = incomplete
-            started = await cluster.start_exited()
-            echo(_describe_started(started), file=sys.stderr if json else sys.stdout)
+            cluster = ProcessCluster.attach(state_dir, ready_s=timeout, credentials=credentials)
+            if conflict := _find_conflict(cluster, layout, flags, faults=faults):
+                return fail(f"the running cluster {conflict}, or stop it first with: kvcluster down", 1)
+            echo(_describe_started(await cluster.start_exited()), file=sys.stderr if json else sys.stdout)
         await show_status(cluster, as_json=json)
         if not json:
-            _print_usage(cluster, state_dir, is_temporary=bool(from_snapshot and not flags["data-dir"]))
+            _print_usage(cluster, state_dir)
         return 0
 
     _run(command, TERMINATE_S)
 
 
-def _print_usage(cluster: ProcessCluster, state_dir: Path | None, *, is_temporary: bool) -> None:
-    """Prints how to connect to the cluster and how to stop it. `is_temporary`: its data is a temporary copy of a snapshot."""
+def _read_serve_flags(arguments: Sequence[str]) -> dict[str, str]:
+    """Returns the flags that `up` passes on, by name, and reports those without an effect. Raises ConfigError."""
+    values, ignored = parse_flags(arguments, {})
+    flags = split_flags(arguments)
+    for name in RESERVED_FLAGS:
+        if name != "data-dir" and name in flags:
+            raise ConfigError(f"--{name} differs between members; `up` sets it")
+    if values["force-new-cluster"]:
+        raise ConfigError("--force-new-cluster would make each member remove the others; use it with `kvcluster serve`")
+    for name in ignored:
+        echo(f"kvcluster: --{name} is accepted and ignored", file=sys.stderr)
+    return flags
+
+
+def _print_usage(cluster: ProcessCluster, state_dir: Path | None) -> None:
+    """Prints how to connect to the cluster, whether it can be partitioned, and how to stop it."""
     state_dir_flag = "" if state_dir is None else f" --state-dir {shlex.quote(str(state_dir))}"
-    lost = "" if cluster.data_dir else "; the data is in memory only"
-    if is_temporary:
+    lost = ""
+    if cluster.data_dir is None:
+        lost = "; the data is in memory only"
+    elif cluster.data_dir == _open_dir(state_dir).restored_dir.absolute():
         lost = "; changes are lost, and the snapshot is not modified"
     echo(_to_shell(cluster.environment()))
+    if cluster.faults.links is None and len(cluster.members) > 1:
+        outcome = "loses all writes unless you use --data-dir" if lost else "keeps the data"
+        echo(f"# partition, delay and drop need `up --faults`; that restart {outcome}")
     echo(f"kvcluster down{state_dir_flag}   # stops it{lost}")
 
 
-def _find_degraded_cluster(state_dir: Path | None, credentials: tuple[str, str]) -> ProcessCluster | None:
-    """Returns the running cluster if some of its members have exited, otherwise None."""
-    alive = [is_alive(member.pid, member.started) for member in StateDir(state_dir or default_state_dir()).members()]
-    return ProcessCluster.attach(state_dir, credentials=credentials) if any(alive) and not all(alive) else None
+def _is_degraded(directory: StateDir) -> bool:
+    """Returns whether a cluster is running, and some of its members have exited."""
+    alive = [is_alive(member.pid, member.started) for member in directory.members()]
+    return any(alive) and not all(alive)
+
+
+def _find_conflict(running: ProcessCluster, layout: Layout, flags: Mapping[str, str], *, faults: bool) -> str:
+    """Like `Layout.find_conflict`, for all flags of `up`. Exited members start again with the flags that they had."""
+    if faults and running.faults.links is None:
+        return "was started without --faults: leave it out"
+    for name, value in flags.items():
+        if name == "data-dir":
+            is_same = running.data_dir is not None and running.data_dir.resolve() == Path(value).resolve()
+        else:
+            is_same = running.members[0].flags.get(name) == value
+        if not is_same:
+            return f"was started without --{name}={value}: leave it out"
+    return layout.find_conflict({member.name: member.client_url for member in running.members})
 
 
 def _describe_started(replaced: Mapping[str, bool]) -> str:
@@ -238,9 +281,12 @@ def status(watch: bool, timeline: bool, state_dir: Path | None, json: bool) -> N
     LAG: committed log entries that a member has not applied yet.
     """
 
-    from kvcluster.cli.status import show_status, watch_status  # noqa: PLC0415 - rich is slow to load
+    from kvcluster.cli.status import show_past_timeline, show_status, watch_status  # noqa: PLC0415 - rich is slow to load
 
     async def command() -> int:
+        directory = _open_dir(state_dir)
+        if timeline and not directory.members() and (log_files := directory.member_logs()):
+            show_past_timeline(log_files, as_json=json)  # and `attach` reports that it is not running
         cluster = ProcessCluster.attach(state_dir)
         if watch:
             await watch_status(cluster, as_json=json, with_timeline=timeline)
@@ -271,21 +317,26 @@ def _to_shell(variables: Mapping[str, str]) -> str:
 @state_dir_option
 @json_option
 def logs(names: tuple[str, ...], follow: bool, state_dir: Path | None, json: bool) -> None:
-    """Print the logs of the members, merged by time."""
+    """Print the logs of the members, merged by time. After `down`, they are kept until the next `up`."""
 
     async def command() -> int:
-        cluster = ProcessCluster.attach(state_dir)
-        selected = [name for name in names if name in cluster.log_files]  # perhaps of removed members
-        selected += await cluster.resolve(*(name for name in names if name not in selected))
+        directory = _open_dir(state_dir)
+        known = directory.member_logs()  # also of removed members, and of a cluster that was stopped
+        selected = [name for name in names if name in known]
+        others = [name for name in names if name not in known]
+        if others and known and not directory.members():
+            return fail(f"the cluster was stopped, and has no log of {others[0]}; there are: {', '.join(known)}", 1)
+        if others or not known:
+            selected += await ProcessCluster.attach(state_dir).resolve(*others)
         reader = LogReader()
-        while cluster.members:
-            files = {name: path for name, path in cluster.log_files.items() if not names or name in selected}
+        while True:
+            is_last = not follow or not directory.members()  # checked first, so that the last lines are printed too
+            files = {name: path for name, path in directory.member_logs().items() if not names or name in selected}
             for _, member, line, _ in reader.read(files):
                 echo(jsonlib.dumps({"member": member, "line": line}) if json else f"{member} {line}", flush=follow)
-            if not follow:
-                break
+            if is_last:
+                return 0
             await asyncio.sleep(FOLLOW_POLL_S)
-        return 0
 
     _run(command)
 
@@ -294,10 +345,10 @@ def logs(names: tuple[str, ...], follow: bool, state_dir: Path | None, json: boo
 @state_dir_option
 @json_option
 def down(state_dir: Path | None, json: bool) -> None:
-    """Stop the cluster and all its members. Data in memory is lost."""
+    """Stop the cluster and all its members. Data in memory is lost; the logs are kept until the next `up`."""
 
     async def command() -> int:
-        count = await terminate_cluster(StateDir(state_dir or default_state_dir()))
+        count = await terminate_cluster(_open_dir(state_dir), keep_logs=True)
         echo(jsonlib.dumps({"stopped": count}) if json else f"stopped {count} member{'' if count == 1 else 's'}")
         return 0
 

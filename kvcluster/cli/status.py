@@ -9,7 +9,8 @@ import asyncio
 import json
 import time
 from collections import defaultdict, deque
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from rich.box import SIMPLE_HEAD
@@ -139,6 +140,16 @@ async def show_status(cluster: ProcessCluster, *, as_json: bool, with_timeline: 
     else:
         _print(update)
     return update.rows
+
+
+def show_past_timeline(log_files: Mapping[str, Path], *, as_json: bool) -> None:
+    """Prints the timeline of a cluster that was stopped, from its logs."""
+    timeline = Timeline()
+    timeline.add_log_lines(LogReader().read(log_files))
+    if as_json:
+        echo(_to_json(Update([], None, timeline.pop_events()), with_timeline=True))
+    else:
+        _print_events(timeline.pop_events())
 
 
 async def watch_status(cluster: ProcessCluster, *, as_json: bool, with_timeline: bool) -> None:

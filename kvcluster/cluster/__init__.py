@@ -26,9 +26,10 @@ if TYPE_CHECKING:
     from kvcluster.cluster.aio import AsyncCluster
     from kvcluster.cluster.compactor import build_compactor, run_compactor
     from kvcluster.cluster.endpoints import endpoint_status
+    from kvcluster.cluster.layout import BASE_PORT, HOST, MEMBER_COUNT, Layout
     from kvcluster.cluster.logs import LogReader
-    from kvcluster.cluster.member_specs import RESERVED_FLAGS
-    from kvcluster.cluster.processes import BASE_PORT, ProcessCluster
+    from kvcluster.cluster.member_specs import RESERVED_FLAGS, split_flags
+    from kvcluster.cluster.processes import ProcessCluster
     from kvcluster.cluster.roles import ROLES, resolve_roles
     from kvcluster.cluster.status import (
         MemberStatus,
@@ -49,9 +50,10 @@ else:
             "kvcluster.cluster.aio": ["AsyncCluster"],
             "kvcluster.cluster.compactor": ["build_compactor", "run_compactor"],
             "kvcluster.cluster.endpoints": ["endpoint_status"],
+            "kvcluster.cluster.layout": ["BASE_PORT", "HOST", "MEMBER_COUNT", "Layout"],
             "kvcluster.cluster.logs": ["LogReader"],
-            "kvcluster.cluster.member_specs": ["RESERVED_FLAGS"],
-            "kvcluster.cluster.processes": ["BASE_PORT", "ProcessCluster"],
+            "kvcluster.cluster.member_specs": ["RESERVED_FLAGS", "split_flags"],
+            "kvcluster.cluster.processes": ["ProcessCluster"],
             "kvcluster.cluster.roles": ["ROLES", "resolve_roles"],
             "kvcluster.cluster.status": [
                 "MemberStatus",

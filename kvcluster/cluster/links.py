@@ -41,7 +41,10 @@ async def edit_links(directory: StateDir) -> AsyncIterator[Links]:
     """Yields the links for editing, then waits until the proxy has applied them. Raises ClusterError without a proxy."""
     proxy = directory.proxy()
     if proxy is None:
-        raise ClusterError("links between members can only be changed in a cluster started with: kvcluster up --faults")
+        raise ClusterError(
+            "links between members can only be changed in a cluster started with: kvcluster up --faults. To keep data "
+            "that is only in memory, first run `kvcluster snapshot save FILE`, and add --from-snapshot FILE"
+        )
     links = Links.from_json(directory.links_file.read_text())
     yield links
     write_private_file(directory.wanted_links_file, links.to_json())

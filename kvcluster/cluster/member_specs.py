@@ -24,10 +24,10 @@ from kvcluster.cluster.data_dir import (
     read_member_specs,
     write_member_specs,
 )
+from kvcluster.cluster.layout import Layout
 from kvcluster.cluster.signals import POLL_S
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir
 from kvcluster.configuration.config import ServerConfig
-from kvcluster.errors import ConfigError
 from kvcluster.process.listening import listen_tcp
 from kvcluster.process.user_files import read_file
 
@@ -36,11 +36,6 @@ RESERVED_FLAGS = (
     *("listen-peer-urls", "initial-advertise-peer-urls", "peer-secret-file", "config-file"),
 )
 """Flags of `kvcluster serve` that differ between members, or that the cluster needs itself."""
-OFFSETS = (0, 20000, 30000, 40000, 50000)
-"""Offsets of the members' client ports from the base port: 2379, 22379, 32379, as in etcd's Procfile.
-
-A member's peer port is its client port + 1.
-"""
 CHOSEN_PORTS = range(10_000, 32_768)
 """The range for automatically chosen ports. It is below the ephemeral range, because a restart needs the same port."""
 PORT_RELEASE_TIMEOUT_S = 1.0
@@ -56,26 +51,16 @@ class MemberPlanner:
     Args:
         directory: The state directory, with the logs and the peer secret.
         data_dir: The data directory. None keeps the data in memory.
-        host: The address that all members listen on.
         flags: The flags that all members share.
-        client_urls: URLs for each member, instead of ports derived from base_port. Port 0 means any free port.
     """
 
-    def __init__(
-        self,
-        directory: StateDir,
-        data_dir: Path | None,
-        host: str,
-        flags: Mapping[str, str],
-        base_port: int = 0,
-        client_urls: Sequence[Sequence[str]] = (),
-    ) -> None:
+    def __init__(self, directory: StateDir, data_dir: Path | None, layout: Layout, flags: Mapping[str, str]) -> None:
         self.data_dir = data_dir
         self.flags = flags
-        self.base_port = base_port
+        self.layout = layout
         self._directory = directory
-        self._host = host
-        self._client_urls = client_urls
+        self._host = layout.listen_host
+        self._client_urls = layout.client_urls
 
     @classmethod
     def from_member(cls, directory: StateDir, member: MemberProcess) -> MemberPlanner:
@@ -83,7 +68,7 @@ class MemberPlanner:
         return cls(
             directory,
             cluster_data_dir(Path(member.flags["data-dir"])) if "data-dir" in member.flags else None,
-            urlsplit(member.peer_url).hostname or "",
+            Layout(host=urlsplit(member.peer_url).hostname),
             {name: value for name, value in member.flags.items() if name not in RESERVED_FLAGS},
         )
 
@@ -93,9 +78,9 @@ class MemberPlanner:
 
     # -- members that are not started yet -----------------------------------------------------------------------------
 
-    def new(self, count: int) -> list[MemberSpec]:
-        """Plans the members of a new cluster. Raises ClusterError for a port in use."""
-        wanted = [self.base_port + offset if self.base_port else 0 for offset in OFFSETS[:count]]
+    def new(self, count: int = 0) -> list[MemberSpec]:
+        """Plans `count` new members, by default those of the layout. Raises ClusterError for a port in use."""
+        wanted = self.layout.client_ports(count or self.layout.member_count)
         ports = self._find_ports([port for client in wanted for port in (client, client and client + 1)])
         specs = []
         for number in range(len(wanted)):
@@ -110,7 +95,7 @@ class MemberPlanner:
         spec = MemberSpec(name, [self._client_url(client_port)], self._url(self.peer_scheme, peer_port))
         return spec, self._url("http", listen_port) if has_proxy else spec.peer_url
 
-    def restore(self, snapshot: Path, count: int) -> None:
+    def restore(self, snapshot: Path) -> None:
         """Restores a backup into the member directories of a new cluster (kvcluster/server/restoring.py).
 
         Raises ClusterError for a directory with data, CorruptSnapshotError or OSError. A failed restore leaves no
@@ -124,13 +109,14 @@ class MemberPlanner:
                 f"{self.data_dir} already contains data: choose a different directory, or start it without the snapshot"
             )
         database = extract_database(read_file(snapshot))
-        specs = self.new(count)
+        specs = self.new()
         cluster = ",".join(f"{spec.name}={spec.peer_url}" for spec in specs)
+        token = self.flags.get("initial-cluster-token", ServerConfig.initial_cluster_token)
         try:
             for spec in specs:
                 config = ServerConfig(
                     name=spec.name, data_dir=str(member_data_dir(self.data_dir, spec.name)), initial_cluster=cluster,
-                    initial_advertise_peer_urls=(spec.peer_url,),
+                    initial_advertise_peer_urls=(spec.peer_url,), initial_cluster_token=token,
                 )  # fmt: skip
                 restore_snapshot(config, database)
             self.save([spec._replace(has_data=True) for spec in specs])
@@ -140,18 +126,31 @@ class MemberPlanner:
             raise
 
     def load(self) -> list[MemberSpec]:
-        """Returns the members in the data directory, or none for a new cluster. Raises ClusterError for a corrupt file."""
+        """Returns the members in the data directory, or none for a new cluster.
+
+        Raises ClusterError for a corrupt file, or if the members contradict the layout or the flags.
+        """
         if self.data_dir is None:
             return []
         specs = read_member_specs(self.data_dir)
         if not specs and (stored_members := find_members(self.data_dir)):
             rows = zip(stored_members.items(), self.new(len(stored_members)), strict=True)
             specs = [spec._replace(name=name, peer_url=url) for (name, url), spec in rows]
-        if not self._client_urls or not specs:
+        if specs and (conflict := self._find_conflict(specs)):
+            raise ClusterError(
+                f"the cluster in {self.data_dir} {conflict}, or restore a snapshot as a new cluster with --from-snapshot"
+            )
+        if not self._client_urls:
             return [spec._replace(client_urls=list(map(self._with_scheme, spec.client_urls))) for spec in specs]
-        if len(specs) != len(self._client_urls):
-            raise ClusterError(f"{self.data_dir} contains the data of {len(specs)} members: use --members {len(specs)}")
         return [spec._replace(client_urls=self._choose_ports(number)) for number, spec in enumerate(specs)]
+
+    def _find_conflict(self, specs: Sequence[MemberSpec]) -> str:
+        """Like `Layout.find_conflict`. The peer URLs are part of the membership, so their scheme cannot change either."""
+        if urlsplit(specs[0].peer_url).scheme == self.peer_scheme:
+            return self.layout.find_conflict({spec.name: spec.client_urls[0] for spec in specs})
+        if self.peer_scheme == "https":
+            return "has no TLS between its members: leave out --peer-cert-file and --peer-auto-tls"
+        return "has TLS between its members: add --peer-cert-file or --peer-auto-tls"
 
     def find_lost(self, specs: Sequence[MemberSpec]) -> set[str]:
         """Returns the members that lost their data. Raises ClusterError if the rest have no quorum to replace them.
@@ -269,18 +268,7 @@ class MemberPlanner:
         return client_url if scheme == "unix" else f"{'https' if is_tls else 'http'}:{rest}"
 
 
-def check_layout(members: int, base_port: int, client_urls: Sequence[Sequence[str]]) -> None:
-    """Raises ConfigError unless a cluster of that many members can have these ports or URLs."""
-    if not 1 <= members <= len(OFFSETS):
-        raise ConfigError(f"members must be from 1 to {len(OFFSETS)}, not {members}")
-    if base_port and not 1 <= base_port <= 65534 - OFFSETS[members - 1]:
-        last = 65534 - OFFSETS[members - 1]
-        raise ConfigError(f"base port {base_port}: with {members} members it must be from 1 to {last}, or 0")
-    if client_urls and len(client_urls) != members:
-        raise ConfigError(f"client URLs of {len(client_urls)} members, but there are {members}")
-
-
-def parse_flags(arguments: Sequence[str]) -> dict[str, str]:
+def split_flags(arguments: Sequence[str]) -> dict[str, str]:
     """Parses flags in Go's syntax (-name, --name=value, --name value, --switch) into values by name.
 
     File paths become absolute, because a member may be restarted from another directory.

@@ -24,8 +24,9 @@ from kvcluster.client import RemoteClient
 from kvcluster.cluster.children import Children
 from kvcluster.cluster.connections import connect_as_admin, find_learners, is_responsive
 from kvcluster.cluster.data_dir import MemberSpec, lock_data_dir
+from kvcluster.cluster.layout import Layout
 from kvcluster.cluster.links import edit_links, wait_applied
-from kvcluster.cluster.member_specs import MemberPlanner, check_layout, parse_flags
+from kvcluster.cluster.member_specs import MemberPlanner, split_flags
 from kvcluster.cluster.process_faults import ProcessFaults, check_running
 from kvcluster.cluster.readiness import PortInUseError, build_process_error, wait_for_known_leader, wait_ready
 from kvcluster.cluster.replacement import add_learner, find_member, promote, remove_member_at
@@ -38,7 +39,6 @@ from kvcluster.errors import ConfigError
 from kvcluster.links import Links
 from kvcluster.process.private_dir import write_private_file
 
-BASE_PORT = 2379
 READY_S = 20.0
 """The default timeout of a start. It covers imports and several elections on a busy host; a large WAL may need more."""
 PORT_ATTEMPTS = 3
@@ -54,13 +54,14 @@ class ProcessCluster:
     Coroutines also accept "leader" and "follower": see `resolve`.
 
     Args:
-        members: The number of members, from 1 to 5.
-        base_port: The client port of the first member. 0 means any free ports.
-        host: The address that the members listen on.
+        members: The number of members, from 1 to 5. A new cluster has 3 by default.
+        base_port: The client port of the first member, by default 2379. 0 means any free ports.
+        host: The address that the members listen on, by default 127.0.0.1.
         state_dir: The directory for PIDs and logs. Default: $XDG_STATE_HOME/kvcluster.
         data_dir: The data directory; None keeps the data in memory. If it already holds a cluster, or members from
-            `kvcluster snapshot restore`, those are started regardless of `members` and `base_port`. Members whose
-            directories are now empty are replaced, and a minority with corrupt files does not prevent the start.
+            `kvcluster snapshot restore`, those are started, and `start` rejects `members`, `base_port` or `host` if
+            they differ. Members whose directories are now empty are replaced, and a minority with corrupt files does
+            not prevent the start.
         snapshot: A snapshot of etcd or kvcluster to restore. The data directory must be empty; without one, `stop`
             removes the data.
         serve_args: Additional flags for every member. See `kvcluster serve --help`.
@@ -84,9 +85,9 @@ class ProcessCluster:
     def __init__(
         self,
         *,
-        members: int = 3,
-        base_port: int = BASE_PORT,
-        host: str = "127.0.0.1",
+        members: int | None = None,
+        base_port: int | None = None,
+        host: str | None = None,
         state_dir: str | Path | None = None,
         data_dir: str | Path | None = None,
         snapshot: str | Path | None = None,
@@ -96,19 +97,13 @@ class ProcessCluster:
         ready_s: float = READY_S,
         credentials: tuple[str, str] = ("", ""),
     ) -> None:
-        check_layout(members, base_port, client_urls)
-        self._member_count = members
+        layout = Layout(members, base_port, host, client_urls)
         self._directory = StateDir(Path(state_dir or default_state_dir()))
         self._snapshot = None if snapshot is None else Path(snapshot)
         if snapshot is not None and data_dir is None:
             data_dir = self._directory.restored_dir
         self._planner = MemberPlanner(
-            self._directory,
-            Path(data_dir).absolute() if data_dir else None,
-            host,
-            parse_flags(serve_args),
-            base_port,
-            client_urls,
+            self._directory, Path(data_dir).absolute() if data_dir else None, layout, split_flags(serve_args)
         )
         self._children = Children()
         self._has_proxy = faults
@@ -225,15 +220,15 @@ class ProcessCluster:
 
     async def _try_start(self) -> None:
         if self._snapshot is not None:
-            self._planner.restore(self._snapshot, self._member_count)
+            self._planner.restore(self._snapshot)
         specs = self._planner.load()
         await self._planner.wait_for_free_ports(specs)
         for attempt in range(PORT_ATTEMPTS):
             try:
-                await self._start_members(specs or self._planner.new(self._member_count))
+                await self._start_members(specs or self._planner.new())
                 return
             except PortInUseError:
-                if specs or self._planner.base_port or attempt == PORT_ATTEMPTS - 1:
+                if specs or self._planner.layout.base_port != 0 or attempt == PORT_ATTEMPTS - 1:
                     raise
                 await self._terminate_all()
 

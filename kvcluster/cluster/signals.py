@@ -61,15 +61,16 @@ async def _wait_exited(processes: Sequence[MemberProcess], timeout_s: float) -> 
     return True
 
 
-async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S) -> int:
+async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S, *, keep_logs: bool = False) -> int:
     """Terminates a cluster that another process started. Returns how many members were still running.
 
-    `grace_s` is the grace period. Raises ClusterError if there is no cluster, or if a process cannot be terminated.
+    `grace_s` is the grace period. With `keep_logs`, the logs stay in the directory until another cluster starts there.
+    Raises ClusterError if there is no cluster, or if a process cannot be terminated.
     """
     running = [member for member in directory.require_members() if is_running(member)]
     proxy = directory.proxy()
     await terminate_processes(running, grace_s)
     if proxy is not None:  # after the members: leadership transfer goes through the proxy
         await kill_processes([proxy])
-    directory.clear()
+    directory.clear(keep_logs=keep_logs)
     return len(running)

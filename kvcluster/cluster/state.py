@@ -4,7 +4,7 @@
 
 The directory belongs to one cluster at a time: cluster.json is created exclusively, and `claim` fails while a process
 listed in it is running. A process is identified by its PID and its start time, because PIDs are reused. A file lock
-(`locked`) serializes concurrent commands.
+(`locked`) serializes concurrent commands. A free directory may contain the logs of the last cluster, until the next `claim`.
 """
 
 from __future__ import annotations
@@ -90,6 +90,8 @@ class StateDir:
         stale_proxy: MemberProcess | None = None
         if not self._file.exists():
             self._check_unused()
+            for log in filter(Path.is_file, self._find_logs()):
+                log.unlink()
         for _ in range(2):
             try:
                 with self._file.open("x") as file:
@@ -151,7 +153,7 @@ class StateDir:
         """Returns the members. Raises ClusterError if there is no cluster."""
         members = self.members()
         if not members:
-            raise ClusterError(f"no cluster is running (nothing in {self.path}); start one with: {self._up}")
+            raise ClusterError(f"no cluster is running (state directory {self.path}); start one with: {self._up}")
         return members
 
     def member_logs(self) -> dict[str, Path]:
@@ -188,9 +190,12 @@ class StateDir:
         """Writes a new random secret."""
         write_private_file(self.secret_file, os.urandom(SECRET_BYTES))
 
-    def clear(self) -> None:
+    def _find_logs(self) -> list[Path]:
+        return [path for pattern in LOGS for path in self.path.glob(pattern)]
+
+    def clear(self, *, keep_logs: bool = False) -> None:
         """Removes the files of the cluster, and the directory if it is then empty."""
-        logs = [path for pattern in LOGS for path in self.path.glob(pattern)]
+        logs = [] if keep_logs else self._find_logs()
         files = [self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self._file]
         temp_files = [temp_file for file in files for temp_file in find_temp_files(file)]
         shutil.rmtree(self.restored_dir, ignore_errors=True)

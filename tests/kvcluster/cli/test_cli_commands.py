@@ -71,6 +71,7 @@ def test_up_status_down(kvcluster: Command, tmp_path: Path):
     try:
         urls = re.findall(r"export ETCDCTL_ENDPOINTS=(.*)", up.out)[0].split(",")
         assert len(urls) == 3
+        assert "need `up --faults`; that restart loses all writes unless you use --data-dir" in up.out
         members = json.loads(kvcluster("status", "--json").out)
         assert [member["url"] for member in members] == urls
         assert [member["name"] for member in members] == ["m0", "m1", "m2"]
@@ -100,7 +101,7 @@ def test_up_status_down(kvcluster: Command, tmp_path: Path):
         down = kvcluster("down")
     assert (down.code, down.out) == (0, "stopped 3 members\n")
     assert not any(is_alive(member["pid"], "") for member in members), "a process is left"
-    assert not list((tmp_path / "state").rglob("*.*")), "a file is left"
+    assert sorted(os.listdir(tmp_path / "state/kvcluster")) == ["m0.log", "m1.log", "m2.log"]
     status = kvcluster("status")
     assert status.code == 1 and "no cluster is running" in status.err and "kvcluster up" in status.err
     assert kvcluster("down").code == 1
@@ -155,7 +156,7 @@ def test_a_cluster_of_one_member_in_another_state_directory(kvcluster: Command, 
         assert kvcluster("status").code == 1, "the cluster uses the default directory"
     finally:
         assert kvcluster("down", "--state-dir", directory).code == 0
-    assert not (tmp_path / "here").exists()
+    assert os.listdir(directory) == ["m0.log"]
 
 
 @pytest.mark.process
@@ -183,6 +184,8 @@ def test_an_interrupted_up_leaves_no_process_and_no_file(environment: dict[str, 
         (["up", "--base-port", "40000"], "base port 40000: with 3 members it must be from 1 to 35534, or 0"),
         (["up", "--colour"], "unknown flag --colour"),
         (["up", "--name", "a"], "--name differs between members"),
+        (["up", "--listen-client-urls", "http://127.0.0.1:2379"], "--listen-client-urls differs between members"),
+        (["up", "--force-new-cluster", "--data-dir", "data"], "would make each member remove the others"),
         (["up", "--election-timeout", "soon"], "--election-timeout: expected a number"),
         (["up", "--faults", "--peer-auto-tls"], "link fault injection requires peer connections without TLS"),
         (["delay", "m0", "50"], '"50" is not a duration'),

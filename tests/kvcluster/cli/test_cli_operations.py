@@ -6,11 +6,13 @@ import json
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
 from kvcluster import Cluster, cli
 from kvcluster.client.sync import connect
+from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.process
@@ -21,7 +23,10 @@ Command = Callable[..., str]
 
 @pytest.fixture
 def kvcluster(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Command]:
-    """Runs a command in this process, which saves the start of Python. It checks the exit code and returns the output."""
+    """Runs a command in this process, which saves the start of Python. It checks the exit code.
+
+    It returns the standard output, followed by the standard error.
+    """
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
 
@@ -30,7 +35,7 @@ def kvcluster(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatc
             cli.run(line.split())
         out, error = capsys.readouterr()
         assert (ended.value.code or 0) == code, out + error
-        return out
+        return out + error
 
     yield run
     with suppress(SystemExit):
@@ -88,3 +93,55 @@ def test_a_backup_starts_a_new_cluster(kvcluster: Command, commands: list[str], 
     with connect(member["url"]) as client:
         found = client.get(b"greeting")
     assert (found.kv.value, found.revision) == (b"hello", revision)
+
+
+def test_a_restored_member_is_not_started_in_place_of_three(kvcluster: Command):
+    with Cluster() as original:
+        kvcluster(f"snapshot save backup.db --endpoints {original.url}")
+    (peer_port,) = free_ports(1)
+    kvcluster(f"snapshot restore backup.db --data-dir data --initial-advertise-peer-urls http://127.0.0.1:{peer_port}")
+    error = kvcluster("up --members 3 --data-dir data --base-port 0", code=1)
+    assert "has 1 member, not 3" in error and "--from-snapshot" in error
+    assert "no cluster is running" in kvcluster("status", code=1)
+
+
+def test_flags_that_contradict_the_data_directory_are_rejected(kvcluster: Command):
+    up = f"up --data-dir data --timeout {WAIT_S}"
+    assert "--wal-dir is accepted and ignored" in kvcluster(f"{up} --members 1 --base-port 0 --wal-dir wal")
+    port = urlsplit(json.loads(kvcluster("status --json"))[0]["url"]).port
+    kvcluster("down")
+    assert "has 1 member, not 2: use --members 1" in kvcluster(f"{up} --members 2", code=1)
+    assert f"listens on port {port}, not on 2379" in kvcluster(f"{up} --base-port 2379", code=1)
+    assert "listens on 127.0.0.1, not on 127.0.0.2" in kvcluster(f"{up} --host 127.0.0.2", code=1)
+    assert "has no TLS between its members" in kvcluster(f"{up} --peer-auto-tls", code=1)
+    kvcluster(f"{up} --members 1 --base-port {port} --host 127.0.0.1")
+
+
+def test_flags_that_contradict_the_running_cluster_are_rejected(kvcluster: Command):
+    up = f"up --members 2 --base-port 0 --data-dir data --election-timeout 500 --timeout {WAIT_S}"
+    assert "need `up --faults`; that restart keeps the data" in kvcluster(up)
+    assert "kvcluster up --faults" in kvcluster("partition m0", code=1)
+    kvcluster("kill m1")
+    assert "was started without --faults" in kvcluster("up --faults", code=1)
+    assert "was started without --data-dir=other" in kvcluster("up --data-dir other", code=1)
+    assert "was started without --election-timeout=900" in kvcluster("up --election-timeout 900", code=1)
+    assert "has 2 members, not 3" in kvcluster("up --members 3", code=1)
+    assert kvcluster(up).startswith("started m1\n")
+
+
+def test_the_logs_are_kept_from_down_until_the_next_up(kvcluster: Command):
+    up = f"up --members 1 --base-port 0 --timeout {WAIT_S}"
+    assert "no cluster is running" in kvcluster("logs", code=1)
+    kvcluster(up)
+    before = kvcluster("logs")
+    assert "m0 became leader" in before
+    kvcluster("down")
+    after = kvcluster("logs")
+    assert after.startswith(before)
+    assert kvcluster("logs m0 --follow") == after
+    assert "has no log of leader; there are: m0" in kvcluster("logs leader", code=1)
+    assert "m0 became leader in term" in kvcluster("status --timeline", code=1)
+    for command in ("status", "env", "kill m0", "start m0", "heal", "add", "down"):
+        assert "no cluster is running" in kvcluster(command, code=1)
+    kvcluster(up)
+    assert kvcluster("logs").count("m0 started as member") == 1

@@ -12,7 +12,7 @@ The same seed always gives the same run. A seed that finds a bug becomes a test,
 simulation                             the main loop
 network, faults, workload, watchers    act on the members
 host, disk                             run one member with its disk
-history, checkers                      detect violations
+history, checkers, liveness            detect violations
 swarm                                  chooses the options of a seed
 """
 
@@ -20,6 +20,7 @@ from tests.simulation.checkers import ElectionSafety, Kind, Linearizability, Log
 from tests.simulation.disk import Disk
 from tests.simulation.faults import FAULTS, FaultInjector, FaultOptions
 from tests.simulation.history import ChangeHistory, EventSequence, KeyChange, Violation
+from tests.simulation.liveness import CatchUp, SnapshotCount
 from tests.simulation.network import Network, NetworkOptions
 from tests.simulation.simulation import Simulation, SimulationOptions, SimulationReport
 from tests.simulation.swarm import RESTARTS, draw_options

@@ -15,11 +15,13 @@ class Disk:
 
     Attributes:
         sync_steps: The fsync latency, in steps. `repair` resets it to its initial value.
+        snapshot_steps: The additional steps that the sync of a received snapshot takes.
         is_full: Whether writes fail with ENOSPC. An append is then partial.
         is_broken: Whether syncs fail with EIO.
     """
 
-    def __init__(self, random: Random, sync_steps: int = 0) -> None:
+    def __init__(self, random: Random, sync_steps: int = 0, snapshot_steps: int = 0) -> None:
+        self.snapshot_steps = snapshot_steps
         self._random = random
         self._usual_sync_steps = sync_steps
         self._files: dict[str, Any] = {}

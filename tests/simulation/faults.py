@@ -74,6 +74,14 @@ def cut_one_link(target: FaultTarget, random: Random, host: SimulatedHost) -> No
         target.network.cut(other, host.id)
 
 
+def slow_link(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
+    """Limits the bandwidth to and from the member, from less than the load needs to a little more."""
+    bytes_per_step = random.choice([100, 300, 1000])
+    for other in target.ids:
+        target.network.throttle(other, host.id, bytes_per_step)
+        target.network.throttle(host.id, other, bytes_per_step)
+
+
 def stop(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
     host.stop()
 
@@ -165,6 +173,7 @@ FAULTS: dict[str, tuple[int, Fault]] = {
     "slow disk": (3, slow_disk),
     "full disk": (2, full_disk),
     "broken disk": (1, broken_disk),
+    "slow link": (3, slow_link),
 }
 
 

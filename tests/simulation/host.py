@@ -71,6 +71,9 @@ class SimulatedHost:
         self.due_ticks = 0
         """The ticks by which the clock has jumped. All of them are delivered in the next step."""
         self.paused_until = 0
+        self.decode_steps = 0
+        """The steps for which a received snapshot occupies the member's background work."""
+        self._decoded_at = 0
         self.crash_point: CrashPoint | None = None
         self.sequence: EventSequence | None = None
         self._history = history
@@ -108,6 +111,7 @@ class SimulatedHost:
         self.sequence = None
         self._subscription = self._resubscribe_from = None
         self._unsynced = None
+        self._decoded_at = 0
         self._inbox.clear()
         self.crash_point = None
 
@@ -134,6 +138,8 @@ class SimulatedHost:
             self.member.tick()
         inbox, self._inbox = self._inbox, []
         for message in inbox:
+            if isinstance(message, Message) and message.snapshot is not None:
+                self._decoded_at = now + self.decode_steps
             self.member.receive(message)
         try:
             self._process_readies(self.member, now)
@@ -153,7 +159,7 @@ class SimulatedHost:
             raise Violation(f"member {self.id} is in a livelock")
         if self._resubscribe_from is not None:
             self._subscribe(self._resubscribe_from)
-        if all(member.background() for _ in range(MAX_TURNS)):
+        if now >= self._decoded_at and all(member.background() for _ in range(MAX_TURNS)):
             raise Violation(f"member {self.id} does not finish its background work")
         if now % 3 == 0 and self.storage.has_unsaved_snapshot:  # the log grows while a snapshot is being written
             with suppress(OSError):
@@ -169,7 +175,7 @@ class SimulatedHost:
             self.storage.set_hard_state(ready.hard_state)
         self._unsynced = ready
         if ready.must_sync:
-            self._synced_at = now + self.disk.sync_steps
+            self._synced_at = now + self.disk.sync_steps + (0 if ready.snapshot is None else self.disk.snapshot_steps)
             early = [message for message in ready.messages if _may_precede_sync(message, ready)]
             ready.messages = [message for message in ready.messages if not _may_precede_sync(message, ready)]
             self._send(early)

@@ -4,6 +4,9 @@ Messages are encoded as for sockets, so the codec is tested too. Time is counted
 messages overtake each other. A cut affects one direction; a partition consists of several cuts. Messages in flight when a link is
 cut still arrive, which is what makes former leaders dangerous.
 
+A slow link has a queue, like a socket: a message waits until those before it are sent. A snapshot can take many steps on
+any link, as that of a large store does. That is no fault, so it continues after all faults are healed.
+
 It never duplicates a forwarded proposal: raft cannot recognize a duplicate, so it would be applied twice. Transports over streams
 do not duplicate messages either.
 
@@ -23,7 +26,10 @@ from kvcluster.raft import Message, MessageType
 
 @dataclass(frozen=True, kw_only=True)
 class NetworkOptions:
-    """Fault rates and delays. Probabilities are per message. Messages beyond `max_in_flight` in total are dropped."""
+    """Fault rates and delays. Probabilities are per message. Messages beyond `max_in_flight` in total are dropped.
+
+    A snapshot blocks its link for `snapshot_steps`.
+    """
 
     drop: float = 0.05
     duplicate: float = 0.03
@@ -31,6 +37,7 @@ class NetworkOptions:
     max_delay_steps: int = 3
     max_straggle_steps: int = 60
     max_in_flight: int = 5000
+    snapshot_steps: int = 0
 
 
 class Network:
@@ -44,6 +51,8 @@ class Network:
         self._delays = range(1, options.max_delay_steps + 1)
         self._long_delays = range(1, options.max_straggle_steps + 1)
         self._cut: dict[tuple[int, int], bool] = {}
+        self._bytes_per_step: dict[tuple[int, int], int] = {}
+        self._busy_until: dict[tuple[int, int], float] = {}
         self._is_healed = False
         self.sent = 0
         self.dropped = 0
@@ -56,10 +65,22 @@ class Network:
                 self.dropped += 1
                 continue
             data = encode_peer_message(message)
-            self._push(now + self._delay_steps(), message.to, data)
+            sent_at = self._transmit(now, message, len(data))
+            self._push(sent_at + self._delay_steps(), message.to, data)
             is_proposal = isinstance(message, Message) and message.type is MessageType.PROP
             if not (self._is_healed or is_proposal) and self._random.random() < self._options.duplicate:
-                self._push(now + self._delay_steps(), message.to, data)
+                self._push(sent_at + self._delay_steps(), message.to, data)
+
+    def _transmit(self, now: int, message: PeerMessage, size_bytes: int) -> int:
+        """Queues a message on its link. Returns the step in which its last byte is sent."""
+        link = (message.sender, message.to)
+        end = max(now, self._busy_until.get(link, 0))
+        if link in self._bytes_per_step:
+            end += size_bytes / self._bytes_per_step[link]
+        if isinstance(message, Message) and message.snapshot is not None:
+            end += self._options.snapshot_steps
+        self._busy_until[link] = end
+        return int(end)
 
     def _is_lost(self, message: PeerMessage) -> bool:
         if self._cut.get((message.sender, message.to)) or len(self._in_flight) >= self._options.max_in_flight:
@@ -85,9 +106,14 @@ class Network:
         """Cuts the link from `sender` to `to`."""
         self._cut[sender, to] = True
 
+    def throttle(self, sender: int, to: int, bytes_per_step: int) -> None:
+        """Limits the bandwidth of the link from `sender` to `to`."""
+        self._bytes_per_step[sender, to] = bytes_per_step
+
     def heal(self) -> None:
-        """Restores all links; lost messages stay lost."""
+        """Restores all links; lost messages stay lost, and queued ones keep their time of arrival."""
         self._cut.clear()
+        self._bytes_per_step.clear()
 
     def heal_all(self) -> None:
         """Heals all faults and sets every delay to one step, for the recovery phase of a run."""

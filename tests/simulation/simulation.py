@@ -8,8 +8,9 @@ compare `SimulationReport.trace_hash`.
 In each step, faults are injected or healed, clients send requests, the network delivers messages, every host runs, and
 the checkers verify the invariants.
 
-After the last step all faults are healed. The cluster must then recover within a limited time and complete all calls,
-and its members must converge to the same state.
+After the last step all faults are healed. While the load continues, the cluster must then pass the liveness check
+(liveness.py) within a limited time. Then the load ends: all calls must complete, and the members must converge to the
+same state.
 """
 
 from __future__ import annotations
@@ -21,12 +22,14 @@ from random import Random
 
 from kvcluster.member import Member, MemberConfig, MemberRecord, PeerMessage
 from kvcluster.mvcc import TierLimits
-from kvcluster.raft import Entry, Role
+from kvcluster.raft import Entry, Message, Role
+from kvcluster.watch import WatcherState
 from tests.simulation.checkers import ElectionSafety, LeaseExpiry, Linearizability, LogMatching, StateEquality
 from tests.simulation.disk import Disk
 from tests.simulation.faults import FaultInjector, FaultOptions, repair
 from tests.simulation.history import ChangeHistory, Violation
 from tests.simulation.host import SimulatedHost, build_record, change_members
+from tests.simulation.liveness import CatchUp, SnapshotCount
 from tests.simulation.network import Network, NetworkOptions
 from tests.simulation.watchers import SimulatedWatcher
 from tests.simulation.workload import SimulatedWorkload, WorkloadOptions
@@ -39,6 +42,8 @@ class SimulationOptions:
     members: int = 3
     steps: int = 1500
     recovery_steps: int = 2000
+    max_lag_steps: int = 30
+    """How far members and watches may lag behind the load once they have caught up: a few round trips and syncs."""
     watchers: int = 3
     compare_logs_every: int = 50
     # The settings of the members are small, so that rare situations occur in every run.
@@ -48,6 +53,10 @@ class SimulationOptions:
     tier_limits: TierLimits = TierLimits(min_keys=0, hot_revisions=0, slab_records=2, min_slab_records=1, leaf_keys=2)
     max_sync_steps: int = 0
     """The maximum fsync latency, in steps. Each disk has a constant latency between 0 and this value."""
+    decode_steps: int = 0
+    """How long a member decodes a received snapshot."""
+    snapshot_sync_steps: int = 0
+    """How long a disk writes a received snapshot."""
     network: NetworkOptions = field(default_factory=NetworkOptions)
     faults: FaultOptions = field(default_factory=FaultOptions)
     workload: WorkloadOptions = field(default_factory=WorkloadOptions)
@@ -66,13 +75,18 @@ class SimulationReport:
     unknown: int
     faults: int
     messages: int
+    catch_up_steps: int
+    """The steps from the end of the faults until the liveness check passed."""
+    snapshots: int
+    """The snapshots that were sent after the end of the faults."""
     trace_hash: str
 
     def __str__(self) -> str:
         return (
             f"seed {self.seed}: {self.steps} steps, {self.faults} faults, {self.elections} leaders, "
             f"revision {self.revision}, calls {self.acknowledged} acknowledged {self.rejected} rejected "
-            f"{self.unknown} unknown, {self.messages} messages, trace {self.trace_hash[:16]}"
+            f"{self.unknown} unknown, {self.messages} messages, "
+            f"caught up in {self.catch_up_steps} steps with {self.snapshots} snapshots, trace {self.trace_hash[:16]}"
         )
 
 
@@ -94,6 +108,8 @@ class Simulation:
         self.state_equality = StateEquality()
         self.linearizability = Linearizability(self.history)
         self.lease_expiry = LeaseExpiry()
+        self._snapshots = SnapshotCount()
+        self._is_healed = False
         self.network = Network(self._random_stream("network"), self.options.network)
         self.faults = FaultInjector(self._random_stream("faults"), self.options.faults)
         self._ids = list(range(1, self.options.members + 1))
@@ -117,10 +133,16 @@ class Simulation:
     def _build_host(self, id: int, records: tuple[MemberRecord, ...], joins_cluster_id: int = 0) -> SimulatedHost:
         config = build_member_config(id, records, self.seed, self.options, joins_cluster_id)
         sync_steps = self._random_stream(f"disk speed {id}").randint(0, self.options.max_sync_steps)
-        disk = Disk(self._random_stream(f"disk {id}"), sync_steps)
-        return SimulatedHost(config, disk, self.history, self._send, self._observe_committed)
+        disk = Disk(self._random_stream(f"disk {id}"), sync_steps, self.options.snapshot_sync_steps)
+        host = SimulatedHost(config, disk, self.history, self._send, self._observe_committed)
+        host.decode_steps = self.options.decode_steps
+        return host
 
     def _send(self, messages: Sequence[PeerMessage]) -> None:
+        if self._is_healed:
+            for message in messages:
+                if isinstance(message, Message) and message.snapshot is not None:
+                    self._snapshots.observe(message.term, message.to, message.snapshot.index)
         self.network.send(self.now, messages)
 
     def _observe_committed(self, id: int, entries: list[Entry]) -> None:
@@ -142,7 +164,9 @@ class Simulation:
             host.start()
         for _ in range(self.options.steps):
             self.step()
-        self._recover()
+        self._heal()
+        catch_up_steps = self._catch_up()
+        self._settle()
         return SimulationReport(
             seed=self.seed,
             steps=self.options.steps,
@@ -153,6 +177,8 @@ class Simulation:
             unknown=self.workload.unknown,
             faults=self.faults.count,
             messages=self.network.sent,
+            catch_up_steps=catch_up_steps,
+            snapshots=len(self._snapshots),
             trace_hash=self._hash.hexdigest(),
         )
 
@@ -220,27 +246,54 @@ class Simulation:
     def _compare_logs(self) -> None:
         self.log_matching.compare({id: host.storage for id, host in self.hosts.items()})
 
-    def _recover(self) -> None:
-        """Heals all faults. Raises Violation if the cluster does not recover within the limit."""
+    def _heal(self) -> None:
+        """Heals all faults for the rest of the run."""
+        self._is_healed = True
         self.network.heal_all()
         repair(self)
         for host in self.hosts.values():
             host.paused_until = 0
             host.crash_point = None
-        acknowledged = self.workload.acknowledged
-        self._run_until(lambda: self.workload.acknowledged > acknowledged + 20, "clients get no responses", call=1.0)
-        self._run_until(lambda: self.workload.is_idle, "calls stay pending")
-        self._run_until(self._is_settled, "members do not converge")
+
+    def _catch_up(self) -> int:
+        """Runs the full load until the liveness check passes. Returns the number of steps. Raises Violation."""
+        start, acknowledged = self.now, self.workload.acknowledged
+        check = CatchUp(self.options.max_lag_steps, self.now, self.history.last_revision)
+        self._run_until(
+            lambda: check.observe(self.now, self.history.last_revision, self._read_revisions()),
+            lambda: check.problem,
+            call=1.0,
+        )
+        steps = self.now - start
+        self._run_until(
+            lambda: self.workload.acknowledged > acknowledged + 20, lambda: "clients get no responses", call=1.0
+        )
+        return steps
+
+    def _read_revisions(self) -> dict[str, int]:
+        """Returns the revision of each member and watcher, for `CatchUp`."""
+        revisions = {f"watcher {number}": watcher.revision for number, watcher in enumerate(self.watchers)}
+        for id in self._ids:
+            member = self.hosts[id].member
+            revision = revisions[f"member {id}"] = 0 if member is None else member.store.revision
+            if member is not None:
+                revisions[f"the watches of member {id}"] = 0 if member.hub.count(WatcherState.UNSYNCED) else revision
+        return revisions
+
+    def _settle(self) -> None:
+        """Ends the load. Raises Violation if the cluster does not come to rest within the limit."""
+        self._run_until(lambda: self.workload.is_idle, lambda: "calls stay pending")
+        self._run_until(self._is_settled, lambda: "members do not converge")
         self._compare_logs()
         self.linearizability.finish()
 
-    def _run_until(self, is_done: Callable[[], bool], failure: str, call: float = 0.0) -> None:
+    def _run_until(self, is_done: Callable[[], bool], describe_failure: Callable[[], str], call: float = 0.0) -> None:
         for _ in range(self.options.recovery_steps):
             if is_done():
                 return
             self._stop_removed()
             self.step(faults=False, call=call)
-        raise Violation(f"{failure}, {self.options.recovery_steps} steps after the last fault")
+        raise Violation(f"{describe_failure()}, {self.options.recovery_steps} steps after the last fault")
 
     def _stop_removed(self) -> None:
         """Stops removed members that have not learned of their removal.

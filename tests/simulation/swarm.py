@@ -16,6 +16,8 @@ from tests.simulation.network import NetworkOptions
 from tests.simulation.simulation import SimulationOptions
 from tests.simulation.workload import WorkloadOptions
 
+SLOW_LINK = "slow link"
+
 RESTARTS = SimulationOptions(
     election_ticks=3,
     network=NetworkOptions(straggle=0.4, max_straggle_steps=15),
@@ -26,12 +28,30 @@ RESTARTS = SimulationOptions(
 
 
 def draw_options(seed: int, *, members: int = 3, steps: int = SimulationOptions.steps) -> SimulationOptions:
-    """Returns the options of a seed, deterministically. One seed in ten gets RESTARTS."""
+    """Returns the options of a seed, deterministically. One seed in three has slow links and slow snapshots."""
+    options = _draw_faults(seed, members, steps)
+    random = Random(f"{seed} slowness")
+    if random.random() >= 1 / 3:
+        return options
+    # A leader holds a snapshot for 40 steps, and probes after 200 steps without an acknowledgement.
+    durations = [0, 10, 60, 220]
+    return replace(
+        options,
+        network=replace(options.network, snapshot_steps=random.choice(durations)),
+        faults=replace(options.faults, names=(*options.faults.names, SLOW_LINK)),
+        decode_steps=random.choice(durations),
+        snapshot_sync_steps=random.choice(durations[:-1]),
+    )
+
+
+def _draw_faults(seed: int, members: int, steps: int) -> SimulationOptions:
+    """Draws all options that do not concern slowness. One seed in ten gets RESTARTS."""
     random = Random(f"{seed} swarm")
     if random.random() < 0.1:
         return replace(RESTARTS, members=members, steps=steps)
     share = random.choice([0.15, 0.4, 0.7])
-    names = [name for name in FAULTS if random.random() < share]
+    candidates = [name for name in FAULTS if name != SLOW_LINK]
+    names = [name for name in candidates if random.random() < share]
     # Healing keeps up with faults: the cluster is faulty for a fifth to half of the time, so that it makes progress.
     rate = random.choice([0.003, 0.01, 0.03, 0.1])
     max_steps = int(random.choice([0.5, 1.0, 2.0]) / rate)
@@ -51,7 +71,7 @@ def draw_options(seed: int, *, members: int = 3, steps: int = SimulationOptions.
         faults=FaultOptions(
             rate=rate,
             max_steps=max_steps,
-            names=tuple(names or FAULTS),
+            names=tuple(names or candidates),
         ),
         workload=WorkloadOptions(
             clients=random.choice([2, 5, 10]),

@@ -7,7 +7,8 @@ from random import Random
 
 import pytest
 
-from kvcluster.raft import Entry, Message, MessageType
+from kvcluster.member import encode_peer_message
+from kvcluster.raft import ConfState, Entry, Message, MessageType, Snapshot
 from tests.simulation import (
     FAULTS,
     FaultInjector,
@@ -71,6 +72,21 @@ def test_a_cut_affects_one_direction_and_only_later_messages():
     network.heal()
     network.send(1, [heartbeat(4)])
     assert [message.commit for message in deliver(network, 2)] == [4]
+
+
+def test_messages_queue_on_a_slow_link():
+    network = build_network()
+    network.throttle(1, 2, len(encode_peer_message(heartbeat(0))))
+    network.send(0, [heartbeat(1), heartbeat(2), heartbeat(3, to=3)])
+    assert [[message.commit for message in deliver(network, now)] for now in (1, 2, 3)] == [[3], [1], [2]]
+
+
+def test_a_slow_snapshot_delays_the_messages_behind_it_even_without_faults():
+    network = build_network(snapshot_steps=10)
+    network.heal_all()
+    network.send(0, [Message(MessageType.SNAP, 2, 1, 1, snapshot=Snapshot(5, 1, ConfState((1, 2)))), heartbeat(1)])
+    assert deliver(network, 10) == []
+    assert [message.type for message in deliver(network, 11)] == [MessageType.SNAP, MessageType.HEARTBEAT]
 
 
 def test_the_number_of_messages_in_flight_is_limited():

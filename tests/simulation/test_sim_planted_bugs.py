@@ -9,6 +9,8 @@ import pytest
 
 from kvcluster.lease import Lessor
 from kvcluster.member.leader_requests import LeaderRequests
+from kvcluster.member.leadership import Leadership
+from kvcluster.member.snapshot_receiver import SnapshotReceiver
 from kvcluster.mvcc import Store
 from kvcluster.mvcc.cold_index import ColdIndex
 from kvcluster.raft import Role, confchange, rawnode, reads, replication
@@ -126,6 +128,25 @@ def respond_for_others_without_what_they_have_seen(patch: pytest.MonkeyPatch) ->
     patch.setattr(LeaderRequests, "on_request", lambda self, request: self._send_response(request, None))
 
 
+def take_a_cleared_flag_for_a_lost_follower(patch: pytest.MonkeyPatch) -> None:
+    """The leader drops its log during a slow transfer, after a quorum check has cleared `recent_active`."""
+
+    def find_active(self):
+        return [progress for progress in self._node.status().progress.values() if progress.recent_active]
+
+    patch.setattr(Leadership, "_present_members", find_active)
+
+
+def reject_appends_while_decoding(patch: pytest.MonkeyPatch) -> None:
+    """The leader takes a snapshot for lost that its follower is still decoding."""
+    patch.setattr(SnapshotReceiver, "is_early", lambda *_: False)
+
+
+def never_resume_watchers(patch: pytest.MonkeyPatch) -> None:
+    """A watcher that was full stays unsynced."""
+    patch.setattr(WatchHub, "resume", lambda *_: None)
+
+
 BUGS = {
     # bug: (the first seed that finds it, to save time; the error that the simulator reports)
     read_without_asking_a_quorum: (10, "stale"),
@@ -138,9 +159,12 @@ BUGS = {
     notify_only_leaders_of_new_members: (53, "after the last fault|commit"),
     skip_events_of_slow_watchers: (0, "watcher .* expected|background work"),
     send_old_events_to_watchers_of_future_revisions: (0, "watcher .* (after|needs)"),
-    lose_deletes_in_compactions: (44, "revision .* expected"),
+    lose_deletes_in_compactions: (59, "revision .* expected"),
     forget_leases_in_snapshots: (0, "applied index|but was"),
     respond_for_others_without_what_they_have_seen: (169, "alive is reported as expired"),
+    take_a_cleared_flag_for_a_lost_follower: (7, "second snapshot"),
+    reject_appends_while_decoding: (7, "second snapshot"),
+    never_resume_watchers: (0, "no catch-up of .*watch"),
 }
 
 
@@ -152,6 +176,8 @@ def test_the_simulator_finds_the_bug(add_bug, monkeypatch):
     with pytest.raises(Exception, match=message):  # Violation, or another error if a member itself detects the bug
         for seed in range(first_seed, MAX_SEEDS):
             options = replace(RESTARTS, steps=500) if add_bug is forget_votes else draw_options(seed, steps=600)
+            if add_bug is never_resume_watchers:  # it is found only at the deadline
+                options = replace(options, recovery_steps=300)
             Simulation(seed, options).run()
     if seed != first_seed:  # any change of the store can change the runs, so this is no error
         warnings.warn(f"to save time, change the first seed of {add_bug.__name__} to {seed}", stacklevel=1)

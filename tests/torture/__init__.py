@@ -5,6 +5,10 @@
 Three members run as processes. Clients write, read, swap, watch and hold leases while members are killed, paused and replaced
 (faults.py). The checkers of tests.simulation compare every response with the history that watchers saw: no acknowledged write is
 lost, no read is stale, no event is missing, duplicated or out of order. Leases must not expire early.
+After each fault the cluster must pass the simulator's liveness check, while the load continues.
+
+The members have small limits (tests/faulty_member.py), so that most keys are cold and a restarted member needs a snapshot. With
+--disks, they also lose power and fill their disks. A run fails if it did not reach the cold tier.
 
 The simulator finds bugs in the algorithm, reproducible by seed; this test finds bugs that involve sockets, processes and clocks.
 

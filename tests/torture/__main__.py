@@ -26,9 +26,7 @@ def build_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--seed", type=int, metavar="S", help="seed for the order of faults and calls (default: a random one)"
     )
-    parser.add_argument(
-        "--disks", action="store_true", help="keep the data on disk, so that all members can be killed at once"
-    )
+    parser.add_argument("--disks", action="store_true", help="keep the data on disk, and add power cuts and full disks")
     return parser
 
 

@@ -1,4 +1,4 @@
-"""The faults of the chaos test, which kill or pause members. Afterwards three members run and vote again.
+"""The faults of the chaos test, which kill or pause members, or break their disks. Afterwards three members run and vote again.
 
 A killed member restarts with its data if it has a disk; otherwise a new one replaces it.
 
@@ -9,12 +9,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from random import Random
+from typing import Any
 
-from kvcluster.cluster import ProcessCluster
+from kvcluster.client import PutOp, connect
 from kvcluster.errors import KvClusterError
-from tests.torture.load import LoadProgress
+from tests.faulty_member import CATCH_UP_ENTRIES
+from tests.torture.cluster import FaultyCluster
+from tests.torture.load import FAILURES, RETRY_S, TIMEOUT_S, LoadProgress
 
 ELECTION_S = 0.6
 """A wait that is longer than the members' election timeout."""
@@ -23,11 +26,25 @@ ELECTION_S = 0.6
 class TortureCluster:
     """The cluster that faults act on. Members are identified by name."""
 
-    def __init__(self, cluster: ProcessCluster, progress: LoadProgress, random: Random) -> None:
+    def __init__(self, cluster: FaultyCluster, progress: LoadProgress, random: Random) -> None:
         self.cluster = cluster
         self.progress = progress
         self.random = random
         self.names = [member.name for member in cluster.members]
+        self._snapshots_before = 0
+
+    def on_healing(self) -> None:
+        """Records that a fault ends now. Snapshots that were sent before may have been lost to it."""
+        self._snapshots_before = len(self.cluster.events("snapshot"))
+
+    def snapshots_since_healing(self) -> list[dict[str, Any]]:
+        return self.cluster.events("snapshot")[self._snapshots_before :]
+
+    async def start(self, *names: str) -> None:
+        """Starts members that have exited."""
+        self.on_healing()
+        for name in names:
+            await self.cluster.start_member(name)
 
     def others(self, name: str) -> list[str]:
         """Returns the other members, in random order."""
@@ -42,6 +59,7 @@ class TortureCluster:
         try:
             yield
         finally:
+            self.on_healing()
             for name in names:
                 await self.cluster.faults.resume(name)
 
@@ -49,7 +67,7 @@ class TortureCluster:
         """Kills a member with SIGKILL, waits until its peers serve requests, and restarts it."""
         await self.cluster.faults.kill(name)
         await self.progress.wait_for_calls(self.others(name))
-        await self.cluster.start_member(name)
+        await self.start(name)
 
 
 async def kill_leader(target: TortureCluster) -> None:
@@ -61,10 +79,51 @@ async def kill_follower(target: TortureCluster) -> None:
 
 
 async def kill_all(target: TortureCluster) -> None:
-    """Kills all members at the same time, as a power failure does. Acknowledged writes are then only on their disks."""
+    """Kills all members at the same time. Acknowledged writes are then only in their files."""
     await asyncio.gather(*map(target.cluster.faults.kill, target.names))
-    for name in target.others(""):
-        await target.cluster.start_member(name)
+    await target.start(*target.others(""))
+
+
+async def cut_power_of_one(target: TortureCluster) -> None:
+    name = target.random.choice(target.names)
+    await target.cluster.cut_power(name)
+    await target.progress.wait_for_calls(target.others(name))
+    await target.start(name)
+
+
+async def cut_power_of_all(target: TortureCluster) -> None:
+    """Cuts the power of all members. Acknowledged writes survive only if they were synced."""
+    await target.cluster.cut_power(*target.names)
+    await target.start(*target.others(""))
+
+
+async def fill_disk(target: TortureCluster) -> None:
+    """Fills a member's disk until its writes fail. Afterwards its NOSPACE alarm must end without an administrator."""
+    cluster, name = target.cluster, target.random.choice(target.names)
+    failures = len(cluster.events("no space"))
+    with cluster.full_disk(name, keeps_freed_space=target.random.random() < 0.5):
+        while len(cluster.events("no space")) == failures:
+            await _pad_log(cluster.member(name).client_url)
+        await asyncio.sleep(ELECTION_S)
+    target.on_healing()
+
+
+async def _pad_log(url: str) -> None:
+    """Writes 64 KiB to the log and nothing to the store, to use up the space that the WAL has preallocated."""
+    with suppress(*FAILURES):
+        async with await connect(url, timeout_s=TIMEOUT_S) as client:
+            await client.txn(failure=[PutOp(b"never", b"x" * (64 << 10))])
+    await asyncio.sleep(RETRY_S)
+
+
+async def send_slow_snapshot(target: TortureCluster) -> None:
+    """Restarts a follower that needs a snapshot, whose transfer takes several election timeouts."""
+    await move_leader(target)  # the old leader would keep its log for a follower that has had a snapshot from it
+    follower = target.others(await target.cluster.wait_leader())[0]
+    await target.cluster.faults.kill(follower)
+    await target.progress.wait_for_calls(target.others(follower), calls=2 * CATCH_UP_ENTRIES)
+    target.cluster.set_slow_links(True)
+    await target.start(follower)
 
 
 async def pause_leader(target: TortureCluster) -> None:
@@ -126,7 +185,13 @@ FAULTS: dict[str, Fault] = {
     "let the leader flicker": pause_leader_repeatedly,
     "move the leader": move_leader,
     "pause a quorum": pause_quorum,
+    "send a slow snapshot": send_slow_snapshot,
 }
 
-DISK_FAULTS = FAULTS | {"kill all members": kill_all}
+DISK_FAULTS = FAULTS | {
+    "kill all members": kill_all,
+    "cut the power of a member": cut_power_of_one,
+    "cut the power of all members": cut_power_of_all,
+    "fill a disk": fill_disk,
+}
 """The faults for members with disks."""

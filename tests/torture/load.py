@@ -19,6 +19,10 @@ from tests.simulation import ChangeHistory, EventSequence, KeyChange, Kind, Line
 REGISTERS = [b"r%d" % number for number in range(5)]
 PAIR = (b"p0", b"p1")
 """Keys that are always written together, in one transaction."""
+NEW_KEY_SHARE = 0.5
+"""The share of puts that create a key. Only keys that stay unchanged for a while become cold."""
+OLD_KEY_SHARE = 0.2
+"""The share of the other calls that use such a key, and not a register. Fewer are changed than created."""
 TIMEOUT_S = 2.0
 """The timeout of a call. The outcome of a timed-out call is unknown: it may still take effect, at most once."""
 MAX_THINK_TIME_S = 0.02
@@ -63,6 +67,7 @@ class LoadClient:
         self._checker = checker
         self._progress = progress
         self._calls = 0
+        self._created: list[bytes] = []
         self._seen: dict[bytes, int] = {}
         """The mod_revision of each register when this client last read it, which its swaps expect."""
 
@@ -87,9 +92,16 @@ class LoadClient:
     def _begin(self, kind: Kind, key: bytes = b"") -> Operation:
         self._calls += 1
         operation = Operation(kind, self._number, 0, self._calls, self._checker.newest_acknowledged)
-        operation.key = key or self._random.choice(REGISTERS)
+        operation.key = key or self._choose_key(kind)
         operation.value = b"%d.%d" % (self._number, self._calls)
         return operation
+
+    def _choose_key(self, kind: Kind) -> bytes:
+        if kind is Kind.PUT and self._random.random() < NEW_KEY_SHARE:
+            self._created.append(b"c%d.%d" % (self._number, self._calls))
+            return self._created[-1]
+        is_old = self._created and self._random.random() < OLD_KEY_SHARE
+        return self._random.choice(self._created if is_old else REGISTERS)
 
     async def _put(self, client: RemoteClient) -> list[Operation]:
         operation = self._begin(Kind.PUT)

@@ -6,19 +6,23 @@ Upstream: etcd's tests/robustness/main_test.go.
 from __future__ import annotations
 
 import asyncio
+import http.client
+import re
 import time
 from collections.abc import Callable, Coroutine, Mapping
+from contextlib import closing
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 from kvcluster.client import connect
-from kvcluster.cluster import ProcessCluster
-from tests.simulation import ChangeHistory, Linearizability, Violation
+from kvcluster.cluster import ClusterError
+from tests.simulation import CatchUp, ChangeHistory, Linearizability, SnapshotCount, Violation
+from tests.torture.cluster import FaultyCluster
 from tests.torture.faults import DISK_FAULTS, FAULTS, Fault, TortureCluster
 from tests.torture.leases import ExpiryTracker, LeaseHolder
-from tests.torture.load import LoadClient, LoadProgress, Observer
+from tests.torture.load import RETRY_S, TIMEOUT_S, LoadClient, LoadProgress, Observer
 
 CLIENTS_PER_MEMBER = 2
 HOLDERS_PER_MEMBER = 5
@@ -26,7 +30,8 @@ REPLAY_REVISIONS = 500
 """The number of revisions after which a replaying observer restarts its watch."""
 ROUND_S = 60.0
 """The timeout of a round. Exceeding it is a violation: the cluster has stopped responding."""
-SERVE_ARGS = ("--heartbeat-interval", "30", "--election-timeout", "300", "--snapshot-count", "500")
+MAX_LAG_S = 1.0
+"""How far members and watches may lag behind the load once they have caught up. It is less than a slow snapshot takes."""
 
 
 class TortureReport(NamedTuple):
@@ -38,11 +43,24 @@ class TortureReport(NamedTuple):
     revisions: int
     events: int
     leases: int
+    cold_keys: int
+    """The most cold keys that every member has had."""
+    snapshots: int
+    """The snapshots that were sent by a leader with cold keys."""
+    power_cuts: int
+    torn_writes: int
+    """The power cuts that destroyed unsynced data."""
+    failed_writes: int
+    """The writes that failed on a full disk."""
+    slowest_catch_up_s: float
 
     def __str__(self) -> str:
         return (
             f"{self.rounds} rounds without a violation: {self.acknowledged:,} acknowledged calls, {self.unknown:,} of unknown "
-            f"outcome, {self.revisions:,} revisions, {self.events:,} watch events, {self.leases:,} leases that expired"
+            f"outcome, {self.revisions:,} revisions, {self.events:,} watch events, {self.leases:,} leases that expired, "
+            f"{self.cold_keys:,} cold keys, {self.snapshots:,} snapshots with cold keys, {self.power_cuts:,} power cuts with "
+            f"{self.torn_writes:,} torn writes, {self.failed_writes:,} writes to a full disk; the longest liveness check took "
+            f"{self.slowest_catch_up_s:.1f} s"
         )
 
 
@@ -55,19 +73,13 @@ async def torture(
         rounds: The number of faults to inject.
         seed: The seed for the order of faults and calls. Timing depends on the host.
         log: A callback that gets one line per round.
-        disks: Whether the members keep their data on disk, so that all can be killed at once.
+        disks: Whether the members keep their data on disk, which adds power cuts and full disks to the faults.
 
     Raises:
-        Violation: A guarantee was broken. The message has the last lines of the members' logs.
+        Violation: A guarantee was broken, or the cold tier was not reached. The message has the last lines of the members' logs.
     """
     with TemporaryDirectory(prefix="kvcluster-torture-") as directory:
-        async with ProcessCluster(
-            members=3,
-            base_port=0,
-            state_dir=Path(directory) / "state",
-            data_dir=Path(directory) / "data" if disks else None,
-            serve_args=SERVE_ARGS,
-        ) as cluster:
+        async with FaultyCluster(Path(directory), disks=disks) as cluster:
             try:
                 return await _Run(cluster, Random(seed), DISK_FAULTS if disks else FAULTS).run_rounds(rounds, log)
             except* Violation as group:
@@ -83,12 +95,12 @@ def _first_leaf_exception(group: BaseExceptionGroup[Any]) -> BaseException:
     return error
 
 
-def _log_tail(cluster: ProcessCluster, name: str) -> str:
+def _log_tail(cluster: FaultyCluster, name: str) -> str:
     return "\n    ".join(Path(cluster.member(name).log).read_text(errors="replace").splitlines()[-5:])
 
 
 class _Run:
-    def __init__(self, cluster: ProcessCluster, random: Random, faults: Mapping[str, Fault]) -> None:
+    def __init__(self, cluster: FaultyCluster, random: Random, faults: Mapping[str, Fault]) -> None:
         self._cluster = cluster
         self._faults = faults
         self._random = random
@@ -96,6 +108,7 @@ class _Run:
         self._checker = Linearizability(self._history)
         self._urls = {member.name: member.client_url for member in cluster.members}
         self._progress = LoadProgress(self._urls)
+        self._slowest_catch_up_s = 0.0
         expiries = ExpiryTracker()
         self._clients, self._observers, self._holders = [], [], []
         for index, (name, url) in enumerate(self._urls.items()):
@@ -124,6 +137,7 @@ class _Run:
             _cancel(calling)
             await self._finish()
             _cancel(observing)
+        power_cuts = self._cluster.events("power cut")
         return TortureReport(
             rounds=count,
             acknowledged=sum(self._progress.acknowledged.values()),
@@ -131,21 +145,63 @@ class _Run:
             revisions=self._history.last_revision,
             events=sum(observer.events for observer in self._observers),
             leases=sum(holder.expired for holder in self._holders),
+            cold_keys=self._count_cold_keys(),
+            snapshots=sum(event["cold_keys"] > 0 for event in self._cluster.events("snapshot")),
+            power_cuts=len(power_cuts),
+            torn_writes=sum(event["lost_bytes"] > 0 for event in power_cuts),
+            failed_writes=len(self._cluster.events("no space")),
+            slowest_catch_up_s=self._slowest_catch_up_s,
         )
 
+    def _count_cold_keys(self) -> int:
+        """Returns the most cold keys that every member has had. Raises Violation if a member never had any."""
+        counts = dict.fromkeys(self._urls, 0)
+        for event in self._cluster.events("demoted"):
+            counts[event["member"]] = max(counts[event["member"]], event["cold_keys"])
+        if not all(counts.values()):
+            raise Violation(f"the run did not reach the cold tier on every member: {counts}")
+        return min(counts.values())
+
     async def _run_round(self, target: TortureCluster, number: int, name: str, log: Callable[[str], object]) -> None:
-        """Injects one fault. Returns when every member serves its clients again."""
+        """Injects one fault. Returns when the liveness check has passed, and every member serves its clients again."""
         begin_s = time.monotonic()
+        check: CatchUp | None = None
+        target.on_healing()
         try:
             async with asyncio.timeout(ROUND_S):
                 await self._faults[name](target)
+                check = CatchUp(MAX_LAG_S, time.monotonic(), self._history.last_revision)
+                await self._catch_up(target, check)
+                check = None
                 await self._progress.wait_for_calls(self._urls)
-        except TimeoutError:
-            raise Violation(
-                f"round {number} ({name}): some members are still unresponsive after {ROUND_S:g} s"
-            ) from None
+        except (TimeoutError, ClusterError) as error:
+            _check_snapshots(target)
+            problem = str(error) or ("some members are unresponsive" if check is None else check.problem)
+            raise Violation(f"round {number} ({name}), after {time.monotonic() - begin_s:.0f} s: {problem}") from None
+        _check_snapshots(target)
+        self._cluster.set_slow_links(False)
         self._checker.check()
         log(f"round {number}: {name}: all members recovered after {time.monotonic() - begin_s:.1f} s")
+
+    async def _catch_up(self, target: TortureCluster, check: CatchUp) -> None:
+        """Returns when all members and watches keep up with the load. Raises Violation for a second snapshot."""
+        begin_s = time.monotonic()
+        while True:
+            _check_snapshots(target)
+            revisions = await self._read_revisions()
+            if check.observe(time.monotonic(), self._history.last_revision, revisions):
+                break
+            await asyncio.sleep(RETRY_S)
+        self._slowest_catch_up_s = max(self._slowest_catch_up_s, time.monotonic() - begin_s)
+
+    async def _read_revisions(self) -> dict[str, int]:
+        """Returns the revision of each member and of its watches, for `CatchUp`."""
+        observers = [observer for observer in self._observers if not observer.is_replaying]
+        revisions = {}
+        for (name, url), observer in zip(self._urls.items(), observers, strict=True):
+            revisions[name], unsynced = await asyncio.to_thread(_read_metrics, url)
+            revisions[f"the watches of {name}"] = 0 if unsynced else observer.last_revision
+        return revisions
 
     async def _finish(self) -> None:
         """Waits until every observer has the whole history, and checks that all members have the same data."""
@@ -161,6 +217,26 @@ class _Run:
                 hashes[name] = await client.hash_kv(last)
         if len(set(hashes.values())) != 1:
             raise Violation(f"members hold different data at revision {last}: {hashes}")
+
+
+def _check_snapshots(target: TortureCluster) -> None:
+    """Raises Violation if a snapshot was sent twice since the last fault ended."""
+    snapshots = SnapshotCount()
+    for event in target.snapshots_since_healing():
+        snapshots.observe(event["term"], event["to"], event["index"])
+
+
+def _read_metrics(url: str) -> tuple[int, int]:
+    """Returns a member's revision and the number of its unsynced watchers. Both are 0 if it does not respond."""
+    try:
+        with closing(http.client.HTTPConnection(url.removeprefix("http://"), timeout=TIMEOUT_S)) as connection:
+            connection.request("GET", "/metrics")
+            metrics = dict(
+                re.findall(r"(?m)^etcd_debugging_mvcc_(\w+) (\S+)$", connection.getresponse().read().decode())
+            )
+    except (OSError, http.client.HTTPException):
+        return 0, 0
+    return int(float(metrics["current_revision"])), int(float(metrics["slow_watcher_total"]))
 
 
 def _start(group: asyncio.TaskGroup, runs: list[Coroutine[Any, Any, None]]) -> list[asyncio.Task[None]]:

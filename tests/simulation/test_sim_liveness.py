@@ -1,0 +1,41 @@
+"""The liveness check passes only for members that keep up with a load that continues."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from tests.simulation import CatchUp, SnapshotCount, Violation
+
+
+def find_problem(member: Callable[[int], int], newest: Callable[[int], int] = lambda now: now) -> str | None:
+    """Runs the check for 200 steps, with revisions as functions of the time. Returns None if it passes."""
+    check = CatchUp(max_lag=10, now=0, newest=newest(0))
+    has_passed = any(check.observe(now, newest(now), {"m1": member(now)}) for now in range(200))
+    return None if has_passed else check.problem
+
+
+def test_a_member_may_catch_up_late_and_stay_a_little_behind():
+    assert find_problem(lambda now: 0 if now < 100 else now - 5) is None
+
+
+@pytest.mark.parametrize(
+    "member",
+    [lambda now: 0, lambda now: now - 20, lambda now: now - now % 20],
+    ids=["stuck", "always far behind", "current only after each snapshot"],
+)
+def test_a_member_that_does_not_keep_up_is_named(member: Callable[[int], int]):
+    assert find_problem(member) == "no catch-up of m1"
+
+
+def test_a_cluster_without_writes_does_not_pass():
+    assert find_problem(lambda now: 7, newest=lambda now: 7) == "no write succeeds"
+
+
+def test_each_leader_may_send_each_member_one_snapshot():
+    snapshots = SnapshotCount()
+    for term, to in [(1, 2), (1, 3), (2, 2)]:
+        snapshots.observe(term, to, index=10)
+    with pytest.raises(Violation, match="member 2 is sent a second snapshot in term 2: at index 10, then at 20"):
+        snapshots.observe(2, 2, index=20)

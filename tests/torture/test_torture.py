@@ -10,6 +10,7 @@ import pytest
 from kvcluster import AsyncCluster
 from tests.simulation import ChangeHistory, KeyChange, Violation
 from tests.torture import torture
+from tests.torture.faults import DISK_FAULTS
 from tests.torture.leases import check_lease
 from tests.torture.load import Observer
 from tests.waiting import WAIT_S
@@ -17,11 +18,27 @@ from tests.waiting import WAIT_S
 
 @pytest.mark.process
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize(("rounds", "seed", "disks"), [(5, 3, False), (10, 20, True)])
-async def test_faults_cause_no_violation(rounds: int, seed: int, disks: bool):
-    """Without disks, a killed member is replaced by a new one. The faults of seed 3 begin with two killed members."""
-    report = await torture(rounds, seed=seed, disks=disks)
-    assert report.acknowledged > 20 and report.events > report.revisions and report.leases, report
+async def test_members_without_disks_are_replaced_without_a_violation():
+    """The faults of this seed begin with a killed leader and a slow snapshot."""
+    report = await torture(2, seed=34)
+    assert report.acknowledged > 20 and report.events > report.revisions and report.snapshots, report
+
+
+@pytest.mark.process
+@pytest.mark.timeout(600)
+async def test_no_fault_causes_a_violation_on_members_with_disks():
+    report = await torture(len(DISK_FAULTS), seed=20, disks=True)
+    assert report.leases and report.cold_keys and report.snapshots, report
+    assert report.power_cuts == 4 and report.failed_writes, report
+
+
+@pytest.mark.slow
+@pytest.mark.process
+async def test_a_run_that_does_not_reach_the_cold_tier_fails(monkeypatch):
+    monkeypatch.setattr("tests.torture.load.NEW_KEY_SHARE", 0)
+    monkeypatch.setattr("tests.torture.run.HOLDERS_PER_MEMBER", 0)
+    with pytest.raises(Violation, match="did not reach the cold tier"):
+        await torture(1)
 
 
 def test_a_lease_that_ends_early_is_a_violation():

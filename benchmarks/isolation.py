@@ -42,7 +42,7 @@ async def _measure(server: Server, stalled: int) -> tuple[float, float]:
     """Returns the p99 in milliseconds and the server's memory in MB, with `stalled` watchers that never read."""
     plan = replace(
         WATCH, endpoints=list(server.endpoints), server_pids=list(server.pids),
-        streams=10, watch_per_stream=10, put_total=2000, put_rate=400.0, workers=1,
+        streams=10, watch_per_stream=10, put_total=2000, rate=400.0, workers=1,
     )  # fmt: skip
     watchers = [StalledWatcher(server.endpoint, plan.prefix.encode()) for _ in range(stalled)]
     try:

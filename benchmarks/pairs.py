@@ -11,7 +11,7 @@ import datetime
 import json
 import platform
 import statistics
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
@@ -33,6 +33,7 @@ class Figures(NamedTuple):
         server_cpu_us: The server's CPU time per unit.
         generator_share: The share of a core that each worker of the load generator needs. Above 0.9, the generator
             limits the throughput.
+        doubts: The load tester's doubts about the run.
     """
 
     throughput: float
@@ -40,6 +41,7 @@ class Figures(NamedTuple):
     p50_ms: float
     p99_ms: float
     generator_share: float = 0.0
+    doubts: Sequence[str] = ()
 
 
 Measure = Callable[[Server], Awaitable[Figures]]
@@ -57,8 +59,19 @@ async def measure_plan(plan: Plan, *, by_puts: bool = False) -> Figures:
         operations, throughput = result["watch"]["puts"], result["watch"]["puts_per_s"]
     latency = result["latency_ms"]
     return Figures(
-        throughput, cpu_s / operations * 1e6, latency["p50"], latency["p99"], result["generator"]["cpu_share"]
+        throughput,
+        cpu_s / operations * 1e6,
+        latency["p50"],
+        latency["p99"],
+        result["generator"]["cpu_share"],
+        result["doubts"],
     )
+
+
+def format_doubts(doubts: Iterable[str]) -> str:
+    """Returns the remark that follows a ratio of doubtful runs, or "" if there are no doubts."""
+    reasons = "; ".join(sorted(set(doubts)))
+    return f" (doubtful: {reasons})" if reasons else ""
 
 
 def measure_on(opener: Opener, measure: Callable[[Server], Awaitable[T]]) -> T:
@@ -88,7 +101,8 @@ def run_pairs(
         )
     summary = summarize(name, title, rows)
     write(name, summary)
-    print(f"  median ratio {summary['ratio']:.2f}; server CPU/op ratio {summary['cpu_ratio']:.2f}", flush=True)
+    doubts = format_doubts(summary["doubts"])
+    print(f"  median ratio {summary['ratio']:.2f}{doubts}; server CPU/op ratio {summary['cpu_ratio']:.2f}", flush=True)
     return summary
 
 
@@ -132,6 +146,7 @@ def summarize(name: str, title: str, rows: list[tuple[Figures, Figures]]) -> dic
     def median(index: int, field: str) -> float:
         return statistics.median(getattr(row[index], field) for row in rows)
 
+    fields = [field for field in Figures._fields if field != "doubts"]
     cpu_ratios = [a.server_cpu_us / b.server_cpu_us for a, b in rows if b.server_cpu_us]
     return {
         "work": name,
@@ -142,6 +157,7 @@ def summarize(name: str, title: str, rows: list[tuple[Figures, Figures]]) -> dic
         "ratio": statistics.median(a.throughput / b.throughput for a, b in rows),
         "ratios": [round(a.throughput / b.throughput, 3) for a, b in rows],
         "cpu_ratio": statistics.median(cpu_ratios) if cpu_ratios else 0.0,
-        "ours": {field: round(median(0, field), 3) for field in Figures._fields},
-        "etcd": {field: round(median(1, field), 3) for field in Figures._fields},
+        "doubts": sorted({doubt for row in rows for figures in row for doubt in figures.doubts}),
+        "ours": {field: round(median(0, field), 3) for field in fields},
+        "etcd": {field: round(median(1, field), 3) for field in fields},
     }

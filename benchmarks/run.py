@@ -22,7 +22,7 @@ from benchmarks import (
     testing,
     workloads,
 )
-from benchmarks.pairs import describe_run, read, write_table
+from benchmarks.pairs import describe_run, format_doubts, read, write_table
 
 
 def build_table() -> str:
@@ -42,7 +42,7 @@ def build_table() -> str:
             ours, etcd = result["ours"], result["etcd"]
             lines.append(
                 f"| {result['title']} | {ours['throughput']:,.0f} | {etcd['throughput']:,.0f} "
-                f"| **{result['ratio']:.2f}** "
+                f"| **{result['ratio']:.2f}**{format_doubts(result.get('doubts', ()))} "
                 f"| {', '.join(f'{ratio:.2f}' for ratio in result['ratios'])} "
                 f"| {result['cpu_ratio']:.2f} "
                 f"| {ours['p99_ms']:.1f} / {etcd['p99_ms']:.1f} |"

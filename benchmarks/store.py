@@ -19,7 +19,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from benchmarks import memory, restart, workloads
-from benchmarks.pairs import describe_run, measure_on, read, write, write_table
+from benchmarks.pairs import describe_run, format_doubts, measure_on, read, write, write_table
 from benchmarks.servers import Server, etcd_name, etcd_server, kvcluster_server
 from kvcluster.bench import Sweep, run_sweep
 
@@ -27,8 +27,6 @@ NAME = "store"
 WORKLOADS = {work.name: work for work in workloads.WORKLOADS}
 KNEE = replace(workloads.WATCH, streams=100, watch_per_stream=10, duration_s=1.5)
 KNEE_SWEEP = Sweep(slo=["p99_ms < 100"], start=500)
-RATIO_SIGNS = {(False, False): "", (True, False): "≥ ", (False, True): "≤ ", (True, True): "inconclusive: "}
-"""The prefix of a ratio, by whether the figures of kvcluster and of etcd are lower bounds."""
 
 
 class Figure(NamedTuple):
@@ -36,6 +34,7 @@ class Figure(NamedTuple):
 
     value: float
     is_lower_bound: bool = False
+    doubts: Sequence[str] = ()
 
 
 Pairs = Iterator[tuple[Figure, Figure]]
@@ -66,11 +65,13 @@ async def _memory_mb(server: Server) -> Figure:
 
 
 async def _watched_puts_per_s(server: Server) -> Figure:
-    return Figure((await workloads.measure(WORKLOADS["watch_keys"], server)).throughput)
+    figures = await workloads.measure(WORKLOADS["watch_keys"], server)
+    return Figure(figures.throughput, doubts=figures.doubts)
 
 
 async def _put_cpu_us(server: Server) -> Figure:
-    return Figure((await workloads.measure(WORKLOADS["put_3"], server)).server_cpu_us)
+    figures = await workloads.measure(WORKLOADS["put_3"], server)
+    return Figure(figures.server_cpu_us, doubts=figures.doubts)
 
 
 async def _knee_puts_per_s(server: Server) -> Figure:
@@ -78,7 +79,7 @@ async def _knee_puts_per_s(server: Server) -> Figure:
     print(f"    {server.name}: {', '.join(f'{step.load} {step.verdict}' for step in curve.steps)}", flush=True)
     if curve.interrupted or curve.knee is None:
         raise RuntimeError(f"{server.name} has no knee: {curve.interrupted or 'no step was sustained'}")
-    return Figure(curve.knee, curve.is_lower_bound)
+    return Figure(curve.knee, curve.is_lower_bound, curve.doubts)
 
 
 ROWS = {
@@ -120,9 +121,10 @@ def build_table(results: dict[str, Any]) -> str:
 def _format_row(name: str, row: Row, stored: list[list[Any]]) -> str:
     pairs = [(Figure(*ours), Figure(*etcd)) for ours, etcd in stored]
     ours, etcd = map(_format_median, zip(*pairs, strict=True))
+    doubts = format_doubts(doubt for pair in pairs for figure in pair for doubt in figure.doubts)
     return (
         f"| `{name}` | {row.title} | {ours} {row.unit} | {etcd} {row.unit} "
-        f"| **{_format_ratio(pairs)}** | {', '.join(_format_ratio([pair]) for pair in pairs)} |"
+        f"| **{_format_ratio(pairs)}**{doubts} | {', '.join(_format_ratio([pair]) for pair in pairs)} |"
     )
 
 
@@ -132,9 +134,10 @@ def _format_median(figures: Sequence[Figure]) -> str:
 
 
 def _format_ratio(pairs: Sequence[tuple[Figure, Figure]]) -> str:
-    """Formats the median of the pairs' ratios."""
-    sign = RATIO_SIGNS[any(ours.is_lower_bound for ours, _ in pairs), any(etcd.is_lower_bound for _, etcd in pairs)]
-    return f"{sign}{statistics.median(ours.value / etcd.value for ours, etcd in pairs):.2f}"
+    """Formats the median of the pairs' ratios. A lower bound is a limit of the load tester, so it gives no ratio."""
+    if any(figure.is_lower_bound for pair in pairs for figure in pair):
+        return "no ratio"
+    return f"{statistics.median(ours.value / etcd.value for ours, etcd in pairs):.2f}"
 
 
 def main() -> int:

@@ -37,8 +37,8 @@ PRELUDE = """
 trap 'code=$?; set +ex; [ $code = 0 ] || { kvcluster down; apiserver down; }; exit $code' EXIT
 trap 'exit 143' TERM
 retry() { for _ in {1..300}; do "$@" && return; sleep 0.2; done; false; }
-one_step() {  # of a sweep; its exit code is 1 if a busy host does not sustain the step
-    "$@" --start 20 --max 20 --duration 0.2 --warm-up 0 >report || [ $? = 1 ]
+one_step() {  # of a sweep; its exit code is 1 or 3 if a busy host does not sustain the step
+    "$@" --start 20 --max 20 --duration 0.2 --warm-up 0 >report || case $? in 1 | 3) ;; *) false ;; esac
     grep 'Highest sustainable load' report
 }
 set -ex -o pipefail

@@ -7,7 +7,8 @@ plan          the settings            workloads/        the requests            
 connections   gRPC channels           worker, workers   worker processes        recorder    latencies and errors
 watching/     watch verification      kube/             Kubernetes watches      result      the merged metrics
 tokens        auth tokens             permissions       a check before the run
-sweep/        the search for the knee                                          cleanup     deletes the keys
+backlog       the growth of latency   usage             who uses the CPUs       doubts      what distorts a result
+sweep/        the search for the knee leader            --target-leader         cleanup     deletes the keys
 
 Servers are accessed only through kvcluster.client and kvcluster.wire; no server code is imported.
 

@@ -4,13 +4,17 @@
     open loop     request i is due at start + i / rate. Its latency counts from when it was due, not from when it was sent: if the
                   server stalls for a second, every request of that second shows it (no coordinated omission).
 
-Neither creates a task or a future for a request. Both record into a Recorder and stop when `limit` operations are counted, when
-`stop` is called, or when the last connection is lost (`on_dead`).
+Neither creates a task or a future for a request. Both record into a Recorder and stop when `limit` operations are counted, after
+`finish`, when `stop` is called, or when the last connection is lost (`on_dead`).
+
+An open loop measures the requests that are due after `begin`, and waits for all their responses: otherwise the slowest would be
+missing. A closed loop measures the responses between `begin` and `finish`, because its throughput is steady only in between.
 """
 
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Protocol
@@ -28,7 +32,8 @@ MAX_IN_FLIGHT = 100_000
 
 It bounds the memory if the server stalls: ten seconds of 10,000 requests per second.
 """
-NOT_SENT = f"not sent: {MAX_IN_FLIGHT} requests are in flight"
+NOT_SENT = "not sent: the generator has too many requests in flight"
+NO_RESPONSE = "no response before the end of the run"
 MIN_TIMER_S = 0.001
 """The shortest timer delay. Requests that become due within it are sent together; their latencies include that wait.
 
@@ -45,7 +50,7 @@ class UnaryConnection(Protocol):
     def call_unary(self, path: str, payload: bytes, done: Callable[[Outcome], object], /) -> object: ...
 
 
-class Arrivals:
+class Arrivals(ABC):
     """Base of both loops: counts responses and decides when the run stops."""
 
     def __init__(
@@ -58,6 +63,9 @@ class Arrivals:
         self.completed = 0
         """Responses since the last `begin`, errors included."""
         self.limit = 0
+        self.in_flight = 0
+        """After `finish`, the number of requests that the loop still waits for."""
+        self.is_finishing = False
         self.is_stopped = False
         self.finished = asyncio.Event()
         self.on_dead: Callable[[str], object] = lambda message: None
@@ -67,8 +75,25 @@ class Arrivals:
         self.completed = 0
         self.limit = limit
 
+    @abstractmethod
+    def start(self) -> None:
+        """Starts sending requests."""
+
+    def finish(self) -> None:
+        """Sends no more requests, and stops when those in flight have their responses."""
+        self.is_finishing = True
+        if not self.in_flight:
+            self.stop()
+
+    def abandon(self) -> None:
+        """Stops, and counts the requests that `finish` still waits for as errors."""
+        if not self.is_stopped:
+            for _ in range(self.in_flight):
+                self.recorder.fail(NO_RESPONSE)
+            self.stop()
+
     def stop(self) -> None:
-        """Stops sending requests."""
+        """Stops sending requests and counting responses."""
         self.is_stopped = True
         self.finished.set()
 
@@ -116,6 +141,14 @@ class ClosedLoop(Arrivals):
         super().__init__(connections, source, recorder, check)
         self._clients = clients
         self._now = now
+        self._waiting_since: dict[int, float] = {}
+
+    def finish(self) -> None:
+        """Stops at once, unless a request has already waited longer than any other: that stall must be measured."""
+        now = self._now()
+        if now - min(self._waiting_since.values(), default=now) > self.recorder.slowest_s():
+            self.in_flight = len(self._waiting_since)
+        super().finish()
 
     def start(self) -> None:
         for caller in range(self._clients):
@@ -126,18 +159,23 @@ class ClosedLoop(Arrivals):
         source = self.source
         call_unary = connection.call_unary
         count_response = self.count_response
-        started_at, sent_bytes = 0.0, 0
+        waiting_since = self._waiting_since
+        sent_bytes = 0
 
         def done(outcome: Outcome) -> None:
-            count_response(caller, started_at, now(), outcome, sent_bytes)
-            if not connection.is_closed and not self.is_stopped and outcome.was_sent:
+            count_response(caller, waiting_since.pop(caller), now(), outcome, sent_bytes)
+            if self.is_finishing:
+                self.in_flight -= 1
+                if not self.in_flight:
+                    self.stop()
+            elif not connection.is_closed and not self.is_stopped and outcome.was_sent:
                 send()
 
         def send() -> None:
-            nonlocal started_at, sent_bytes
+            nonlocal sent_bytes
             path, payload = source(caller)
             sent_bytes = len(payload)
-            started_at = now()
+            waiting_since[caller] = now()
             call_unary(path, payload, done)
 
         send()
@@ -146,7 +184,7 @@ class ClosedLoop(Arrivals):
 class OpenLoop(Arrivals):
     """Sends `rate` requests per second, round-robin over the connections, regardless of response latency.
 
-    `later(seconds, function)` schedules a call.
+    `later(seconds, function)` schedules a call. The first request is due after `offset_s`, so that workers take turns.
     """
 
     def __init__(
@@ -159,6 +197,7 @@ class OpenLoop(Arrivals):
         now: Callable[[], float],
         later: Callable[[float, Callable[[], object]], object],
         check: Check | None = None,
+        offset_s: float = 0.0,
         max_in_flight: int = MAX_IN_FLIGHT,
     ) -> None:
         super().__init__(connections, source, recorder, check)
@@ -166,37 +205,48 @@ class OpenLoop(Arrivals):
         self._now = now
         self._later = later
         self._max_in_flight = max_in_flight
+        self._offset_s = offset_s
         self._started = 0.0
         self._sent = 0
-        self._in_flight = 0
+        self._first_measured = 0
+
+    def begin(self, limit: int) -> None:
+        super().begin(limit)
+        self._first_measured = self._sent
 
     def start(self) -> None:
-        self._started = self._now()
+        self._started = self._now() + self._offset_s
         self._send_due()
 
     def _send_due(self) -> None:
-        if self.is_stopped:
-            return
-        while not self.is_stopped:
+        while not self.is_stopped and not self.is_finishing:
             due = self._started + self._sent / self._rate
             delay_s = due - self._now()
             if delay_s > 0:
                 self._later(max(delay_s, MIN_TIMER_S), self._send_due)
                 return
             self._send(due)
+            if self._sent - self._first_measured == self.limit:
+                self.finish()
 
     def _send(self, due: float) -> None:
         number = self._sent
         self._sent += 1
-        if self._in_flight >= self._max_in_flight:
+        if self.in_flight >= self._max_in_flight:
             self.recorder.fail(NOT_SENT)
             return
         path, payload = self.source(number)
-        self._in_flight += 1
+        self.in_flight += 1
         self.connections[number % len(self.connections)].call_unary(
             path, payload, partial(self._done, number, due, len(payload))
         )
 
     def _done(self, number: int, due: float, sent_bytes: int, outcome: Outcome) -> None:
-        self._in_flight -= 1
-        self.count_response(number, due, self._now(), outcome, sent_bytes)
+        self.in_flight -= 1
+        if number >= self._first_measured:
+            now, trend = self._now(), self.recorder.trend
+            self.count_response(number, due, now, outcome, sent_bytes)
+            if trend is not None and not outcome.code:
+                trend.add(due, now - due)
+        if self.is_finishing:
+            self.finish()

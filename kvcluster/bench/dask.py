@@ -17,6 +17,7 @@ from dataclasses import replace
 from typing import Any
 
 from kvcluster.bench.connections import LoadError
+from kvcluster.bench.leader import target_leader
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.result import Result
 from kvcluster.bench.worker import run_worker
@@ -85,13 +86,16 @@ class _DaskWorker(Worker):
                 await self._messages.put(message)
 
 
-async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Result:
+async def run_on_dask(
+    plan: Plan, address: str, on_progress: OnProgress, *, stop: asyncio.Event | None = None
+) -> Result:
     """Runs a load test on a Dask cluster, to generate load from several hosts.
 
     Args:
         plan: The settings. Set its `clock` to "time".
         address: The address of the Dask scheduler.
         on_progress: Called once a second with the progress.
+        stop: When it is set, the run ends and returns what was measured.
 
     Returns:
         The merged result of all workers.
@@ -110,12 +114,13 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
         raise LoadError(f"no Dask scheduler at {address}: {error}") from error
     async with client:
         await _wait_for_threads(client, plan)
+        plan = await target_leader(plan)
         name = f"kvcluster-bench-{uuid.uuid4().hex}"
         messages = await Queue(f"{name}-out", client=client)
         workers = [
             _DaskWorker(await Queue(f"{name}-in-{index}", client=client)) for index in range(count_processes(plan))
         ]
-        run = BenchRun(plan, on_progress, lead_s=LEAD_S, is_local=False)
+        run = BenchRun(plan, on_progress, stop, lead_s=LEAD_S)
         listener = asyncio.create_task(_listen(run, messages, workers))
         finish_tasks = [
             asyncio.create_task(_finish(run, worker, client.submit(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 from kvcluster import pb
 from kvcluster.bench.connections import LoadError, open_channels
 from kvcluster.bench.plan import Plan
@@ -27,18 +29,20 @@ async def check_permissions(plan: Plan) -> None:
                 raise LoadError(f"{endpoint} requires authentication: give a user name and a password")
             if outcome.details == PermissionDeniedError.message:
                 user = f'the user "{plan.user}"' if plan.user else "the user in the client certificate's Common Name"
-                raise LoadError(
-                    f'{endpoint}: permission denied: {user} may not {verb} keys with the prefix "{plan.prefix}"'
-                )
+                keys = f'"{plan.range_key}"' if plan.range_key else f'keys with the prefix "{plan.prefix}"'
+                raise LoadError(f"{endpoint}: permission denied: {user} may not {verb} {keys}")
     finally:
         channel.close()
 
 
 def _build_probes(plan: Plan) -> dict[str, pb.RequestOp]:
     """Returns an operation for each permission that the workload needs. `range` also writes, to create its keys."""
+    if plan.range_key:
+        request = pb.RangeRequest(key=os.fsencode(plan.range_key), range_end=os.fsencode(plan.range_end))
+        return {"read": pb.RequestOp(request_range=request)}
     key = plan.prefix.encode()
     write = {"write": pb.RequestOp(request_put=pb.PutRequest(key=key))}
     read = {"read": pb.RequestOp(request_range=pb.RangeRequest(key=key))}
     if plan.workload in ("lease", "kube-watch"):
         return {}
-    return write if plan.workload == "put" else write | read
+    return write if plan.workload == "put" or (plan.workload, plan.mode) == ("txn", "put") else write | read

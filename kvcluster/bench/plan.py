@@ -22,7 +22,7 @@ MAX_OUTAGE = 0.5
 WorkloadName = Literal["put", "range", "txn", "mixed", "watch", "watch-latency", "lease", "kube-watch"]
 WATCH_WORKLOADS = ("watch", "watch-latency", "kube-watch")
 Consistency = Literal["l", "s"]
-TxnMode = Literal["create", "cas"]
+TxnMode = Literal["create", "cas", "put"]
 Watched = Literal["prefix", "key", "overlapping"]
 Scenario = Literal["old-revision", "reconnect", "slow", "compaction", "leader-change"]
 WATCHER_SCENARIOS = ("old-revision", "reconnect", "slow")
@@ -67,13 +67,15 @@ class Plan:
     # The credentials of an etcd user. They are in neither the result's JSON nor the `repr`.
     user: str = field(default="", repr=False)
     password: str = field(default="", repr=False)
+    # Whether all requests go to the member that is the leader at the start.
+    target_leader: bool = False
     conns: int = 1
     # Number of concurrent callers of the closed loop. Ignored if there is a `rate`.
     clients: int = 1
     # Number of operations to measure, or the time to measure for. Default: DEFAULT_DURATION_S.
     total: int = 0
     duration_s: float = 0.0
-    # Operations per second of the open loop, sent regardless of response latency.
+    # Operations (for watches: puts) per second of the open loop, sent regardless of response latency.
     rate: float = 0.0
     # Unmeasured warm-up before the measurement.
     warm_up_s: float = 1.0
@@ -99,8 +101,14 @@ class Plan:
     # Number of keys that a read of a prefix returns. 0: reads of single keys.
     range_keys: int = 0
     range_limit: int = 0
-    # The kind of transaction: "create" (new keys) or "cas" (compare and swap).
+    count_only: bool = False
+    keys_only: bool = False
+    # For the workload "range": the one key to read, or the range up to `range_end`. The run then writes nothing.
+    range_key: str = ""
+    range_end: str = ""
+    # The kind of transaction: "create" (new keys), "cas" (compare and swap), or "put" (`txn_ops` puts, no comparison).
     mode: TxnMode = "create"
+    txn_ops: int = 1
     # The fraction of reads in the workload "mixed", from 0 to 1.
     read_ratio: float = 0.5
 
@@ -111,9 +119,8 @@ class Plan:
     watched: Watched = "prefix"
     # Number of different keys that are written for the watchers.
     watched_keys: int = 1000
-    # Number of puts for the watchers (ignored if `duration_s` is set), and their rate.
+    # Number of puts for the watchers (ignored if `duration_s` is set).
     put_total: int = 1000
-    put_rate: float = 0.0
     prev_kv: bool = False
     progress_notify: bool = False
     leases: int = 100
@@ -145,18 +152,16 @@ class Plan:
             if getattr(self, name) not in choices:
                 raise PlanError(f"{name} must be one of {', '.join(choices)}, not {getattr(self, name)!r}")
         for name in ("conns", "clients", "workers", "key_size", "key_space_size", "streams", "watch_per_stream",
-                     "watched_keys", "put_total", "leases", "objects", "informers"):  # fmt: skip
+                     "watched_keys", "put_total", "leases", "objects", "informers", "txn_ops"):  # fmt: skip
             if getattr(self, name) < 1:
                 raise PlanError(f"{name} must be at least 1, not {getattr(self, name)}")
-        for name in ("total", "duration_s", "rate", "warm_up_s", "val_size", "range_keys", "range_limit", "put_rate"):
+        for name in ("total", "duration_s", "rate", "warm_up_s", "val_size", "range_keys", "range_limit"):
             if getattr(self, name) < 0:
                 raise PlanError(f"{name} must not be negative: {getattr(self, name)}")
             if not math.isfinite(getattr(self, name)):
                 raise PlanError(f"{name} must be a finite number, not {getattr(self, name)}")
         if 0 < self.total < self.workers:  # a worker without a share would never finish
             raise PlanError(f"total must be at least the number of workers ({self.workers}), not {self.total}")
-        if self.workload == "txn" and self.mode == "cas" and self.rate:
-            raise PlanError("mode cas cannot run at a fixed rate: each transaction needs the previous one's response")
         if not self.timeout_s > 0:
             raise PlanError(f"timeout_s must be above 0, not {self.timeout_s}")
         if not 0 <= self.read_ratio <= 1:
@@ -167,7 +172,24 @@ class Plan:
             raise PlanError("endpoints must name at least one server; kube-watch also takes it from a kubeconfig")
         if not self.prefix:
             raise PlanError("prefix must not be empty: a run only writes keys under it")
+        self._check_requests()
         self._check_scenarios()
+
+    def _check_requests(self) -> None:
+        if self.workload == "txn" and self.mode == "cas" and self.rate:
+            raise PlanError("mode cas cannot run at a fixed rate: each transaction needs the previous one's response")
+        if self.txn_ops > 1 and self.mode != "put":
+            raise PlanError(f"txn_ops needs the mode put, not {self.mode}")
+        if self.txn_ops > self.key_space_size:
+            raise PlanError(f"txn_ops must be at most key_space_size ({self.key_space_size}), not {self.txn_ops}")
+        if self.count_only and self.keys_only:
+            raise PlanError("count_only and keys_only exclude each other")
+        if self.range_end and not self.range_key:
+            raise PlanError("range_end needs a range_key")
+        if self.range_key and self.workload != "range":
+            raise PlanError(f"range_key needs the workload range, not {self.workload}")
+        if self.target_leader and self.workload == "kube-watch":
+            raise PlanError("target_leader needs an etcd: API servers have no leader")
 
     def _check_scenarios(self) -> None:
         for scenario in self.scenarios:
@@ -195,6 +217,15 @@ class Plan:
     def limit_s(self) -> float:
         """The duration of the measurement in seconds, or 0 if `total` limits it."""
         return self.duration_s or (0.0 if self.total else DEFAULT_DURATION_S)
+
+    @property
+    def sending_s(self) -> float:
+        """The seconds for which an open loop sends measured requests, or 0 for a closed loop."""
+        if not self.rate:
+            return 0.0
+        if self.workload in WATCH_WORKLOADS:
+            return self.duration_s or self.put_total / self.rate
+        return min(seconds for seconds in (self.limit_s, self.total / self.rate) if seconds)
 
     @property
     def tls(self) -> TlsConfig:

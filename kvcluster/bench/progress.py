@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -22,27 +23,13 @@ def progress_display(
         with _bar(plan, stream) as update:
             yield update
     else:
-        yield _lines(plan, stream)
+        yield lambda progress: print(f"{progress.elapsed_s:6.0f} s  {_describe(progress)}", file=stream, flush=True)
 
 
-def _rate(last: list[int], progress: BenchProgress) -> int:
-    """Returns the number of operations since the last call."""
-    rate, last[0] = progress.operations - last[0], progress.operations
-    return max(rate, 0)
-
-
-def _lines(plan: Plan, stream: TextIO) -> Callable[[BenchProgress], object]:
-    last = [0]
-
-    def update(progress: BenchProgress) -> None:
-        rate = _rate(last, progress)
-        print(
-            f"{progress.elapsed_s:6.0f} s  {progress.operations:>12,} done  {rate:>10,}/s  {progress.errors:,} errors",
-            file=stream,
-            flush=True,
-        )
-
-    return update
+def _describe(progress: BenchProgress) -> str:
+    if progress.is_warming_up:
+        return "warming up"
+    return f"{progress.operations:>12,} done  {progress.rate:>10,.0f}/s  {progress.errors:,} errors"
 
 
 @contextmanager
@@ -50,20 +37,15 @@ def _bar(plan: Plan, stream: TextIO) -> Iterator[Callable[[BenchProgress], objec
     from rich.console import Console  # noqa: PLC0415 - rich is slow to load
     from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn  # noqa: PLC0415 - rich is slow to load
 
-    total = plan.put_total if plan.workload in WATCH_WORKLOADS else plan.total
-    columns = (
-        TextColumn("{task.description}"),
-        BarColumn(),
-        TextColumn("{task.fields[done]:>12,} done  {task.fields[rate]:>10,}/s  {task.fields[errors]:,} errors"),
-        TimeElapsedColumn(),
-    )
-    last = [0]
+    columns = (TextColumn("{task.description}"), BarColumn(), TextColumn("{task.fields[text]}"), TimeElapsedColumn())
     with Progress(*columns, console=Console(file=stream), transient=True) as bar:
-        task = bar.add_task(plan.workload, total=total or plan.warm_up_s + plan.limit_s, done=0, rate=0, errors=0)
+        is_open_ended = plan.workload in WATCH_WORKLOADS and not (plan.duration_s or plan.rate)
+        task = bar.add_task(plan.workload, total=None if is_open_ended else 1, text="")
+        yield lambda progress: bar.update(task, completed=_completed_share(plan, progress), text=_describe(progress))
 
-        def update(progress: BenchProgress) -> None:
-            rate = _rate(last, progress)
-            position = progress.operations if total else progress.elapsed_s
-            bar.update(task, completed=position, done=progress.operations, rate=rate, errors=progress.errors)
 
-        yield update
+def _completed_share(plan: Plan, progress: BenchProgress) -> float:
+    """The operations of a watch test are events, whose number is not planned. So its bar shows the time."""
+    if plan.total and plan.workload not in WATCH_WORKLOADS:
+        return progress.operations / plan.total
+    return progress.elapsed_s / (plan.warm_up_s + (plan.sending_s or plan.limit_s or math.inf))

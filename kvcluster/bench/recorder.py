@@ -20,6 +20,8 @@ from typing import Any
 
 from hdrh.histogram import HdrHistogram
 
+from kvcluster.bench.backlog import LatencyTrend
+
 HIGHEST_US = 60_000_000
 """Twice the default timeout of a run. Longer latencies are recorded as this value."""
 DIGITS = 3
@@ -49,21 +51,24 @@ def new_histogram() -> Any:
 
 
 class Recorder:
-    """Counts the operations of one worker. `now` returns seconds. For speed, callers update two attributes directly.
+    """Counts the operations of one worker. `now` returns seconds. For speed, callers update attributes directly.
 
     Attributes:
         counts: The operations of the current second, by latency in µs.
         moved_bytes: The bytes transferred by all operations.
+        trend: The latencies over time of an open loop, which sends for `sending_s`. None for a closed loop.
     """
 
-    def __init__(self, now: Callable[[], float] = time.perf_counter) -> None:
+    def __init__(self, now: Callable[[], float] = time.perf_counter, *, sending_s: float = 0.0) -> None:
         self._now = now
+        self._sending_s = sending_s
         self.begin()
 
     def begin(self) -> None:
         """Resets all counts at the end of the warm-up."""
         self.counts: Counter[int] = Counter()
         self.moved_bytes = 0
+        self.trend = LatencyTrend(self._sending_s) if self._sending_s else None
         self.operations = 0
         """Operations in completed seconds."""
         self.errors = 0
@@ -81,6 +86,10 @@ class Recorder:
         if message not in self.error_messages and len(self.error_messages) >= MAX_ERROR_MESSAGES:
             message = OTHER_ERRORS
         self.error_messages[message] += 1
+
+    def slowest_s(self) -> float:
+        """Returns the highest latency so far."""
+        return float(max(self._histogram.get_max_value(), *self.counts, 0)) / 1e6
 
     def tick(self) -> None:
         """Flushes the counts since the last call to the histogram and the timeline. Call it once a second."""
@@ -111,6 +120,7 @@ class Recorder:
             "error_messages": dict(self.error_messages),
             "moved_bytes": self.moved_bytes,
             "timeline": self.timeline,
+            "latency_growth": self.trend.growth() if self.trend else 0.0,
             "histogram": self._histogram.encode().decode("ascii"),
         }
 

@@ -1,10 +1,13 @@
 """The result of a load test, merged from its workers. The JSON field names are stable, because scripts read them.
 
-throughput   operations per second over `duration_s` (for watches: delivered events per second)
+throughput   operations per second over `duration_s` (for watches: delivered events per second). In an open loop,
+             `duration_s` leaves out the delay that all requests have in common
 generator    CPU use of the workers, their wait for a CPU, and their longest delay, included in latencies.
              `saturated`: a worker was running or waiting for a CPU for more than SATURATED of the time. The server may then
              be faster.
-host         the generator's host, with its load average before and after the run. server_version: as the server reports it
+host         the generator's host, with its load average before and after the run, and the cores that were idle or that other
+             processes used (usage.py). server_version: as the server reports it
+doubts       why the timings may not be those of the server (doubts.py)
 servers      CPU seconds and resident memory of the processes in plan.server_pids, while the run was measured
 interrupted  why the run stopped early; the other fields contain what was measured until then
 """
@@ -15,6 +18,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from kvcluster.bench.backlog import open_loop_duration_s
+from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import merge
 from kvcluster.bench.workloads import import_workload
@@ -32,6 +37,7 @@ class Result:
     Attributes:
         throughput: Operations per second; for watches, delivered events per second.
         latency_ms: Latency statistics in milliseconds: mean, min, max, stddev and percentiles such as "p99".
+        latency_growth: The seconds that latency grew per second of an open loop. It is 0 if the server kept up.
         errors: The number of failed operations.
         watch: Delivery statistics of the watch workloads, otherwise None.
         interrupted: Why the run stopped early, or None.
@@ -46,6 +52,7 @@ class Result:
     errors: int
     error_messages: dict[str, int]
     latency_ms: dict[str, float]
+    latency_growth: float
     timeline: list[dict[str, Any]]
     generator: dict[str, Any]
     servers: list[dict[str, Any]]
@@ -57,9 +64,15 @@ class Result:
     server_version: str = ""
     tool: str = field(default="kvcluster")
 
+    @property
+    def doubts(self) -> list[str]:
+        """Why the throughput and the latencies may not be those of the server, such as "the host is busy"."""
+        return find_doubts({**vars(self), "doubts": None})
+
     def to_json(self) -> dict[str, Any]:
         """Returns the result as plain JSON values, as `--json` writes it."""
-        return {"version": VERSION, "workload": self.plan.workload, **vars(self), "plan": self.plan.to_json()}
+        header = {"version": VERSION, "workload": self.plan.workload, "doubts": self.doubts}
+        return {**header, **vars(self), "plan": self.plan.to_json()}
 
 
 def build_result(
@@ -88,6 +101,11 @@ def build_result(
         watch = merge_extras([partial_result["extra"] for partial_result in partial_results])
         duration_s = watch.get("delivering_s") or duration_s
         operations = watch.get("delivered", operations)
+    if plan.rate:
+        sending_s = (watch["sent"] if watch else operations + merged["errors"]) / plan.rate
+        duration_s = open_loop_duration_s(duration_s, fastest_s=merged["latency_ms"]["min"] / 1e3, sending_s=sending_s)
+    # The highest, because a backlog may affect only some workers, or only the events and not the puts.
+    growth = max((partial_result["latency_growth"] for partial_result in partial_results), default=0.0)
     cpu_s = sum(partial_result["cpu_s"] for partial_result in partial_results)
     busiest = max(
         partial_results,
@@ -105,6 +123,7 @@ def build_result(
         errors=merged["errors"],
         error_messages=merged["error_messages"],
         latency_ms=merged["latency_ms"],
+        latency_growth=round(growth, 4),
         timeline=merged["timeline"],
         generator={
             "workers": len(partial_results),

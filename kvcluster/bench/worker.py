@@ -11,13 +11,14 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Protocol
 
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.workloads import BenchWorkload, WorkerContext, count_processes, import_workload
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext, clock_of, count_processes, import_workload
 
 TICK_S = 1.0
 LAG_SAMPLE_S = 0.02
@@ -28,7 +29,12 @@ class WorkerChannel(Protocol):
     """A worker's message channel to the coordinator."""
 
     def send(self, kind: str, data: Any = None) -> None:
-        """Sends "ready", "progress" (operations and errors so far) or "broadcast" (a message for the other workers)."""
+        """Sends a message.
+
+        Args:
+            kind: "ready", "measuring" (the warm-up is over), "progress" (the measured operations and errors so far, and
+                the current rate) or "broadcast" (a message for the other workers).
+        """
 
     async def receive(self) -> tuple[str, Any]:
         """Returns ("go", start time in the plan's clock), ("message", data of a broadcast) or ("stop", None)."""
@@ -37,7 +43,7 @@ class WorkerChannel(Protocol):
 async def run_worker(plan: Plan, index: int, channel: WorkerChannel) -> dict[str, Any]:
     """Runs worker `index` and returns its result as plain JSON. Raises LoadError or ConfigError if it cannot start."""
     await check_permissions(plan)
-    recorder = Recorder()
+    recorder = Recorder(clock_of(plan), sending_s=plan.sending_s)
     context = WorkerContext(plan, index, count_processes(plan), recorder, lambda data: channel.send("broadcast", data))
     workload: BenchWorkload = import_workload(plan.workload).make(context)
     try:
@@ -120,24 +126,26 @@ async def _measure(
     await asyncio.sleep(max(start_s - context.now(), 0))
     meter = GeneratorMeter(context)
     meter.begin()
-    warm_up_s = plan.warm_up_s if workload.is_timed else 0.0
-    if not warm_up_s:
-        workload.begin()
-    timer_task = asyncio.ensure_future(_run_timer(workload, context, channel, meter, warm_up_s))
+    timer_task: asyncio.Future[None] | None = None
 
     def begin_measurement() -> None:
-        """Also restarts the timer, so that the rows of the timeline are whole seconds of the measurement."""
         nonlocal timer_task
-        timer_task.cancel()
         meter.begin()
-        timer_task = asyncio.ensure_future(_run_timer(workload, context, channel, meter, 0.0))
+        workload.begin()
+        channel.send("measuring")
+        timer_task = asyncio.ensure_future(_run_timer(workload, context, channel, meter.begun_s))
 
     context.begin_measurement = begin_measurement
+    if not plan.warm_up_s:
+        begin_measurement()
+    elif workload.is_timed:
+        timer_task = asyncio.ensure_future(_call_after(plan.warm_up_s, begin_measurement))
     sampler_task = asyncio.ensure_future(meter.sample_lag())
     try:
         await workload.run()
     finally:
-        timer_task.cancel()
+        if timer_task is not None:
+            timer_task.cancel()
         sampler_task.cancel()
     finished_s = context.now()
     return {
@@ -151,30 +159,31 @@ async def _measure(
     }
 
 
-async def _run_timer(
-    workload: BenchWorkload, context: WorkerContext, channel: WorkerChannel, meter: GeneratorMeter, warm_up_s: float
-) -> None:
-    """Times the warm-up and the run, ticks once a second, and interrupts the run if responses time out."""
+async def _call_after(delay_s: float, function: Callable[[], object]) -> None:
+    await asyncio.sleep(delay_s)
+    function()
+
+
+async def _run_timer(workload: BenchWorkload, context: WorkerContext, channel: WorkerChannel, begun_s: float) -> None:
+    """Times the measurement, ticks once a second, and interrupts the run if responses time out."""
     plan = context.plan
     recorder = context.recorder
     now = context.now
-    if warm_up_s:
-        await asyncio.sleep(warm_up_s)
-        meter.begin()
-        workload.begin()
-    next_s = meter.begun_s
-    deadline = meter.begun_s + plan.limit_s if plan.limit_s and workload.is_timed else float("inf")
+    next_s = begun_s + TICK_S
+    deadline = begun_s + plan.limit_s if plan.limit_s and workload.is_timed else math.inf
     done, responded_s = 0, now()
     while True:
-        next_s += TICK_S * max(1, math.ceil((now() - next_s) / TICK_S))  # skips missed ticks
         await asyncio.sleep(max(min(next_s, deadline) - now(), 0))
-        if now() >= deadline:
-            context.stop.set()
-            return
+        if deadline <= max(next_s, now()):
+            deadline = math.inf
+            workload.finish()
+            continue
+        next_s += TICK_S * max(1, math.ceil((now() - next_s) / TICK_S))  # skips missed ticks
         recorder.tick()
         if recorder.operations + recorder.errors > done:
             done, responded_s = recorder.operations + recorder.errors, now()
         elif workload.is_timed and now() - responded_s > plan.timeout_s:
             context.interrupt(f"no response for {plan.timeout_s:g} s")
             return
-        channel.send("progress", {"operations": recorder.operations, "errors": recorder.errors})
+        rate = recorder.timeline[-1]["ops"] / (recorder.timeline[-1]["span_s"] or TICK_S)
+        channel.send("progress", {"operations": recorder.operations, "errors": recorder.errors, "rate": rate})

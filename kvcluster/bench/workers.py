@@ -4,7 +4,7 @@
     print(result.throughput, result.latency_ms["p99"])
 
     spawned ──all ready──▶ go ──▶ running ──results──▶ done
-       │ one fails: LoadError        │ Ctrl-C or a worker dies: "stop" to all workers, and a Result with `interrupted`
+       │ one fails: LoadError        │ `stop` or a worker dies: "stop" to all workers, and a Result with `interrupted`
 
 Even a single worker has its own process, so that the progress bar does not take CPU time from it. Workers exit with this process:
 each watches its pipe, and is killed if it does not exit.
@@ -24,15 +24,16 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from functools import partial
 from multiprocessing.connection import Connection
-from pathlib import Path
 from typing import Any, NamedTuple
 
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.environment import describe_host, find_server_version
+from kvcluster.bench.leader import target_leader
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.result import Result, build_result
+from kvcluster.bench.usage import CpuUsage
 from kvcluster.bench.worker import run_worker
-from kvcluster.bench.workloads import count_processes
+from kvcluster.bench.workloads import clock_of, count_processes
 from kvcluster.errors import KvClusterError
 from kvcluster.process.gc_tuning import GcTuner
 from kvcluster.version import build_version
@@ -52,38 +53,52 @@ STOP_S = 10.0
 
 It is well above their grace period for responses. After it, the run stops waiting for them.
 """
+PROGRESS_LAG_S = 0.1
+"""Progress is reported this long after the workers' ticks, so that their messages have arrived."""
 STOPPED_BY_USER = "stopped by the user"
 START_METHOD = "forkserver" if "forkserver" in multiprocessing.get_all_start_methods() else "spawn"
 """The multiprocessing start method. The imports cost 0.5 s of CPU: once with a fork server, otherwise per worker."""
 
 
 class BenchProgress(NamedTuple):
-    """The progress of a load test, reported once a second. `elapsed_s` includes the warm-up."""
+    """The progress of a load test, reported once a second.
+
+    Attributes:
+        elapsed_s: The seconds since the start, including the warm-up.
+        operations: The measured operations so far. Those of the warm-up are never counted.
+        errors: The measured errors so far.
+        rate: The operations per second in the last second.
+        is_warming_up: Whether the first second of the measurement is still to come.
+    """
 
     elapsed_s: float
     operations: int
     errors: int
+    rate: float = 0.0
+    is_warming_up: bool = False
 
 
 OnProgress = Callable[[BenchProgress], object]
 
 
-async def run_plan(plan: Plan, on_progress: OnProgress | None = None) -> Result:
+async def run_plan(plan: Plan, on_progress: OnProgress | None = None, *, stop: asyncio.Event | None = None) -> Result:
     """Runs a load test in worker processes on this host.
 
-    If it is cancelled (Ctrl-C), it stops the workers and still returns what was measured.
+    If it is cancelled, it stops the workers and raises CancelledError. To end a run early and keep its result, set `stop`.
 
     Args:
         plan: The settings.
         on_progress: Called once a second with the progress.
+        stop: When it is set, the run ends and returns what was measured.
 
     Returns:
         The merged result. Problems after the start are reported in its `interrupted`.
 
     Raises:
-        LoadError: The run cannot start.
+        LoadError: The run cannot start, or was stopped before it started.
     """
-    run = BenchRun(plan, on_progress or (lambda progress: None))
+    plan = await target_leader(plan)
+    run = BenchRun(plan, on_progress or (lambda progress: None), stop)
     processes = [_ProcessWorker(plan, index) for index in range(count_processes(plan))]
     for worker in processes:
         receive_in_thread(worker.pipe, partial(run.on_message, worker), partial(_report_exit, run, worker))
@@ -95,11 +110,12 @@ async def run_plan(plan: Plan, on_progress: OnProgress | None = None) -> Result:
 
 
 class Worker(ABC):
-    """The coordinator's view of one worker."""
+    """The coordinator's view of one worker. It has a `pid` if it runs on this host."""
 
     def __init__(self) -> None:
         self.result: dict[str, Any] | None = None
-        self.progress = {"operations": 0, "errors": 0}
+        self.pid: int | None = None
+        self.progress: dict[str, Any] = {}
         self.is_ready = self.is_finished = False
 
     @abstractmethod
@@ -118,6 +134,7 @@ class _ProcessWorker(Worker):
         self.pipe, child_pipe = context.Pipe()
         self.process = context.Process(target=_main, args=(plan, index, child_pipe), daemon=True)
         self.process.start()
+        self.pid = self.process.pid
         child_pipe.close()
 
     def send(self, kind: str, data: Any = None) -> None:
@@ -125,8 +142,7 @@ class _ProcessWorker(Worker):
             self.pipe.send((kind, data))
 
     def shut_down(self) -> None:
-        if self.result is None:
-            self.process.terminate()
+        self.process.terminate()
         self.process.join(2)
         if self.process.is_alive():
             self.process.kill()
@@ -144,26 +160,43 @@ class BenchRun:
     """Coordinates the started workers of a run, local or remote.
 
     Args:
+        stop: Ends the run early.
         lead_s: The delay between "go" and the start.
-        is_local: Whether the workers run on this host. The result then describes the host and the servers in
-            plan.server_pids.
     """
 
-    def __init__(self, plan: Plan, on_progress: OnProgress, *, lead_s: float = LEAD_S, is_local: bool = True) -> None:
+    def __init__(
+        self, plan: Plan, on_progress: OnProgress, stop: asyncio.Event | None, *, lead_s: float = LEAD_S
+    ) -> None:
         self._plan = plan
         self._on_progress = on_progress
+        self._stop = stop or asyncio.Event()
         self._lead_s = lead_s
-        self._is_local = is_local
-        self._loop = asyncio.get_running_loop()
         self._changed = asyncio.Event()
         self._failure: str | None = None
         self._interrupted: str | None = None
         self._workers: Sequence[Worker] = ()
-        self._start_s = 0.0
+        self._usage: CpuUsage | None = None
+        self._is_measuring = not plan.warm_up_s
 
     async def run_until_done(self, workers: Sequence[Worker]) -> Result:
-        """Coordinates the run, as `run_plan` describes. The caller passes the workers' messages to `on_message`."""
-        plan, self._workers = self._plan, workers
+        """Coordinates the run, as `run_plan` describes. The caller passes the workers' messages to `on_message`.
+
+        If the workers run on this host, the result describes the host and the servers in plan.server_pids.
+        """
+        self._workers = workers
+        stopper = asyncio.ensure_future(self._fail_on_stop())
+        try:
+            return await self._run()
+        finally:
+            stopper.cancel()
+
+    async def _fail_on_stop(self) -> None:
+        await self._stop.wait()
+        self._failure = STOPPED_BY_USER
+        self._changed.set()
+
+    async def _run(self) -> Result:
+        plan = self._plan
         started_at = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
         timeout_s = PREPARE_S * max(plan.key_space_size / 1e6, plan.streams * plan.watch_per_stream / 1e5, 1)
         try:
@@ -171,16 +204,17 @@ class BenchRun:
                 await self._wait_until(lambda: all(worker.is_ready for worker in self._workers))
         except TimeoutError:
             raise LoadError(f"the workers were not ready within {timeout_s:.0f} s") from None
-        servers = _ServerUsage(plan.server_pids if self._is_local else ())
-        host = describe_host() if self._is_local else {}
         server_version = await find_server_version(plan)
-        await self._measure(servers)
-        if host:
-            host["load"] = [host["load"], describe_host()["load"]]
+        host = {}
+        if pids := [worker.pid for worker in self._workers if worker.pid is not None]:
+            host, self._usage = describe_host(), await asyncio.to_thread(CpuUsage, plan.server_pids, pids)
+        await self._measure()
+        if self._usage is not None:
+            host.update(self._usage.host(), load=[host["load"], describe_host()["load"]])
         return build_result(
             plan,
             [worker.result for worker in self._workers if worker.result is not None],
-            servers=servers.measurements(),
+            servers=self._usage.servers() if self._usage else (),
             interrupted=self._interrupted,
             started_at=started_at,
             tool=build_version(),
@@ -188,64 +222,64 @@ class BenchRun:
             server_version=server_version,
         )
 
-    async def _measure(self, servers: _ServerUsage) -> None:
-        clock = time.perf_counter if self._plan.clock == "perf_counter" else time.time
-        self._start_s = time.perf_counter() + self._lead_s
+    async def _measure(self) -> None:
+        start_s = clock_of(self._plan)() + self._lead_s
         for worker in self._workers:
-            worker.send("go", clock() + self._lead_s)
-        warm_up_timer = self._loop.call_later(self._lead_s + self._plan.warm_up_s, servers.begin)
-        ticker = asyncio.ensure_future(self._tick())
+            worker.send("go", start_s)
+        ticker = asyncio.ensure_future(self._tick(time.monotonic() + self._lead_s))
         try:
             await self._wait_until(self._all_finished)
             if self._failure is not None:  # the last worker to finish was the one that failed
                 raise LoadError(self._failure)
-        except asyncio.CancelledError:
-            self._interrupted = STOPPED_BY_USER
-            task = asyncio.current_task()
-            if task is not None:
-                task.uncancel()
         except LoadError as error:
             self._interrupted = str(error)
         finally:
             ticker.cancel()
-            warm_up_timer.cancel()
-        servers.end()
-        if not self._all_finished():
-            for worker in self._workers:
+            if self._usage is not None:
+                self._usage.sample()
+            await self._stop_workers()  # also if the run is cancelled: they delete their leases and objects
+
+    async def _stop_workers(self) -> None:
+        for worker in self._workers:
+            if not worker.is_finished:
                 worker.send("stop")
-            self._failure = None
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(STOP_S):
-                    await self._wait_until(self._all_finished)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(STOP_S):
+                while not self._all_finished():
+                    self._changed.clear()
+                    await self._changed.wait()
 
     def _all_finished(self) -> bool:
         return all(worker.is_finished for worker in self._workers)
 
     async def _wait_until(self, condition: Callable[[], bool]) -> None:
-        """Waits for the condition. Raises LoadError if a worker has failed."""
+        """Waits for the condition. Raises LoadError if a worker has failed, or the run is stopped."""
         while not condition():
             if self._failure is not None:
                 raise LoadError(self._failure)
             self._changed.clear()
             await self._changed.wait()
 
-    async def _tick(self) -> None:
+    async def _tick(self, start_s: float) -> None:
         while True:
-            await asyncio.sleep(1)
-            done = [worker.progress for worker in self._workers]
-            self._on_progress(
-                BenchProgress(
-                    time.perf_counter() - self._start_s,
-                    sum(totals["operations"] for totals in done),
-                    sum(totals["errors"] for totals in done),
-                )
-            )
+            next_s = start_s + max(round(time.monotonic() - start_s), 0) + 1 + PROGRESS_LAG_S
+            await asyncio.sleep(next_s - time.monotonic())
+            if self._usage is not None:
+                self._usage.sample()
+            reports = [worker.progress for worker in self._workers if worker.progress]
+            totals = {name: sum(report[name] for report in reports) for name in ("operations", "errors", "rate")}
+            is_warming_up = bool(self._plan.warm_up_s) and not reports
+            self._on_progress(BenchProgress(time.monotonic() - start_s, **totals, is_warming_up=is_warming_up))
 
     def on_message(self, worker: Worker, kind: str, data: Any) -> None:
         """Handles a worker's message: a kind from WorkerChannel.send, the final "result", or "failed" with the reason."""
         self._changed.set()
         if kind == "ready":
             worker.is_ready = True
+        elif kind == "measuring":
+            if self._usage is not None and not self._is_measuring:
+                self._usage.begin()
+            self._is_measuring = True
         elif kind == "progress":
             worker.progress = data
         elif kind == "broadcast":
@@ -278,40 +312,6 @@ def receive_in_thread(pipe: Connection, on_message: Callable[[str, Any], object]
                 pipe.close()
 
     threading.Thread(target=receive, daemon=True, name="pipe of a worker").start()
-
-
-class _ServerUsage:
-    """Measures the CPU time and resident memory of server processes from /proc, on systems that have it."""
-
-    def __init__(self, pids: Sequence[int]) -> None:
-        self._pids = pids
-        self._begun: dict[int, float] = {}
-        self._ended: dict[int, tuple[float, float]] = {}
-        self.begin()
-
-    def begin(self) -> None:
-        self._begun = {pid: usage[0] for pid in self._pids if (usage := _usage(pid)) is not None}
-
-    def end(self) -> None:
-        self._ended = {pid: usage for pid in self._pids if (usage := _usage(pid)) is not None}
-
-    def measurements(self) -> list[dict[str, float]]:
-        return [
-            {"pid": pid, "cpu_s": round(cpu_s - self._begun[pid], 3), "rss_mb": round(rss_mb, 1)}
-            for pid, (cpu_s, rss_mb) in self._ended.items()
-            if pid in self._begun
-        ]
-
-
-def _usage(pid: int) -> tuple[float, float] | None:
-    """Returns a process's (user and system CPU seconds, resident MB), or None if they cannot be read."""
-    try:
-        fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-        pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
-    except (OSError, IndexError, ValueError):
-        return None
-    cpu_s = (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-    return cpu_s, pages * os.sysconf("SC_PAGE_SIZE") / 1e6
 
 
 # -- in the worker's process --------------------------------------------------------------------------------------------
@@ -351,3 +351,4 @@ async def _report(plan: Plan, index: int, pipe: Connection) -> None:
         channel.send("result", await run_worker(plan, index, channel))
     except (KvClusterError, OSError) as error:
         channel.send("failed", str(error))
+    await asyncio.Event().wait()  # the coordinator terminates this process after it has read its CPU time

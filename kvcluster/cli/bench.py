@@ -1,9 +1,10 @@
 """`kvcluster bench WORKLOAD`: the flags of the load tester.
 
-Each workload shows only the flags that affect it; names are those of etcd's `benchmark` where the meaning is the same. The load
-tester is imported only when a run begins, so that `kvcluster serve` starts fast.
+Each workload shows only the flags that affect it; names are those of etcd's `benchmark` where the meaning is the same, and
+bench_etcd.py translates the others. The load tester is imported only when a run begins, so that `kvcluster serve` starts fast.
 
-Exit codes: 0 on success; 1 if the run was interrupted, had only errors, or --fail-if is true; 2 for invalid flags.
+Exit codes: 0 on success; 1 if the run was interrupted, had only errors, or --fail-if is true; 2 for invalid flags; 3 if
+--fail-if is inconclusive.
 
 Upstream: etcd's tools/benchmark/cmd.
 """
@@ -14,15 +15,20 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Mapping
+from collections.abc import Awaitable, Collection, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, get_args, get_origin
 
-from kvcluster.cli.bench_compare import compare_command
+import click
+
+from kvcluster.cli.bench_compare import compare_command, report_verdicts
+from kvcluster.cli.bench_etcd import translate
 from kvcluster.cli.click_flags import (
     Decorator,
     Group,
     click_type,
+    non_blank,
     option,
     with_flags,
     with_options,
@@ -32,7 +38,20 @@ from kvcluster.cli.running import fail, run_command
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.terminal import echo
 
-bench = Group("bench", help="Load-test any etcd v3 server, or the watches of any API server.")
+
+class _Bench(Group):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, translate(self, args))
+        except ConfigError as error:
+            ctx.exit(fail(str(error), 2))
+
+
+bench = _Bench(
+    "bench",
+    help="Load-test any etcd v3 server, or the watches of any API server.",
+    epilog="It also takes the command lines of etcd's `benchmark` tool, such as `txn-put` and `lease-keepalive`.",
+)
 
 Flag = tuple[Any, Any, str]
 """A flag's (type, default, help). It is named after the field of Plan, unless FLAG_NAMES overrides the name."""
@@ -53,6 +72,7 @@ COMMON: dict[str, Flag] = {
     "timeout_s": (float, 30.0, "Seconds without a response after which the run is aborted."),
 }
 ETCD: dict[str, Flag] = {
+    "target_leader": (bool, False, "Send all requests to the member that is the leader at the start."),
     "conns": (int, 1, "Number of connections."),
     "prefix": (str, "bench/", "Prefix of all keys that are used."),
     "key_size": (int, 16, "Size of a key in bytes."),
@@ -77,20 +97,33 @@ RANGES: dict[str, Flag] = {
     "consistency": (str, "l", "Consistency of reads: l (linearizable) or s (serializable)."),
     "range_keys": (int, 0, "Number of keys that a read of a prefix returns. 0: read single keys."),
     "range_limit": (int, 0, "Maximum number of keys in one response. 0: no limit."),
+    "count_only": (bool, False, "Read only the number of keys."),
+    "keys_only": (bool, False, "Read the keys without their values."),
+}
+TXNS: dict[str, Flag] = {
+    "mode": (str, "create", "create (new keys), cas (compare and swap) or put (no comparison)."),
+    "txn_ops": (int, 1, "Number of puts in each transaction of the mode put."),
 }
 WRITER: dict[str, Flag] = {
     "clients": (int, 1, "Number of clients that write."),
     "put_total": (int, 1000, "Number of writes."),
-    "put_rate": (float, 0.0, "Writes per second. 0: as many as possible."),
+    "rate": (float, 0.0, "Writes per second, without waiting for responses. 0: no fixed rate."),
     "duration_s": (float, 0.0, "Seconds to write. 0: until --put-total is reached."),
     "warm_up_s": (float, 1.0, "Seconds to write before measuring."),
 }
-STREAMS: dict[str, Flag] = {"streams": (int, 10, "Number of watch streams.")}
-WATCHES: dict[str, Flag] = {
+STREAMS: dict[str, Flag] = {
+    "watchers": (
+        int,
+        0,
+        "Number of watchers in all, divided evenly between the streams. 0: as the next two flags say.",
+    ),
+    "streams": (int, 10, "Number of watch streams."),
     "watch_per_stream": (int, 10, "Number of watchers on each stream."),
+    "prev_kv": (bool, False, "Request the previous value with each event."),
+}
+WATCHES: dict[str, Flag] = {
     "watched": (str, "prefix", "What each watcher watches: prefix, key or overlapping (ranges)."),
     "watched_keys": (int, 1000, "Number of different keys that are written."),
-    "prev_kv": (bool, False, "Request the previous value with each event."),
     "progress_notify": (bool, False, "Request progress notifications."),
 }
 SCENARIOS: dict[str, Flag] = {
@@ -118,11 +151,11 @@ KUBE: dict[str, Flag] = {
 _UNARY = {**COMMON, **ETCD, **TIMED}
 WORKLOADS: dict[str, tuple[str, dict[str, Flag]]] = {
     "put": ("Measure writes.", {**_UNARY, **KEYS}),
-    "range": ("Measure reads of single keys or of a prefix.", {**_UNARY, **KEYS, **RANGES}),
-    "txn": (
-        "Measure transactions.",
-        {**_UNARY, **KEYS, "mode": (str, "create", "create (new keys) or cas (compare and swap).")},
+    "range": (
+        "Measure reads of the test's own keys, or only of KEY, or of the range from KEY to END.",
+        {**_UNARY, **KEYS, **RANGES},
     ),
+    "txn": ("Measure transactions.", {**_UNARY, **KEYS, **TXNS}),
     "mixed": (
         "Measure reads and writes together.",
         {**_UNARY, **KEYS, **RANGES, "read_ratio": (float, 0.5, "Fraction of reads, from 0 to 1.")},
@@ -135,6 +168,9 @@ WORKLOADS: dict[str, tuple[str, dict[str, Flag]]] = {
     "lease": ("Measure keep-alives of leases.", {**_UNARY, "leases": (int, 100, "Number of leases.")}),
     "kube-watch": ("Measure watches of a Kubernetes API server.", {**COMMON, **WRITER, **KUBE}),
 }
+
+OWN_KEYS = ("prefix", "key_size", "val_size", "key_space_size", "sequential_keys", "range_keys", "seed", "delete")
+"""The flags about the keys that a test writes. `range KEY` writes none."""
 
 OutputFile = Path | None
 OUTPUT: dict[str, Flag] = {
@@ -155,14 +191,28 @@ OUTPUT: dict[str, Flag] = {
 }
 
 
+def _flag_name(name: str) -> str:
+    return FLAG_NAMES.get(name, f"--{name.replace('_', '-')}")
+
+
 def build_option(name: str, flag_type: Any, default: Any, help_text: str, *, envvar: str | None = None) -> Decorator:
     """Builds the option for a flag. A list can be repeated."""
-    flag = FLAG_NAMES.get(name, f"--{name.replace('_', '-')}")
     if get_origin(flag_type) is list:
         attributes = {"type": get_args(flag_type)[0], "multiple": True, "callback": lambda _, __, values: list(values)}
     else:
         attributes = {"is_flag": True} if flag_type is bool else {"type": click_type(flag_type)}
-    return option(flag, name, default=default, help=help_text, envvar=envvar, **attributes)
+    aliases = ["--watchers"] if name == "informers" else []
+    return option(_flag_name(name), *aliases, name, default=default, help=help_text, envvar=envvar, **attributes)
+
+
+def build_arguments(workload: str) -> list[Decorator]:
+    """Builds the positional arguments of a workload."""
+    if workload != "range":
+        return []
+    return [
+        click.argument("range_key", metavar="[KEY", required=False, type=non_blank),
+        click.argument("range_end", metavar="[END]]", required=False, type=non_blank),
+    ]
 
 
 def _add_command(workload: str, help_text: str, fields: dict[str, Flag]) -> None:
@@ -171,7 +221,7 @@ def _add_command(workload: str, help_text: str, fields: dict[str, Flag]) -> None
         options.insert(0, with_flags("connection", ConnectionFlags))
 
     @bench.command(workload, help=help_text)
-    @with_options(*options)
+    @with_options(*build_arguments(workload), *options)
     def command(**values: Any) -> None:
         sys.exit(run_bench(workload, values))
 
@@ -201,10 +251,9 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
         if not runs:
             return code
         code = max(code, _write(runs, output))
-        for condition in conditions:
-            if failure := next(filter(None, map(condition.failure, runs)), None):
-                code = fail(failure, 1)
-        return max(code, await delete_test_keys(plan)) if output["delete"] else code
+        gate_code = report_verdicts([condition.verdict(runs) for condition in conditions])
+        delete_code = await delete_test_keys(plan) if output["delete"] else 0
+        return code or delete_code or gate_code
 
     return run_command(run, KvClusterError, OSError)
 
@@ -213,11 +262,53 @@ def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any])
     """Returns the bench.Plan for the values of a workload's flags. Raises ConfigError."""
     from kvcluster.bench import Plan
 
+    context = click.get_current_context()
+    given = {name for name in context.params if context.get_parameter_source(name) is click.ParameterSource.COMMANDLINE}
+    values = {name: value for name, value in values.items() if value is not None}  # absent arguments
+    if "range_key" in values and (unused := [name for name in OWN_KEYS if name in given]):
+        raise ConfigError(f"{_flag_name(unused[0])} has no effect with KEY, because the run then writes no keys")
+    if watchers := values.pop("watchers", 0):
+        values.update(_divide_watchers(watchers, values, given))
     if "connection" in values:
         values.update(read_connection(values.pop("connection")))
     endpoints = split_endpoints(values.pop("endpoints"))
     values.update(workload=workload, clock="time" if output["dask"] else "perf_counter")  # Plan validates them
-    return Plan(endpoints=endpoints, server_pids=list(output["server_pid"] or ()), **values)
+    plan = Plan(endpoints=endpoints, server_pids=list(output["server_pid"] or ()), **values)
+    for note in _describe_overridden_flags(plan, given):
+        echo(f"kvcluster: note: {note}", file=sys.stderr)
+    return plan
+
+
+def _divide_watchers(watchers: int, values: Mapping[str, Any], given: Collection[str]) -> dict[str, int]:
+    """Returns the streams and the watchers on each. Without either flag, it takes up to the default number of streams."""
+    if watchers < 0:
+        raise ConfigError(f"--watchers must not be negative: {watchers}")
+    streams, per_stream = max(values["streams"], 1), max(values["watch_per_stream"], 1)
+    if "streams" not in given:
+        divisors = (count for count in range(streams, 0, -1) if not watchers % count)
+        streams = watchers // per_stream if "watch_per_stream" in given else next(divisors)
+    if "watch_per_stream" not in given:
+        per_stream = watchers // streams
+    if streams * per_stream != watchers:
+        raise ConfigError(f"--watchers {watchers} must be the product of --streams and --watch-per-stream")
+    return {"streams": streams, "watch_per_stream": per_stream}
+
+
+def _describe_overridden_flags(plan: Any, given: Collection[str]) -> Iterator[str]:
+    """Yields a note for each flag of a bench.Plan that the run cannot honor, although etcd's `benchmark` would."""
+    from kvcluster.bench.watching.value_header import HEADER_BYTES
+
+    is_watch = plan.workload in ("watch", "watch-latency")
+    keys = {"watch": plan.watched_keys, "watch-latency": 1}.get(plan.workload, plan.key_space_size)
+    key_bytes = len(plan.prefix.encode()) + len(str(keys - 1))
+    if "clients" in given and plan.rate:
+        yield "--clients has no effect with --rate, which sends requests without waiting for responses"
+    if "put_total" in given and plan.duration_s:
+        yield "--put-total has no effect with --duration"
+    if "key_size" in given and key_bytes > plan.key_size:
+        yield f"keys have {key_bytes} bytes, to hold --prefix and their number"
+    if "val_size" in given and is_watch and plan.val_size < HEADER_BYTES:
+        yield f"values have {HEADER_BYTES} bytes, to hold the time of their write"
 
 
 def split_endpoints(urls: str) -> list[str]:
@@ -266,12 +357,9 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any]) -> tuple[list[di
     for number in range(1, output["runs"] + 1):
         try:
             with progress_display(plan, quiet=output["no_progress"]) as on_progress:
-                if output["dask"]:
-                    result = await run_on_dask(plan, output["dask"], on_progress)
-                else:
-                    result = await run_plan(plan, on_progress)
-        except asyncio.CancelledError:
-            return runs, fail("stopped by the user before the measurement", 1)
+                run = partial(run_on_dask, address=output["dask"]) if output["dask"] else run_plan
+                stop = asyncio.Event()
+                result = await _stop_on_signal(run(plan, on_progress=on_progress, stop=stop), stop)
         except (KvClusterError, OSError) as error:
             return runs, fail(str(error) or type(error).__name__, 1)
         runs.append(result.to_json())
@@ -282,6 +370,16 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any]) -> tuple[list[di
                 f"Run {number} of {output['runs']}: {result.throughput:,.0f} {result.unit}/s, {result.errors:,} errors"
             )
     return runs, 0
+
+
+async def _stop_on_signal(run: Awaitable[Any], stop: asyncio.Event) -> Any:
+    """Awaits a run. Ctrl-C and SIGTERM cancel the command; that only sets `stop`, so that the run has a result."""
+    task = asyncio.ensure_future(run)
+    try:
+        return await asyncio.shield(task)
+    except asyncio.CancelledError:
+        stop.set()
+        return await task
 
 
 def _write(runs: list[dict[str, Any]], output: Mapping[str, Any]) -> int:

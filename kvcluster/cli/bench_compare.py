@@ -1,6 +1,7 @@
 """`kvcluster bench compare`: compares the results of two sets of runs, as a table, a page and a gate for CI.
 
-Exit codes: 0 on success; 1 if --fail-if is true; 2 for invalid flags or files, and for --fail-if without a verdict.
+Exit codes: 0 on success; 1 if --fail-if is true; 2 for invalid flags or files, and for --fail-if on runs that
+cannot be compared; 3 if --fail-if is inconclusive, because runs are doubtful.
 """
 
 # ruff: noqa: PLC0415 - --help and the other commands start faster without the load tester
@@ -10,6 +11,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -21,9 +23,11 @@ from kvcluster.cli.running import fail
 from kvcluster.errors import ConfigError
 from kvcluster.terminal import echo
 
+INCONCLUSIVE = 3
+"""The exit code if a busy host or the load generator leaves a result open. Repeating the runs may decide it."""
 FAIL_IF_HELP = (
     "Exit with code 1 if this is true: 'throughput < -10%' for the change of the median from A to B, or 'errors > 0' "
-    "for any run of B. Can be repeated."
+    "for any run of B. Exit with 3 if the runs are doubtful. Can be repeated."
 )
 
 
@@ -52,18 +56,20 @@ def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) ->
     name_a, name_b = (a.name, b.name) if a.name != b.name else (str(a), str(b))
     comparison = compare(Side(name_a, read_runs(a)), Side(name_b, read_runs(b)))
     echo(compare_text(comparison), end="")
-    gate = (
-        {}
-        if comparison.validity_errors
-        else {str(condition): condition.failure(comparison) for condition in conditions}
-    )
+    gate = [] if comparison.validity_errors else [condition.verdict(comparison) for condition in conditions]
     if html is not None:
         html.write_text(compare_html(comparison, gate), encoding="utf-8")
     if conditions and comparison.validity_errors:
         return fail(f"--fail-if has no verdict: {comparison.validity_errors[0]}", 2)
-    for condition, failure in gate.items():
-        if failure is None:
-            echo(f"Passed: {condition} is false.")
+    return report_verdicts(gate)
+
+
+def report_verdicts(verdicts: Sequence[Any]) -> int:
+    """Prints the Verdict on each --fail-if condition, and returns the exit code. One failure decides."""
+    codes = set()
+    for outcome, message in verdicts:
+        if outcome == "Passed":
+            echo(f"Passed: {message}.")
         else:
-            fail(failure, 1)
-    return 1 if any(gate.values()) else 0
+            codes.add(fail(message, 1) if outcome == "Failed" else fail(f"inconclusive: {message}", INCONCLUSIVE))
+    return min(codes, default=0)

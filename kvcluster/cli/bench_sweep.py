@@ -1,12 +1,14 @@
 """`kvcluster bench sweep WORKLOAD`: finds the highest load that each of several servers sustains.
 
-Exit codes: 0 if every server sustained a step; 1 if one did not, or a sweep was interrupted; 2 for invalid flags.
+Exit codes: 0 if every server sustained a step; 1 if one did not, or a sweep was interrupted; 2 for invalid flags;
+3 if a search ended at an inconclusive step.
 """
 
 # ruff: noqa: PLC0415 - --help and the other commands start faster without the load tester
 
 from __future__ import annotations
 
+import asyncio
 import sys
 from collections import Counter
 from collections.abc import Mapping
@@ -19,12 +21,14 @@ from kvcluster.cli.bench import (
     WORKLOADS,
     Flag,
     OutputFile,
+    build_arguments,
     build_option,
     build_plan,
     check_files,
     delete_test_keys,
     split_endpoints,
 )
+from kvcluster.cli.bench_compare import INCONCLUSIVE
 from kvcluster.cli.click_flags import (
     Group,
     with_flags,
@@ -48,8 +52,7 @@ SWEEP: dict[str, Flag] = {
 }
 """The fields of Sweep."""
 STEP: dict[str, Flag] = {
-    "rate": (float, 100.0, "Operations per second; with --vary rate, those of the first step."),
-    "put_rate": (float, 100.0, "Writes per second; with --vary rate, those of the first step."),
+    "rate": (float, 100.0, "Operations (for watches: writes) per second; with --vary rate, those of the first step."),
     "duration_s": (float, 3.0, "Seconds to measure in each step."),
     "warm_up_s": (float, 0.5, "Seconds to run before measuring, in each step."),
 }
@@ -76,7 +79,7 @@ def _add_command(workload: str, help_text: str, fields: dict[str, Flag]) -> None
         options.append(with_flags("connection", ConnectionFlags, without=["endpoints"]))
 
     @sweep.command(workload, help=help_text)
-    @with_options(groups, *options)
+    @with_options(*build_arguments(workload), groups, *options)
     def command(**values: Any) -> None:
         sys.exit(run_sweeps(workload, values))
 
@@ -133,10 +136,16 @@ async def _run(plans: list[tuple[str, Any]], settings: Any, report: dict[str, An
             break
     names = _name_curves(plans, curves)
     report["curves"] = [{"name": name, **curve.to_json()} for name, curve in zip(names, curves, strict=True)]
-    codes = [_write(report, output), *(int(curve.knee is None or bool(curve.interrupted)) for curve in curves)]
+    codes = [_write(report, output), *map(_exit_code, curves)]
     if output["delete"]:
         codes += [await delete_test_keys(plan) for (_, plan), curve in zip(plans, curves, strict=False) if curve.steps]
-    return max(codes)
+    return min(filter(None, codes), default=0)
+
+
+def _exit_code(curve: Any) -> int:
+    if curve.limit is not None and curve.limit.verdict == "inconclusive" and not curve.interrupted:
+        return INCONCLUSIVE
+    return int(curve.knee is None or bool(curve.interrupted))
 
 
 async def _run_curve(
@@ -145,17 +154,24 @@ async def _run_curve(
     """Runs the sweep of one bench.Plan, prints its steps, and returns its Curve."""
     from kvcluster.bench import Curve, LoadError, PlanError, run_on_dask, run_plan, run_sweep
     from kvcluster.bench.report import format_step, format_step_header
+    from kvcluster.bench.workers import STOPPED_BY_USER
 
     heading = [f"{_address(plan)}\n{format_step_header(report)}"]
 
-    def print_step(step: Any) -> None:
-        if heading:
-            echo(heading.pop())
-        echo(format_step(step.to_json()), flush=True)
+    steps: list[Any] = []
+
+    def on_step(step: Any) -> None:
+        steps.append(step)
+        if not output["no_progress"]:
+            if heading:
+                echo(heading.pop())
+            echo(format_step(step.to_json()), flush=True)
 
     run = partial(run_on_dask, address=output["dask"], on_progress=lambda _: None) if output["dask"] else run_plan
     try:
-        return await run_sweep(plan, settings, None if output["no_progress"] else print_step, run=run)
+        return await run_sweep(plan, settings, on_step, run=run)
+    except asyncio.CancelledError:  # Ctrl-C or SIGTERM
+        return Curve(sweep=settings, steps=steps, interrupted=STOPPED_BY_USER)
     except PlanError as error:
         raise UsageError(str(error)) from error
     except LoadError as error:

@@ -1,17 +1,20 @@
 """A/B comparison of load test results, by the median and spread of each metric over several runs.
 
 A difference counts only if it exceeds the spread, that is, if the worst run of one side is better than the other side's
-best run. There is no verdict without a spread, for different workloads, or for incomplete runs.
+best run. There is no verdict without a spread, for different workloads, or for incomplete runs. If any run is doubtful
+(doubts.py), only the counts of faults have a verdict.
 """
 
 from __future__ import annotations
 
 import math
 import statistics
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from kvcluster.bench.report.metrics import METRICS, format_number, metrics_of
+from kvcluster.bench.doubts import collect_doubts, find_doubts
+from kvcluster.bench.report.metrics import FAULT_COUNTS, METRICS, format_number, metrics_of
 
 SAME = 0.02
 """The tolerance within which a ratio counts as 1: runs of the same server differ by more than that."""
@@ -19,7 +22,7 @@ MIN_RUNS = 2
 """One run has no spread, so the comparison is reported as invalid."""
 IGNORED_FIELDS = frozenset({
     "endpoints", "ca_file", "cert_file", "key_file", "insecure_skip_verify", "kubeconfig", "token_file", "server_pids",
-    "prefix", "namespace", "seed", "workers", "clock", "timeout_s",
+    "target_leader", "prefix", "namespace", "seed", "workers", "clock", "timeout_s",
 })  # fmt: skip
 """The fields of Plan that do not change the load. All others must be equal for a verdict."""
 
@@ -57,7 +60,7 @@ class Row(NamedTuple):
 
     Attributes:
         ratio: Median b / median a, or None if only a is 0.
-        verdict: "better", "worse", "same" or empty.
+        verdict: "better", "worse", "same", "inconclusive" or empty.
     """
 
     name: str
@@ -93,10 +96,20 @@ class Comparison(NamedTuple):
                 "" if self.validity_errors else f"; same: the spreads overlap, or the medians are within {SAME:.0%}"
             )
             notes.append(f"Median (lowest – highest) of {len(self.a.runs)} and {len(self.b.runs)} runs{legend}.")
-        for side in (self.a, self.b):
-            if any(run.get("generator", {}).get("saturated") for run in side.runs):
-                notes.append(f"{side.name}: the generator was saturated.")
         return notes
+
+    def warnings(self) -> list[str]:
+        """Returns a sentence for each reason why rows have no verdict."""
+        doubts = [f"{side.name}: {doubt}" for side in (self.a, self.b) for doubt in _count_doubts(side.runs)]
+        return [
+            *(f"No verdict: {error}." for error in self.validity_errors),
+            *(f"Doubtful: {doubt}." for doubt in doubts),
+        ]
+
+
+def _count_doubts(runs: Runs) -> list[str]:
+    counts = Counter(doubt for run in runs for doubt in find_doubts(run))
+    return [f"{doubt} in {count} of {len(runs)} runs" for doubt, count in counts.items()]
 
 
 def compare(a: Side, b: Side) -> Comparison:
@@ -106,6 +119,11 @@ def compare(a: Side, b: Side) -> Comparison:
         validity_errors.append(f"there is only one run in {' and in '.join(single_run_sides)}; measure with --runs 5")
     spreads_a, spreads_b = _spreads(a.runs), _spreads(b.runs)
     rows = [_compare_spreads(name, spreads_a[name], spreads_b[name]) for name in spreads_a if name in spreads_b]
+    if collect_doubts([*a.runs, *b.runs]):
+        rows = [
+            row._replace(verdict="inconclusive") if row.verdict and row.name not in FAULT_COUNTS else row
+            for row in rows
+        ]
     return Comparison(a, b, [row._replace(verdict="") for row in rows] if validity_errors else rows, validity_errors)
 
 
@@ -159,7 +177,7 @@ def compare_text(comparison: Comparison) -> str:
         ).rstrip()
         for cell in cells
     ]
-    lines += [*comparison.notes(), *(f"No verdict: {error}." for error in comparison.validity_errors)]
+    lines += [*comparison.notes(), *comparison.warnings()]
     return "\n".join(lines) + "\n"
 
 
@@ -174,4 +192,5 @@ def spread_text(runs: Runs) -> str:
     spreads = {_title(name): spread for name, spread in _spreads(runs).items()}
     width = max(map(len, spreads))
     lines = [f"  {title:<{width}}  {spread}" for title, spread in spreads.items()]
+    lines += [f"Doubtful: {doubt}." for doubt in _count_doubts(runs)]
     return "\n".join([f"Median (lowest – highest) of {len(runs)} runs:", *lines]) + "\n"

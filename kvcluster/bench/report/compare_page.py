@@ -2,26 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Sequence
 from html import escape
 
 from kvcluster.bench.report.compare import IGNORED_FIELDS, Comparison, Row, Side
 from kvcluster.bench.report.html import build_page
-from kvcluster.bench.report.metrics import describe_environment
+from kvcluster.bench.report.metrics import Verdict, describe_environment
 from kvcluster.bench.report.plots import BLUE, GREY, ORANGE
 
 STRIP_WIDTH = 160
 """The width of a row's strip plot in pixels, from 0 to the highest value."""
 
 
-def compare_html(comparison: Comparison, gate: Mapping[str, str | None]) -> str:
-    """Renders the page. `gate` maps each --fail-if condition to its failure, or to None if it passed."""
+def compare_html(comparison: Comparison, gate: Sequence[Verdict]) -> str:
+    """Renders the page. `gate` has the verdict on each --fail-if condition."""
     a, b = comparison.a, comparison.b
-    fragments = [f'<p class="bad">No verdict: {escape(error)}.</p>' for error in comparison.validity_errors]
-    fragments += [
-        f'<p class="bad">Failed: {escape(failure)}.</p>' if failure else f"<p>Passed: {escape(condition)} is false.</p>"
-        for condition, failure in gate.items()
-    ]
+    fragments = [f'<p class="bad">{escape(warning)}</p>' for warning in comparison.warnings()]
+    for outcome, message in gate:
+        style = "" if outcome == "Passed" else ' class="bad"'
+        fragments.append(f"<p{style}>{outcome}: {escape(message)}.</p>")
     fragments += [
         f'<table><tr><th>metric</th><th style="color: {BLUE}; text-align: right">{escape(a.name)}</th>',
         f'<th style="color: {ORANGE}; text-align: right">{escape(b.name)}</th>',
@@ -38,7 +37,7 @@ def compare_html(comparison: Comparison, gate: Mapping[str, str | None]) -> str:
 def _table_row(row: Row) -> str:
     title, *numbers, verdict = map(escape, row.cells())
     cells = "".join(f'<td class="n">{number}</td>' for number in numbers)
-    verdict = verdict if verdict == "same" else f"<b>{verdict}</b>"
+    verdict = verdict if verdict in ("same", "inconclusive") else f"<b>{verdict}</b>"
     return f"<tr><td>{title}</td>{cells}<td>{verdict}</td><td>{_strip_plot(row)}</td></tr>"
 
 

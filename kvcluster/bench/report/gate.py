@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from kvcluster.bench.report.compare import Comparison, Row
-from kvcluster.bench.report.metrics import FailCondition, format_number, parse_condition
+from kvcluster.bench.report.metrics import FailCondition, Verdict, format_number, judge, parse_condition
 
 
 class GateCondition(NamedTuple):
@@ -18,7 +18,17 @@ class GateCondition(NamedTuple):
     condition: FailCondition
     is_relative: bool
 
-    def failure(self, comparison: Comparison) -> str | None:
+    def verdict(self, comparison: Comparison) -> Verdict:
+        """An absolute condition reads only the second side, so doubts about the first do not affect it."""
+        failure, metric = self._find_failure(comparison), self.condition.metric
+        if self.is_relative:
+            return judge(str(self), metric, failure, [*comparison.a.runs, *comparison.b.runs])
+        is_sure = self.condition.verdict(comparison.b.runs).outcome == "Failed"
+        return (
+            Verdict("Failed", failure) if failure and is_sure else judge(str(self), metric, failure, comparison.b.runs)
+        )
+
+    def _find_failure(self, comparison: Comparison) -> str | None:
         """Returns why the gate fails: the condition is true, or a run does not have the metric. Otherwise None."""
         row = next((row for row in comparison.rows if row.name == self.condition.metric), None)
         if row is None:

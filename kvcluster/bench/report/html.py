@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 from html import escape
 from typing import Any
 
-from kvcluster.bench.report.metrics import METRICS, advise_on_generator, describe_environment, format_number, metrics_of
+from kvcluster.bench.doubts import explain_doubts
+from kvcluster.bench.report.metrics import METRICS, describe_backlog, describe_environment, format_number, metrics_of
 from kvcluster.bench.report.plots import draw_svgs
 from kvcluster.bench.report.scenario import describe_scenario, watch_warnings
 
@@ -45,14 +46,13 @@ def build_html(result: Mapping[str, Any]) -> str:
         fragments.append(
             f'<p class="bad">Interrupted: {escape(result["interrupted"])}. The results below are partial.</p>'
         )
+    fragments += [f'<p class="bad">{escape(warning)}</p>' for warning in explain_doubts(result)]
     fragments += ['<div class="cards">', *(_card(*card) for card in _cards(result)), "</div>"]
     generator = result.get("generator", {})
-    notes = [*_watch_notes(result.get("watch") or {}), *describe_environment(result)]
+    notes = [*describe_backlog(result), *_watch_notes(result.get("watch") or {}), *describe_environment(result)]
     if "longest_delay_ms" in generator:
         delay = f"{format_number(generator['longest_delay_ms'])} ms"
         notes.append(f"Longest delay of the load generator itself: {delay}. The latencies include it.")
-    if advice := advise_on_generator(generator):
-        notes.append(advice)
     fragments += [f'<p class="note">{escape(note)}</p>' for note in notes]
     fragments += ['<h2>Over time</h2><div class="plots">', *draw_svgs(result), "</div>"]
     fragments += ["<h2>Metrics</h2>", _metrics(result)]

@@ -8,8 +8,14 @@ from pathlib import Path
 from typing import Any
 
 from kvcluster.bench.report.metrics import LATENCIES, FailCondition, metrics_of, parse_condition
-from kvcluster.bench.report.plots import BLUE, GREY, ORANGE, format_log_axis, load_pyplot, save_png, to_svg
-from kvcluster.bench.report.sweep import describe_sweep_host, describe_workload, format_knee, load_unit
+from kvcluster.bench.report.plots import BLUE, GREY, ORANGE, add_footer, format_log_axis, load_pyplot, save_png, to_svg
+from kvcluster.bench.report.sweep import (
+    describe_curve_doubts,
+    describe_sweep_host,
+    describe_workload,
+    format_knee,
+    load_unit,
+)
 
 Json = Mapping[str, Any]
 COLORS = (BLUE, ORANGE, "#3a9155", "#8659b5", "#b4372f", "#2a9aa5")
@@ -18,7 +24,7 @@ MARKERS: dict[str, dict[str, Any]] = {
     "failed": {"marker": "x", "markersize": 7, "markeredgewidth": 1.6},
     "inconclusive": {"marker": "^", "markersize": 7, "markerfacecolor": "none"},
 }
-LABELS = {"sustained": "sustained", "failed": "not sustained", "inconclusive": "inconclusive (load generator)"}
+LABELS = {"sustained": "sustained", "failed": "not sustained", "inconclusive": "inconclusive"}
 
 
 def draw_knee_png(report: Json, path: Path) -> None:
@@ -49,8 +55,8 @@ def _draw(report: Json) -> Any:
     format_log_axis(axes.yaxis)
     axes.set_title(describe_workload(report), loc="left", fontsize=11)
     axes.legend(frameon=False, loc="upper center", bbox_to_anchor=(0.5, -0.13), ncols=2)
-    figure.text(0.01, 0.01, "; ".join(describe_sweep_host(report)), fontsize=7, color=GREY)
-    figure.tight_layout(rect=(0, 0.03, 1, 1))
+    warnings = [f"{curve['name']}: {warning}" for curve in report["curves"] for warning in describe_curve_doubts(curve)]
+    add_footer(figure, "; ".join(describe_sweep_host(report)), warnings)
     return figure
 
 

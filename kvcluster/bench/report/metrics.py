@@ -16,8 +16,10 @@ import operator
 import re
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
+from kvcluster.bench.backlog import MAX_GROWTH
+from kvcluster.bench.doubts import collect_doubts, find_doubts
 from kvcluster.errors import ConfigError
 from kvcluster.process.user_files import read_file
 
@@ -34,11 +36,8 @@ _OPERATORS: dict[str, Callable[[float, float], bool]] = {
 _PATTERN = re.compile(r"\s*([A-Za-z][\w.]*)\s*(>=|<=|==|!=|>|<)\s*([-+]?\d+(?:\.\d*)?(?:[eE][-+]?\d+)?)\s*")
 
 LATENCIES = ("mean", "p50", "p90", "p99", "p99.9", "p99.99", "max")
-BUSY_HOST_WAIT_SHARE = 0.1
-"""The host counts as busy if the generator waited for a CPU for more than this fraction of the time.
-
-Such waits count as latency, and at this share they can decide the high percentiles.
-"""
+FAULT_COUNTS = frozenset({"errors", "lost", "duplicates", "out_of_order"})
+"""The metrics that a correct server keeps at 0 on any host. Doubts about a run apply to all others."""
 REQUIRED_FIELDS = ("workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
 
 
@@ -113,16 +112,12 @@ def describe_environment(result: Mapping[str, Any]) -> list[str]:
     return lines
 
 
-def advise_on_generator(generator: Mapping[str, Any]) -> str | None:
-    """Returns a warning with a remedy if the load generator limited the result; otherwise None."""
-    waited_share = generator.get("waited_share", 0.0)
-    if generator.get("saturated"):
-        # More workers need free cores, and a worker that waits for a CPU shows that there are none.
-        remedy = "an idle host, or one with more cores" if waited_share > BUSY_HOST_WAIT_SHARE else "more --workers"
-        return f"The generator is saturated: the server may be faster than this. Use {remedy}."
-    if waited_share > BUSY_HOST_WAIT_SHARE:
-        return "The host is busy: the generator often waited for a CPU. Use an idle host for exact latencies."
-    return None
+def describe_backlog(result: Mapping[str, Any]) -> list[str]:
+    """Returns a report line if the server did not keep up with an open loop."""
+    growth = result.get("latency_growth", 0.0)
+    if growth <= MAX_GROWTH:
+        return []
+    return [f"Latency grew by {growth * 1e3:,.0f} ms per second: this rate builds a backlog."]
 
 
 def _read_results(path: Path) -> list[dict[str, Any]]:
@@ -137,6 +132,8 @@ def _read_results(path: Path) -> list[dict[str, Any]]:
     for result in results:
         if missing := [name for name in REQUIRED_FIELDS if not isinstance(result, dict) or name not in result]:
             raise ConfigError(f"{path}: not a result of `kvcluster bench`: {', '.join(missing)} missing")
+        if put_rate := result.get("plan", {}).pop("put_rate", 0):  # the rate of watch tests in old files
+            result["plan"]["rate"] = put_rate
     return results
 
 
@@ -168,6 +165,21 @@ class FailConditionError(ConfigError):
     """An invalid --fail-if condition."""
 
 
+class Verdict(NamedTuple):
+    """The outcome of a --fail-if condition, and a sentence without a full stop that explains it."""
+
+    outcome: Literal["Passed", "Failed", "Inconclusive"]
+    message: str
+
+
+def judge(condition: str, metric: str, failure: str | None, runs: Sequence[Mapping[str, Any]]) -> Verdict:
+    """Returns the verdict on a condition. On doubtful runs it neither passes nor fails, unless it counts faults."""
+    is_measured = all(metric in metrics_of(run) and run["throughput"] for run in runs)
+    if is_measured and metric not in FAULT_COUNTS and (doubts := collect_doubts(runs)):
+        return Verdict("Inconclusive", f"{condition} is {'true' if failure else 'false'}, but {' and '.join(doubts)}")
+    return Verdict("Failed", failure) if failure else Verdict("Passed", f"{condition} is false")
+
+
 class FailCondition(NamedTuple):
     """A --fail-if condition. Create it with `parse_condition`."""
 
@@ -187,6 +199,11 @@ class FailCondition(NamedTuple):
             return f"{self}: this run completed no operation, so it has no latency"
         value = metrics[self.metric]
         return f"{self}: it is {format_number(value)}" if self.is_true(value) else None
+
+    def verdict(self, runs: Sequence[Mapping[str, Any]]) -> Verdict:
+        """Applies the condition to every run. A failure in a run without doubts decides."""
+        verdicts = [judge(str(self), self.metric, self.failure(run), [run]) for run in runs]
+        return min(verdicts, key=lambda verdict: ("Failed", "Inconclusive", "Passed").index(verdict.outcome))
 
     def __str__(self) -> str:
         return f"{self.metric} {self.comparison} {self.number:g}"
@@ -217,7 +234,9 @@ def parse_condition(expression: str, *, is_relative: bool = False) -> FailCondit
 def build_csv(result: Mapping[str, Any]) -> str:
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
-    writer.writerow(("workload", *COLUMNS))
+    writer.writerow(("workload", *COLUMNS, "doubts"))
+    interrupted = [f"interrupted: {result['interrupted']}"] if result.get("interrupted") else []
+    doubts = "; ".join([*interrupted, *find_doubts(result)])
     for row in result.get("timeline", ()):
-        writer.writerow((result["workload"], *(row.get(column, 1) for column in COLUMNS)))
+        writer.writerow((result["workload"], *(row.get(column, 1) for column in COLUMNS), doubts))
     return out.getvalue()

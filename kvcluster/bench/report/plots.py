@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import io
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.recorder import decode_histogram
 from kvcluster.bench.report.metrics import describe_environment
 from kvcluster.errors import ConfigError
@@ -164,9 +165,18 @@ def draw_png(result: Mapping[str, Any], path: Path) -> None:
     if not plots:
         all_axes[0][0].text(0.5, 0.5, "nothing was measured", ha="center")
         all_axes[0][0].axis("off")
-    figure.text(0.01, 0.01, "; ".join(describe_environment(result)), fontsize=7, color=GREY)
-    figure.tight_layout(rect=(0, 0.03, 1, 1))
+    doubts = [f"Doubtful: {doubt}." for doubt in find_doubts(result)]
+    add_footer(figure, "; ".join(describe_environment(result)), doubts)
     save_png(figure, path)
+
+
+def add_footer(figure: Any, environment: str, warnings: Sequence[str]) -> None:
+    """Lays out a figure above a line for each warning, and one for the environment."""
+    line_height = 0.18 / figure.get_figheight()
+    figure.text(0.01, 0.01, environment, fontsize=7, color=GREY)
+    for number, warning in enumerate(reversed(warnings), start=1):
+        figure.text(0.01, 0.01 + number * line_height, warning, color=RED, fontweight="bold")
+    figure.tight_layout(rect=(0, (len(warnings) + 1) * line_height, 1, 1))
 
 
 def save_png(figure: Any, path: Path) -> None:

@@ -12,9 +12,10 @@ from collections.abc import Mapping, Sequence
 from html import escape
 from typing import Any
 
+from kvcluster.bench.doubts import explain_doubts, find_doubts
 from kvcluster.bench.plan import WATCH_WORKLOADS
 from kvcluster.bench.report.html import build_page
-from kvcluster.bench.report.metrics import advise_on_generator, describe_environment, format_number
+from kvcluster.bench.report.metrics import describe_environment, format_number
 
 Json = Mapping[str, Any]
 COLUMN_WIDTH = 11
@@ -35,7 +36,7 @@ def describe_workload(report: Json) -> str:
     plan, watch = results[0]["plan"], results[0]["watch"]
     fixed = {
         "watchers": f"{watch['watchers']:,} watchers" if watch else "",
-        "rate": f"{format_number(plan['put_rate'] or plan['rate'])} {load_unit({**report, 'vary': 'rate'})}",
+        "rate": f"{format_number(plan['rate'])} {load_unit({**report, 'vary': 'rate'})}",
         "val-size": f"values of {plan['val_size']:,} bytes" if report["workload"] != "lease" else "",
     }
     phrases = [phrase for name, phrase in fixed.items() if phrase and name != report["vary"]]
@@ -50,13 +51,18 @@ def format_knee(report: Json, curve: Json) -> str:
     return f"{'at least ' if curve['is_lower_bound'] else ''}{curve['knee']:,} {load_unit(report)}"
 
 
+def describe_curve_doubts(curve: Json) -> list[str]:
+    """Returns a sentence for each doubt about the steps that decide a curve."""
+    return [f"Doubtful: {doubt} in some steps." for doubt in curve["doubts"]]
+
+
 def _explain_knee(report: Json, curve: Json) -> list[str]:
     """Returns the lines that explain why the search ended at this load."""
     results = {step["load"]: step["result"] for step in curve["steps"]}
     lines = []
     if curve["knee"] is not None and (result := results[curve["knee"]])["watch"]:
-        duration_s = max(result["duration_s"], result["plan"]["duration_s"])  # the first ends at the last event
-        lines.append(f"That is {result['operations'] / duration_s:,.0f} events/s.")
+        lines.append(f"That is {result['throughput']:,.0f} events/s.")
+    lines += describe_curve_doubts(curve)
     if curve["interrupted"]:
         return [*lines, f"The sweep was interrupted: {curve['interrupted']}."]
     limit = curve["limit"]
@@ -64,9 +70,7 @@ def _explain_knee(report: Json, curve: Json) -> list[str]:
         return [*lines, "The sweep reached its highest load. Raise --max."]
     outcome = "failed" if limit["verdict"] == "failed" else "is inconclusive"
     lines.append(f"{limit['load']:,} {load_unit(report)} {outcome}: {'; '.join(limit['reasons'])}.")
-    if advice := advise_on_generator(results[limit["load"]]["generator"]):
-        lines.append(advice)
-    return lines
+    return [*lines, *explain_doubts(results[limit["load"]])]
 
 
 def _header(report: Json) -> list[str]:
@@ -79,6 +83,8 @@ def _cells(step: Json) -> list[str]:
         f"{result['latency_ms'][name]:,.1f}" if result["operations"] else "–" for name in ("p50", "p99", "max")
     ]
     verdict = f"{step['verdict']}: {'; '.join(step['reasons'])}" if step["reasons"] else step["verdict"]
+    if step["verdict"] != "inconclusive" and (doubts := find_doubts(result)):
+        verdict += f" ({'; '.join(doubts)})"
     generator = f"{result['generator']['cpu_share']:.0%} CPU"
     return [f"{step['load']:,}", f"{step['achieved_rate']:,.0f}", *latencies, generator, verdict]
 
@@ -117,15 +123,16 @@ def build_sweep_csv(report: Json) -> str:
     """Returns a row for each step."""
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
-    writer.writerow(("name", "load", "achieved_rate", "throughput", "p50_ms", "p99_ms", "max_ms", "verdict", "reasons"))
+    writer.writerow(
+        ("name", "load", "achieved_rate", "throughput", "p50_ms", "p99_ms", "max_ms", "verdict", "reasons", "doubts")
+    )
     for curve in report["curves"]:
         for step in curve["steps"]:
             result = step["result"]
             rates = (step["achieved_rate"], result["throughput"])
             latencies = (result["latency_ms"][name] for name in ("p50", "p99", "max"))
-            writer.writerow(
-                (curve["name"], step["load"], *rates, *latencies, step["verdict"], "; ".join(step["reasons"]))
-            )
+            remarks = ("; ".join(step["reasons"]), "; ".join(find_doubts(result)))
+            writer.writerow((curve["name"], step["load"], *rates, *latencies, step["verdict"], *remarks))
     return out.getvalue()
 
 

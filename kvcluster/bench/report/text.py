@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from kvcluster.bench.doubts import explain_doubts
 from kvcluster.bench.recorder import buckets_of, decode_histogram
 from kvcluster.bench.report.metrics import (
     METRICS,
     SCENARIO_METRICS,
-    advise_on_generator,
+    describe_backlog,
     describe_environment,
     format_number,
     metrics_of,
@@ -50,6 +51,8 @@ def build_text(result: Mapping[str, Any]) -> str:
     if result.get("watch"):
         lines += _watch(result)
     lines += _resource_usage(result)
+    if warnings := [*describe_backlog(result), *explain_doubts(result)]:
+        lines += ["", *warnings]
     if result["errors"]:
         lines += ["", "Error distribution:"]
         errors = sorted(result.get("error_messages", {}).items(), key=lambda item: -item[1])
@@ -121,8 +124,6 @@ def _resource_usage(result: Mapping[str, Any]) -> list[str]:
             lines.append(
                 f"  Its own longest delay was {_ms(generator['longest_delay_ms'])}, {waited}. The latencies include it."
             )
-        if advice := advise_on_generator(generator):
-            lines.append(f"  {advice}")
     lines += [
         f"Server {server['pid']}: {server['cpu_s']:.2f} s of CPU, {server['cpu_us_per_op']:.1f} µs per operation, "
         f"{server['rss_mb']:,.0f} MB resident"

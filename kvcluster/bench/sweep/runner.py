@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from dataclasses import asdict, dataclass
 from typing import Any
 
 from kvcluster.bench.connections import LoadError
+from kvcluster.bench.doubts import collect_doubts
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import History, find_bracket
 from kvcluster.bench.sweep.settings import Sweep, build_search, build_step_plan, parse_slo
 from kvcluster.bench.sweep.steps import Step, evaluate_step
-from kvcluster.bench.workers import STOPPED_BY_USER, run_plan
+from kvcluster.bench.workers import run_plan
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -46,6 +47,13 @@ class Curve:
         """Whether the server may sustain much more than `knee`, because the search did not end at a failed step."""
         return self.interrupted is not None or self.limit is None or self.limit.verdict != "failed"
 
+    @property
+    def doubts(self) -> list[str]:
+        """The doubts about the steps that count: a retry replaces its step, and those above `limit` decide nothing."""
+        highest = self.limit.load if self.limit else math.inf
+        results = {step.load: step.result.to_json() for step in self.steps if step.load <= highest}
+        return collect_doubts(results.values())
+
     def to_json(self) -> dict[str, Any]:
         """Returns the curve as plain JSON values."""
         limit = self.limit
@@ -53,6 +61,7 @@ class Curve:
             "knee": self.knee,
             "is_lower_bound": self.is_lower_bound,
             "limit": limit and {"load": limit.load, "verdict": limit.verdict, "reasons": limit.reasons},
+            "doubts": self.doubts,
             "interrupted": self.interrupted,
             "sweep": asdict(self.sweep),
             "steps": [step.to_json() for step in self.steps],
@@ -68,7 +77,7 @@ async def run_sweep(
 ) -> Curve:
     """Finds the highest load that a server sustains: doubles the load until a step is not sustained, then bisects.
 
-    If it is cancelled (Ctrl-C), it still returns the finished steps.
+    If it is cancelled, it raises CancelledError. Use `on_step` to keep the finished steps.
 
     Args:
         plan: The load test of each step. Its `duration_s` is the length of a step (default: 3 s). Each step is an open
@@ -92,16 +101,10 @@ async def run_sweep(
             return Curve(sweep=sweep, steps=steps, interrupted=f"reached the limit of {sweep.max_steps} steps")
         try:
             result = await run(build_step_plan(plan, sweep, load))
-        except asyncio.CancelledError:  # between two measurements; `run_plan` handles it during one
-            if task := asyncio.current_task():
-                task.uncancel()
-            return Curve(sweep=sweep, steps=steps, interrupted=STOPPED_BY_USER)
         except LoadError as error:
             if not steps:
                 raise
             return Curve(sweep=sweep, steps=steps, interrupted=str(error))
-        if result.interrupted == STOPPED_BY_USER:
-            return Curve(sweep=sweep, steps=steps, interrupted=STOPPED_BY_USER)
         steps.append(evaluate_step(load, result, slo))
         if on_step is not None:
             on_step(steps[-1])

@@ -80,7 +80,7 @@ def build_search(plan: Plan, sweep: Sweep) -> Search:
     granularity = 1
     if sweep.vary == "rate":
         planned = round(offered_rate(plan))
-    elif sweep.vary == "val-size" and plan.workload != "lease":
+    elif sweep.vary == "val-size" and plan.workload != "lease" and not plan.range_key:
         planned = plan.val_size
     elif sweep.vary == "watchers" and plan.workload in WATCH_WORKLOADS:
         planned, granularity = count_watchers(plan), _watchers_per_stream(plan)
@@ -98,8 +98,7 @@ def build_search(plan: Plan, sweep: Sweep) -> Search:
 def build_step_plan(plan: Plan, sweep: Sweep, load: int) -> Plan:
     """Returns the plan of the step with this load: an open loop of a fixed duration."""
     rate = float(load) if sweep.vary == "rate" else offered_rate(plan)
-    plan = replace(plan, total=0, duration_s=plan.duration_s or DEFAULT_STEP_S)
-    plan = replace(plan, put_rate=rate) if plan.workload in WATCH_WORKLOADS else replace(plan, rate=rate)
+    plan = replace(plan, total=0, duration_s=plan.duration_s or DEFAULT_STEP_S, rate=rate)
     if sweep.vary == "val-size":
         return replace(plan, val_size=load)
     if sweep.vary == "watchers" and plan.workload == "kube-watch":
@@ -111,7 +110,7 @@ def build_step_plan(plan: Plan, sweep: Sweep, load: int) -> Plan:
 
 def offered_rate(plan: Plan) -> float:
     """Returns the operations per second that a step of this plan sends; for watches, the writes per second."""
-    return (plan.put_rate if plan.workload in WATCH_WORKLOADS else plan.rate) or DEFAULT_RATE
+    return plan.rate or DEFAULT_RATE
 
 
 def count_watchers(plan: Plan) -> int:
@@ -119,4 +118,4 @@ def count_watchers(plan: Plan) -> int:
 
 
 def _watchers_per_stream(plan: Plan) -> int:
-    return plan.watch_per_stream if plan.workload == "watch" else 1
+    return 1 if plan.workload == "kube-watch" else plan.watch_per_stream

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from kvcluster.bench.arrivals import NOT_SENT
+from kvcluster.bench.backlog import MAX_GROWTH
+from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR
 from kvcluster.bench.plan import PlanError
-from kvcluster.bench.report.metrics import BUSY_HOST_WAIT_SHARE, FailCondition, format_number, metrics_of
+from kvcluster.bench.report.metrics import FailCondition, format_number, metrics_of
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import Verdict
 from kvcluster.bench.sweep.settings import offered_rate
 
-MIN_ACHIEVED_SHARE = 0.95
-"""The fraction of the offered rate that a step must achieve. The rest allows for requests in flight at its end."""
+MIN_SENT_SHARE = 0.95
+"""The fraction of its requests that the generator must send. The rest allows for late timers at the end of a step."""
 WATCH_ERRORS = {
     "lost": "lost events",
     "duplicates": "duplicate events",
@@ -29,11 +33,11 @@ class Step:
 
     Attributes:
         load: The rate, the number of watchers, or the size of values in bytes.
-        verdict: "sustained" if the offered rate was achieved, nothing failed or was lost, and the SLO was met.
-            "inconclusive" if the step did not measure the server, usually because the generator was saturated.
+        verdict: "sustained" if no backlog grew, nothing failed or was lost, and the SLO was met. "inconclusive" if the
+            step did not measure the server: the generator was saturated, or the step failed on a busy host.
             Otherwise "failed".
         reasons: Why the step was not sustained.
-        achieved_rate: Completed operations per second; for watches, writes per second whose events were delivered.
+        achieved_rate: The operations (for watches: writes) per second that the server kept up with.
         result: All metrics of the step.
     """
 
@@ -52,7 +56,7 @@ def evaluate_step(load: int, result: Result, slo: Sequence[FailCondition]) -> St
     """Returns the step with its verdict. Raises PlanError if the workload does not have a metric of the SLO."""
     failures = _find_errors(result)
     if not result.interrupted:
-        failures += _find_rate_shortfall(result) + _find_slo_violations(result, slo)
+        failures += _find_backlog(result) + _find_slo_violations(result, slo)
     inconclusive_reason = _find_inconclusive_reason(result, slo, has_failed=bool(failures))
     return Step(
         load=load,
@@ -63,12 +67,13 @@ def evaluate_step(load: int, result: Result, slo: Sequence[FailCondition]) -> St
     )
 
 
+def _count_completed(result: Result) -> int:
+    return result.watch["puts"] if result.watch else result.operations
+
+
 def _achieved_rate(result: Result) -> float:
-    """Divides by the time until the last response or event, so that a growing backlog lowers the rate."""
-    duration_s = max(result.duration_s, result.plan.duration_s)
-    if result.watch is None:
-        return result.operations / duration_s
-    return float(min(result.watch["puts"] / duration_s, result.watch["puts_per_s"]))
+    completed_rate = min(_count_completed(result) / result.plan.duration_s, offered_rate(result.plan))
+    return completed_rate / (1 + result.latency_growth)
 
 
 def _find_errors(result: Result) -> list[str]:
@@ -82,12 +87,10 @@ def _find_errors(result: Result) -> list[str]:
     return errors + [f"{metrics[name]:,} {title}" for name, title in WATCH_ERRORS.items() if metrics.get(name)]
 
 
-def _find_rate_shortfall(result: Result) -> list[str]:
-    offered, achieved = offered_rate(result.plan), _achieved_rate(result)
-    rounding = 1 / result.plan.duration_s  # at a low rate, one operation is more than the tolerance
-    if achieved and achieved >= min(MIN_ACHIEVED_SHARE * offered, offered - rounding):
+def _find_backlog(result: Result) -> list[str]:
+    if result.latency_growth <= MAX_GROWTH:
         return []
-    return [f"achieved {achieved / offered:.0%} of the rate"]
+    return [f"backlog: latency grew by {result.latency_growth * 1e3:,.0f} ms per second"]
 
 
 def _find_slo_violations(result: Result, slo: Sequence[FailCondition]) -> list[str]:
@@ -104,17 +107,25 @@ def _find_slo_violations(result: Result, slo: Sequence[FailCondition]) -> list[s
 
 def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, has_failed: bool) -> str | None:
     """Returns why the step is inconclusive, or None."""
-    if result.generator["saturated"]:
-        waited_share = result.generator["waited_share"]
-        waiting = f" (waited for a CPU {waited_share:.0%} of the time)" if waited_share > BUSY_HOST_WAIT_SHARE else ""
-        return f"generator saturated{waiting}"
-    if offered_rate(result.plan) * result.plan.duration_s < 1:
+    planned = offered_rate(result.plan) * result.plan.duration_s
+    if planned < 1:
         return "too short for one operation: raise --duration"
+    if set(result.error_messages) == {NOT_SENT} and not _find_backlog(result) + _find_slo_violations(result, slo):
+        return "the generator cannot keep this many requests in flight"
+    if SATURATED_GENERATOR in result.doubts:
+        return "generator saturated on a busy host" if BUSY_HOST in result.doubts else "generator saturated"
     if not has_failed:
+        if (sent := _count_completed(result)) < math.floor(MIN_SENT_SHARE * planned):
+            return f"the generator sent only {sent / planned:.0%} of the requests"
         return None if result.operations else "no watched key was written: lower --watched-keys"
-    delay_ms = result.generator["longest_delay_ms"]
-    is_delay_above_slo = any(condition.metric.endswith("_ms") and not condition.is_true(delay_ms) for condition in slo)
-    # A stall explains a latency of about its own length, but no errors, and no backlog of many times that length.
-    if is_delay_above_slo and not _find_errors(result) and result.latency_ms["max"] < 2 * delay_ms:
+    if _find_errors(result):
+        return None
+    if BUSY_HOST in result.doubts:  # a step that is sustained on a busy host would also be on an idle one
+        return BUSY_HOST
+    delay_ms, fastest_ms = result.generator["longest_delay_ms"], result.latency_ms["min"]
+    limits = [condition for condition in slo if condition.metric.endswith("_ms")]
+    is_delay_above_slo = any(limit.is_true(fastest_ms) and not limit.is_true(fastest_ms + delay_ms) for limit in limits)
+    # A stall adds a latency of about its own length, but no backlog of many times that length.
+    if is_delay_above_slo and result.latency_ms["max"] - fastest_ms < 2 * delay_ms:
         return f"generator stalled for {format_number(delay_ms)} ms"
     return None

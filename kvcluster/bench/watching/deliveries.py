@@ -143,7 +143,7 @@ class Deliveries:
         self.last_seen_ns = now_ns
         high = self.high
         lags = self.lags
-        counts = self._recorder.counts
+        counts, trend = self._recorder.counts, self._recorder.trend
         for batch in touched:
             deliveries, batch.pending = batch.pending, 0
             self.responses += deliveries
@@ -154,6 +154,9 @@ class Deliveries:
             for written_ns in batch.write_times_ns:
                 latency_us = (now_ns - written_ns) // 1000
                 counts[latency_us] = counts.get(latency_us, 0) + deliveries
+            if trend is not None and batch.count:
+                due_ns = sum(batch.write_times_ns) // batch.count
+                trend.add(due_ns / 1e9, (now_ns - due_ns) / 1e9, deliveries * batch.count)
             if batch.sampled:
                 self._sample(batch.sampled, now_ns, deliveries)
         touched.clear()

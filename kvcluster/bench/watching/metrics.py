@@ -1,7 +1,7 @@
 """Aggregates the workers' partial results into the "watch" metrics of a benchmark result.
 
 Partial results are plain JSON. `reader_partial_result` builds a reader's result; the writer's result has "puts",
-"first_put_ns" and "last_put_ns". All processes use the same clock. The skew of a revision is the time between its first
+"sent", "first_put_ns" and "writing_s". All processes use the same clock. The skew of a revision is the time between its first
 and last delivery to any watcher; revisions that only one watcher receives have no skew.
 """
 
@@ -20,7 +20,7 @@ PartialResult = Mapping[str, Any]
 MIN_SATURATED_S = 0.05
 """The minimum duration of a catch-up for which the generator's CPU use is meaningful."""
 COUNTERS = ("watchers", "streams", "delivered", "responses", "expected", "lost", "duplicates", "out_of_order", "compacted",
-            "compacted_events", "puts")  # fmt: skip
+            "compacted_events", "puts", "sent")  # fmt: skip
 
 
 def reader_partial_result(deliveries: Deliveries) -> dict[str, Any]:
@@ -41,7 +41,7 @@ def reader_partial_result(deliveries: Deliveries) -> dict[str, Any]:
 def merge(partial_results: Sequence[PartialResult]) -> dict[str, Any]:
     """Builds the "watch" block."""
     sums = {name: sum(partial_result.get(name, 0) for partial_result in partial_results) for name in COUNTERS}
-    writing_s = _span_s(partial_results, "first_put_ns", "last_put_ns")
+    writing_s = sum(partial_result.get("writing_s", 0.0) for partial_result in partial_results)
     responses = sums.pop("responses")
     return {
         **sums,

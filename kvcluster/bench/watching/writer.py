@@ -10,11 +10,14 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from array import array
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol
 
+from kvcluster.bench.arrivals import MIN_TIMER_S, NO_RESPONSE, NOT_SENT
+from kvcluster.bench.backlog import open_loop_duration_s
 from kvcluster.bench.watching.phases import WriteReport, report_written, wait_for_readers
 from kvcluster.bench.workloads import WorkerContext
 
@@ -26,9 +29,6 @@ MAX_IN_FLIGHT = 10_000
 
 It bounds the memory if the server stalls: ten seconds of 1,000 puts per second.
 """
-NOT_SENT = f"not sent: {MAX_IN_FLIGHT} puts are in flight"
-MIN_TIMER_S = 0.001
-"""The resolution of the event loop's timers."""
 STOP_GRACE_S = 1.0
 """The grace period for responses after the run was stopped.
 
@@ -63,6 +63,7 @@ class TimestampWriter:
         self._timer: asyncio.TimerHandle | None = None
         self._finished = asyncio.Event()
         self._phase_puts = self._phase_failed = 0
+        self._fastest_s = math.inf
 
     async def run(self, readers: int, listener: ProgressListener | None = None) -> None:
         """Writes the warm-up phase and then the measured phase (phases.py)."""
@@ -91,8 +92,12 @@ class TimestampWriter:
 
     def partial_result(self) -> dict[str, Any]:
         """Returns the metrics of the last phase (metrics.py)."""
-        puts = self.puts - self._phase_puts - (len(self.failed) - self._phase_failed)
-        return {"puts": puts, "first_put_ns": self.first_put_ns, "last_put_ns": self.last_put_ns}
+        sent, rate = self.puts - self._phase_puts, self._context.plan.rate
+        writing_s = max(self.last_put_ns - self.first_put_ns, 0) / 1e9
+        if rate:
+            writing_s = open_loop_duration_s(writing_s, fastest_s=self._fastest_s, sending_s=sent / rate)
+        puts = sent - (len(self.failed) - self._phase_failed)
+        return {"puts": puts, "sent": sent, "first_put_ns": self.first_put_ns, "writing_s": writing_s}
 
     async def _write_phase(self, total: int, seconds: float) -> None:
         """Sends `total` puts or, if that is 0, as many as possible in `seconds`."""
@@ -101,8 +106,9 @@ class TimestampWriter:
         self._limit = self.puts + total if total else 2**63
         self._deadline = context.now() + seconds if not total else float("inf")
         self.first_put_ns = self.last_put_ns = 0
+        self._fastest_s = math.inf
         self._finished.clear()
-        if plan.put_rate:
+        if plan.rate:
             self._send_due(context.now_ns(), self.puts)
         else:
             for _ in range(plan.clients):
@@ -111,7 +117,7 @@ class TimestampWriter:
         if self._timer is not None:
             self._timer.cancel()
         for number in sorted(self._in_flight):
-            self._fail(number, "no response before the end of the run")
+            self._fail(number, NO_RESPONSE)
         self._in_flight.clear()
 
     def _is_over(self) -> bool:
@@ -134,7 +140,7 @@ class TimestampWriter:
 
     def _send_due(self, start_ns: int, first: int) -> None:
         """Runs the open loop: sends all puts that are due, then sets a timer."""
-        context, rate = self._context, self._context.plan.put_rate
+        context, rate = self._context, self._context.plan.rate
         while not self._is_over():
             due_ns = start_ns + int((self.puts - first) / rate * 1e9)
             delay_s = (due_ns - context.now_ns()) / 1e9
@@ -156,14 +162,18 @@ class TimestampWriter:
         number = self.puts
         self.puts += 1
         self._in_flight.add(number)
-        self._write(number, written_ns, partial(self._done, number, callback))
+        self._write(number, written_ns, partial(self._done, number, written_ns, callback))
 
-    def _done(self, number: int, callback: Callable[[], None], error: str | None) -> None:
+    def _done(self, number: int, written_ns: int, callback: Callable[[], None], error: str | None) -> None:
         if number not in self._in_flight:  # it was already counted as failed
             return
         self._in_flight.remove(number)
         if error is None:
             self.last_put_ns = self._context.now_ns()
+            if (trend := self._context.recorder.trend) is not None:
+                latency_s = (self.last_put_ns - written_ns) / 1e9
+                self._fastest_s = min(self._fastest_s, latency_s)
+                trend.add(written_ns / 1e9, latency_s)
             callback()
         else:
             self._fail(number, error)

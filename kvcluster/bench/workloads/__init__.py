@@ -25,6 +25,11 @@ from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 
 
+def clock_of(plan: Plan) -> Callable[[], float]:
+    """Returns the clock that all processes of a run share, in seconds."""
+    return time.perf_counter if plan.clock == "perf_counter" else time.time
+
+
 class WorkerContext:
     """A workload's environment in one worker.
 
@@ -44,8 +49,7 @@ class WorkerContext:
         self.interrupted: str | None = None
         self.begin_measurement: Callable[[], object] = recorder.begin
         """Discards what was measured so far. A workload that times its own warm-up calls it at the end of that."""
-        self.now: Callable[[], float] = time.perf_counter if plan.clock == "perf_counter" else time.time
-        """The clock that all workers of the run share, in seconds."""
+        self.now = clock_of(plan)
         self.now_ns: Callable[[], int] = time.perf_counter_ns if plan.clock == "perf_counter" else time.time_ns
 
     def interrupt(self, reason: str) -> None:
@@ -72,6 +76,10 @@ class BenchWorkload(ABC):
 
     def begin(self) -> None:
         """Starts the measurement. Called at the end of the warm-up, after the recorder was reset."""
+        return
+
+    def finish(self) -> None:
+        """Ends the measurement of a timed workload. `run` returns when the responses that belong to it have arrived."""
         return
 
     def extra(self) -> dict[str, Any]:

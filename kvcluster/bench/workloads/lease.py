@@ -19,7 +19,7 @@ from kvcluster.bench.arrivals import UnaryConnection
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.tokens import is_token_error
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.bench.workloads.unary import Unary, fill
+from kvcluster.bench.workloads.unary import FILL_AHEAD, Unary, fill
 from kvcluster.client.errors import UNAVAILABLE
 from kvcluster.wire import ClientConnection, ClientStream, Outcome
 
@@ -92,11 +92,12 @@ class KeepAlives(Unary):
         await super().prepare()
         plan, index = self._context.plan, self._context.index
         grant = pb.LeaseGrantRequest(TTL=TTL_S).SerializeToString()
-        for _ in range(max(plan.worker_share(plan.leases, index), 1)):
-            outcome = await self._channels[0].call(GRANT, grant, plan.timeout_s)
-            if outcome.code:
-                raise LoadError(f"granting leases: {outcome.details} (code {outcome.code})")
-            self._ids.append(pb.LeaseGrantResponse.FromString(outcome.payload).ID)
+        for left in range(max(plan.worker_share(plan.leases, index), 1), 0, -FILL_AHEAD):
+            calls = [self._channels[0].call(GRANT, grant, plan.timeout_s) for _ in range(min(left, FILL_AHEAD))]
+            outcomes = await asyncio.gather(*calls)
+            self._ids += [pb.LeaseGrantResponse.FromString(outcome.payload).ID for outcome in outcomes if outcome.ok]
+            if failed := [outcome for outcome in outcomes if not outcome.ok]:
+                raise LoadError(f"granting leases: {failed[0].details} (code {failed[0].code})")
         self._requests = cycle([pb.LeaseKeepAliveRequest(ID=id).SerializeToString() for id in self._ids])
 
     def connections(self) -> Sequence[UnaryConnection]:

@@ -1,10 +1,13 @@
 """The `range` workload: reads one key, or a prefix with range_keys keys; linearizable or serializable.
 
+It writes its keys first. With a range_key, it reads only that key or range, which need not exist, and writes nothing.
+
 Upstream: etcd's tools/benchmark/cmd/range.go.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 
 from kvcluster import pb
@@ -15,10 +18,12 @@ from kvcluster.bench.workloads.unary import RANGE, Unary, draw_keys, make_key, p
 
 def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
+    if plan.range_key:
+        request = build_read(plan, os.fsencode(plan.range_key), os.fsencode(plan.range_end)).SerializeToString()
+        return Unary(context, "ranges", lambda caller: (RANGE, request))
     requests = draw_keys(plan, context.index, build_range_request)
-    return Unary(
-        context, "ranges", lambda caller: (RANGE, next(requests)), check=_check_found, fill=fill_requests(plan)
-    )
+    check = None if plan.count_only else _check_found
+    return Unary(context, "ranges", lambda caller: (RANGE, next(requests)), check=check, fill=fill_requests(plan))
 
 
 def build_range_request(plan: Plan, number: int) -> bytes:
@@ -27,9 +32,14 @@ def build_range_request(plan: Plan, number: int) -> bytes:
     if plan.range_keys:
         number = min(number, max(plan.key_space_size - plan.range_keys, 0))
         range_end = make_key(plan, number + plan.range_keys - 1) + b"\x00"
+    return build_read(plan, make_key(plan, number), range_end).SerializeToString()
+
+
+def build_read(plan: Plan, key: bytes, range_end: bytes) -> pb.RangeRequest:
     return pb.RangeRequest(
-        key=make_key(plan, number), range_end=range_end, limit=plan.range_limit, serializable=plan.consistency == "s"
-    ).SerializeToString()
+        key=key, range_end=range_end, limit=plan.range_limit, serializable=plan.consistency == "s",
+        count_only=plan.count_only, keys_only=plan.keys_only,
+    )  # fmt: skip
 
 
 def fill_requests(plan: Plan) -> Iterator[bytes]:

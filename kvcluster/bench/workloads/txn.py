@@ -1,15 +1,18 @@
 """The `txn` workload: `create` puts keys that do not exist yet; `cas` does a compare-and-swap on each caller's key.
 
+`put` writes the next txn_ops keys of the key space without a comparison, as etcd's `benchmark txn-put`.
+
 Upstream: etcd's tools/benchmark/cmd/txn_put.go.
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import count
 
 from kvcluster import pb
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.bench.workloads.unary import TXN, Template, Unary, make_key, make_value
+from kvcluster.bench.workloads.unary import TXN, Template, Unary, draw_keys, make_key, make_value
 
 CREATE_REVISION, MOD_REVISION = pb.Compare.CREATE, pb.Compare.MOD
 SUCCEEDED = b"\x10\x01"
@@ -17,7 +20,7 @@ SUCCEEDED = b"\x10\x01"
 
 
 def make(context: WorkerContext) -> BenchWorkload:
-    return _make_create(context) if context.plan.mode == "create" else _make_cas(context)
+    return {"create": _make_create, "cas": _make_cas, "put": _make_put}[context.plan.mode](context)
 
 
 def build_put_if(key: bytes, value: bytes, target: int, revision: int) -> bytes:
@@ -52,6 +55,23 @@ def _make_create(context: WorkerContext) -> BenchWorkload:
 
 def _check_created(caller: int, payload: bytes) -> str | None:
     return None if has_succeeded(payload) else "the key already exists"
+
+
+def _make_put(context: WorkerContext) -> BenchWorkload:
+    plan = context.plan
+    value = make_value(plan)
+    keys = draw_keys(replace(plan, sequential_keys=True), context.index)  # a transaction may put a key only once
+
+    def build(key: bytes) -> bytes:
+        return pb.TxnRequest(
+            success=[pb.RequestOp(request_put=pb.PutRequest(key=key, value=value))]
+        ).SerializeToString()
+
+    template = Template(build, len(make_key(plan, 0)))
+    # The concatenation of serialized messages has the operations of all.
+    return Unary(
+        context, "txns", lambda caller: (TXN, b"".join([template.fill(next(keys)) for _ in range(plan.txn_ops)]))
+    )
 
 
 def _make_cas(context: WorkerContext) -> BenchWorkload:

@@ -75,7 +75,7 @@ class Unary(BenchWorkload):
         if plan.rate:
             arrivals: Arrivals = OpenLoop(
                 connections, self._source, context.recorder, rate=plan.rate / plan.workers, now=context.now,
-                later=asyncio.get_running_loop().call_later, check=self._check,
+                later=asyncio.get_running_loop().call_later, check=self._check, offset_s=context.index / plan.rate,
             )  # fmt: skip
         else:
             arrivals = ClosedLoop(
@@ -87,7 +87,7 @@ class Unary(BenchWorkload):
             channel.channel.on_lost = partial(arrivals.on_connection_lost, connection)
         arrivals.on_dead = context.interrupt
         arrivals.begin(self._limit)
-        arrivals.start()  # type: ignore[attr-defined]
+        arrivals.start()
         await wait_any(arrivals.finished, context.stop)
         arrivals.stop()
 
@@ -95,6 +95,11 @@ class Unary(BenchWorkload):
         self._limit = self._context.plan.worker_share(self._context.plan.total, self._context.index)
         if self._arrivals is not None:
             self._arrivals.begin(self._limit)
+
+    def finish(self) -> None:
+        if self._arrivals is not None:
+            self._arrivals.finish()
+            asyncio.get_running_loop().call_later(self._context.plan.timeout_s, self._arrivals.abandon)
 
     async def close(self) -> None:
         for channel in self._channels:

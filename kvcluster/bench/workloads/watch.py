@@ -82,17 +82,22 @@ def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
     width = plan.key_size - len(plan.prefix)
     selection = KeySelection(plan.prefix.encode(), plan.watched, plan.watched_keys, width)
-    return make_reader_or_writer(context, selection, plan.watch_per_stream)
+    return make_reader_or_writer(context, selection)
 
 
-def make_reader_or_writer(context: WorkerContext, selection: KeySelection, per_stream: int) -> BenchWorkload:
+def make_reader_or_writer(context: WorkerContext, selection: KeySelection) -> BenchWorkload:
     """Returns this process's workload: a reader or, in the last process, the writer."""
     plan, readers = context.plan, context.processes - 1
     if context.index == readers:
         return (FailoverWriter if can_fail_over(plan) else WriterWorkload)(context, selection, readers)
     reader_class, streams, conns = _reader_shares(plan)[context.index]
     return reader_class(
-        context, selection, streams=streams, per_stream=per_stream, conns=max(len(conns), 1), offset=conns.start
+        context,
+        selection,
+        streams=streams,
+        per_stream=plan.watch_per_stream,
+        conns=max(len(conns), 1),
+        offset=conns.start,
     )
 
 
@@ -117,7 +122,7 @@ class WriterWorkload(BenchWorkload):
 
     async def prepare(self) -> None:
         plan = self._context.plan
-        conns = 1 if plan.put_rate else min(plan.conns, plan.clients)
+        conns = 1 if plan.rate else min(plan.conns, plan.clients)
         self._channels = await open_channels(replace(plan, endpoints=plan.endpoints[:1]), conns)
         self._idle = [caller % conns for caller in range(plan.clients)]
         for channel in self._channels:

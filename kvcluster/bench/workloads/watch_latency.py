@@ -1,6 +1,6 @@
-"""The `watch-latency` workload: the time from a put to its event, with one key and one watcher per stream.
+"""The `watch-latency` workload: the time from a put to its event, with one key for all watchers.
 
-It sends one put at a time, or put_rate puts per second. It uses the writer and readers of `watch`. Latency is
+It sends one put at a time, or `rate` puts per second. It uses the writer and readers of `watch`. Latency is
 measured from when the put is sent; etcd's `benchmark watch-latency` measures it from the put's response.
 
 Upstream: etcd's tools/benchmark/cmd/watch_latency.go.
@@ -17,6 +17,5 @@ __all__ = ["make", "merge", "processes"]
 
 def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
-    return make_reader_or_writer(
-        context, KeySelection(plan.prefix.encode(), "key", 1, plan.key_size - len(plan.prefix)), 1
-    )
+    selection = KeySelection(plan.prefix.encode(), "key", 1, plan.key_size - len(plan.prefix))
+    return make_reader_or_writer(context, selection)

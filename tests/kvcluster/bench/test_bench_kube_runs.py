@@ -142,7 +142,7 @@ async def test_kubeconfig_names_the_server_and_the_client_certificate(tmp_path: 
 async def test_second_run_is_not_affected_by_the_objects_of_the_first(url: str):
     plan = replace(SMALL, endpoints=[url], put_total=9)  # the last cycle is incomplete, so some objects remain
     await check(plan)
-    await check(replace(plan, put_rate=500.0, warm_up_s=0.1))
+    await check(replace(plan, rate=500.0, warm_up_s=0.1))
 
 
 @pytest.mark.process

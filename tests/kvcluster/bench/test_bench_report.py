@@ -81,7 +81,7 @@ def test_text_report_warns_of_a_saturated_load_generator():
 
 @pytest.mark.parametrize(
     ("cpu_share", "waited_share", "advice"),
-    [(0.95, 0.02, "Use more --workers"), (0.3, 0.65, "saturated"), (0.03, 0.2, "The host is busy")],
+    [(0.95, 0.02, "Use more --workers"), (0.3, 0.65, "Use more cores")],
 )
 def test_more_workers_are_advised_only_if_they_would_help(cpu_share: float, waited_share: float, advice: str):
     partial_result = {
@@ -100,14 +100,14 @@ def test_text_report_of_an_interrupted_run_begins_with_the_reason():
 def test_reports_of_a_run_without_operations():
     result = build_result(Plan(workload="put"), [], interrupted="no response for 3 s").to_json()
     assert "INTERRUPTED" in build_text(result)
-    assert build_csv(result) == "workload,s,span_s,ops,errors,p50_ms,p99_ms,max_ms\n"
+    assert build_csv(result) == "workload,s,span_s,ops,errors,p50_ms,p99_ms,max_ms,doubts\n"
     assert "<svg" not in build_html(result)
 
 
 def test_csv_has_a_line_for_each_second():
     lines = build_csv(make_result()).splitlines()
-    assert lines[0] == "workload,s,span_s,ops,errors,p50_ms,p99_ms,max_ms" and len(lines) == 4
-    assert lines[1] == "put,0,1,1000,0,0.5,0.99,1.0"
+    assert lines[0] == "workload,s,span_s,ops,errors,p50_ms,p99_ms,max_ms,doubts" and len(lines) == 4
+    assert lines[1] == "put,0,1,1000,0,0.5,0.99,1.0,"
 
 
 def test_html_report_loads_nothing_and_escapes_text():

@@ -32,6 +32,14 @@ CASES: dict[str, tuple[dict[str, Any], list[tuple[Message, Any]]]] = {
         [(pb.RangeRequest(key=b"k0", range_end=b"k2\0", limit=2, serializable=True), 100)],
     ),
     "txn": ({"mode": "cas"}, [(CAS, 1)]),
+    "txn put": (
+        {"mode": "put", "txn_ops": 2, "key_space_size": 2},
+        [(pb.TxnRequest(success=[{"request_put": {"key": key}} for key in (b"k0", b"k1")]), 100)],
+    ),
+    "range KEY": (
+        {"range_key": "a", "range_end": "b", "count_only": True},
+        [(pb.RangeRequest(key=b"a", range_end=b"b", count_only=True), 100), (PUT, 0)],
+    ),
     "mixed": (
         {"read_ratio": 0.8, "consistency": "s"},
         [(pb.RangeRequest(key=b"k0", serializable=True), pytest.approx(80, abs=10)), (PUT, pytest.approx(20, abs=10))],
@@ -53,14 +61,14 @@ def count(request: Message, sent: bytes) -> int:
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("workload", [name for name in get_args(WorkloadName) if name not in TESTED_ELSEWHERE])
-async def test_the_server_gets_the_requests_of_the_workload(workload: WorkloadName):
-    settings, requests = CASES[workload]
+@pytest.mark.parametrize("case", sorted({*get_args(WorkloadName), *CASES}.difference(TESTED_ELSEWHERE)))
+async def test_the_server_gets_the_requests_of_the_workload(case: str):
+    settings, requests = CASES[case]
     async with AsyncCluster(members=1) as cluster:
         proxy = Proxy(await cluster.listen())
         await proxy.start()
         try:
-            await run_plan(replace(PLAN, workload=workload, endpoints=[proxy.url], **settings))
+            await run_plan(replace(PLAN, workload=case.split()[0], endpoints=[proxy.url], **settings))
         finally:
             await proxy.stop()
     assert [count(request, proxy.forwarded) for request, _ in requests] == [times for _, times in requests]

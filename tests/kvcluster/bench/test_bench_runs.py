@@ -8,17 +8,20 @@ import multiprocessing
 import os
 import socket
 import tracemalloc
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractContextManager, asynccontextmanager
 from dataclasses import replace
+from functools import partial
+from unittest import mock
 
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
+from kvcluster.bench import LoadError, Plan, Sweep, run_plan, run_sweep
 from kvcluster.bench.connections import open_channels
+from kvcluster.bench.leader import target_leader
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.workers import receive_in_thread
+from kvcluster.bench.workers import BenchRun, Worker, receive_in_thread
 from kvcluster.bench.workloads import WorkerContext, import_workload
 from tests.waiting import WAIT_S
 
@@ -112,6 +115,14 @@ async def test_leases_are_revoked_at_the_end():
         assert await cluster.client().leases() == []
 
 
+async def test_the_leader_is_found_from_any_endpoint():
+    async with AsyncCluster(members=3) as cluster:
+        urls = [await cluster.listen(member) for member in range(3)]
+        leader = urls[cluster.leader()]
+        for endpoints in (urls, urls[::-1], [url for url in urls if url != leader]):
+            assert (await target_leader(replace(SMALL, endpoints=endpoints, target_leader=True))).endpoints == [leader]
+
+
 @pytest.mark.process
 async def test_all_workloads_run_on_a_real_etcd(etcd_url: str):
     for workload in ("put", "range", "txn", "mixed", "lease"):
@@ -181,20 +192,36 @@ async def test_result_of_a_run_whose_server_stops_is_kept():
 
 
 @pytest.mark.process
-async def test_result_of_a_cancelled_run_is_kept(url: str):
-    seen = asyncio.Event()
-
-    def on_progress(progress: BenchProgress) -> None:
-        if progress.operations:
-            seen.set()
-
-    plan = replace(SMALL, endpoints=[url], total=0, duration_s=600.0)
-    running = asyncio.ensure_future(run_plan(plan, on_progress))
-    await seen.wait()
-    running.cancel()
-    result = await running
+async def test_result_of_a_stopped_run_is_kept(url: str):
+    stop = asyncio.Event()
+    plan = replace(SMALL, endpoints=[url], total=0, duration_s=600.0, rate=50.0)
+    result = await run_plan(plan, lambda progress: progress.operations and stop.set(), stop=stop)
     assert result.interrupted == "stopped by the user" and result.operations > 0
     assert not multiprocessing.active_children()
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("run", [run_plan, partial(run_sweep, sweep=Sweep())], ids=["run_plan", "run_sweep"])
+async def test_a_timeout_around_a_run_raises_and_the_run_cleans_up(run: Callable[[Plan], Awaitable[object]]):
+    async with AsyncCluster(members=1) as cluster:
+        plan = Plan(workload="lease", endpoints=[await cluster.listen()], leases=1, rate=10, duration_s=600)
+        timeout = asyncio.timeout(WAIT_S)
+        with pytest.raises(TimeoutError), when_measuring(lambda: timeout.reschedule(0)):
+            async with timeout:
+                await run(replace(plan, warm_up_s=0))
+        assert await cluster.client().leases() == []
+    assert not multiprocessing.active_children()
+
+
+def when_measuring(callback: Callable[[], object]) -> AbstractContextManager[object]:
+    on_message = BenchRun.on_message
+
+    def intercept(run: BenchRun, worker: Worker, kind: str, data: object) -> None:
+        on_message(run, worker, kind, data)
+        if kind == "measuring":
+            callback()
+
+    return mock.patch.object(BenchRun, "on_message", intercept)
 
 
 @pytest.mark.process

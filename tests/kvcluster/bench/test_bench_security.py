@@ -133,8 +133,9 @@ async def run_and_revoke_tokens(plan: Plan) -> None:
             pass
         return progress.operations
 
-    endless = replace(plan, total=0, duration_s=WAIT_S, rate=50.0, put_rate=50.0)
-    running = asyncio.ensure_future(run_plan(endless, reports.put_nowait))
+    endless = replace(plan, total=0, duration_s=WAIT_S, rate=50.0)
+    stop = asyncio.Event()
+    running = asyncio.ensure_future(run_plan(endless, reports.put_nowait, stop=stop))
     try:
         async with asyncio.timeout(WAIT_S):
             before = await wait_for_more(0)
@@ -142,7 +143,7 @@ async def run_and_revoke_tokens(plan: Plan) -> None:
                 await root.user_change_password(plan.user, PASSWORD)
             await wait_for_more(await wait_for_more(before))
     finally:
-        running.cancel()
+        stop.set()
     result = await running
     assert result.error_messages == {} and result.interrupted == "stopped by the user"
 

@@ -51,13 +51,18 @@ def test_rows_that_are_not_selected_keep_their_figures_and_their_etcd(run):
     assert old.count("**0.50**") == len(store.ROWS) - 1
 
 
+def test_a_ratio_has_the_doubts_about_its_runs():
+    table = store.build_table({"knee": {"run": "today", "pairs": [[[6, False, []], [2, False, ["the host is busy"]]]]}})
+    assert "| **3.00** (doubtful: the host is busy) |" in table
+
+
 @pytest.mark.parametrize(
     ("ours", "etcd", "cells"),
     [
-        (True, False, "| ≥ 6 puts/s | 2 puts/s | **≥ 3.00** |"),
-        (False, True, "| 6 puts/s | ≥ 2 puts/s | **≤ 3.00** |"),
-        (True, True, "| ≥ 6 puts/s | ≥ 2 puts/s | **inconclusive: 3.00** |"),
+        (True, False, "| ≥ 6 puts/s | 2 puts/s | **no ratio** |"),
+        (False, True, "| 6 puts/s | ≥ 2 puts/s | **no ratio** |"),
+        (True, True, "| ≥ 6 puts/s | ≥ 2 puts/s | **no ratio** |"),
     ],
 )
-def test_a_knee_that_is_a_lower_bound_is_marked(ours, etcd, cells):
+def test_a_knee_that_is_a_lower_bound_gives_no_ratio(ours, etcd, cells):
     assert cells in store.build_table({"knee": {"run": "today", "pairs": [[[6, ours], [2, etcd]]]}})

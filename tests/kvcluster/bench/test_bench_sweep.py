@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -10,16 +9,18 @@ from typing import Any
 import pytest
 
 from kvcluster.bench import Curve, LoadError, Plan, PlanError, Result, Sweep, build_result, run_sweep
+from kvcluster.bench.arrivals import NOT_SENT
 from kvcluster.bench.report import build_sweep_csv, build_sweep_html, build_sweep_text, draw_knee_svg
 
 WATCH = Plan(workload="watch")
 EMPTY = build_result(WATCH, [])
+BUSY = {"system": "", "python": "", "load": [0, 0], "cpus": 2, "usable_cpus": 2, "idle_cores": 0, "other_cores": 1}
 Model = Callable[[Plan], Result]
 
 
 def make_result(plan: Plan, *, p99_ms: float = 5.0, achieved: float = 1.0, **changes: Any) -> Result:
     """The result of a step. `changes` replaces fields of the result, of its `watch` or of its `generator`."""
-    rate = (plan.put_rate or plan.rate) * achieved
+    rate = plan.rate * achieved
     operations = round(rate * plan.duration_s)
     watch = {"watchers": 100, "puts": operations, "puts_per_s": rate, "lost": 0, "duplicates": 0, "out_of_order": 0}
     generator = dict(EMPTY.generator)
@@ -30,12 +31,12 @@ def make_result(plan: Plan, *, p99_ms: float = 5.0, achieved: float = 1.0, **cha
         "throughput": rate,
         "duration_s": plan.duration_s,
         "latency_ms": {**EMPTY.latency_ms, "p50": p99_ms / 2, "p99": p99_ms, "max": p99_ms},
-        "watch": watch if plan.put_rate else None,
+        "watch": watch if plan.workload != "put" else None,
     }
     return replace(EMPTY, plan=plan, generator=generator, **(fields | changes))
 
 
-def server_with_capacity(capacity: int, load_of: Callable[[Plan], float] = lambda plan: plan.put_rate) -> Model:
+def server_with_capacity(capacity: int, load_of: Callable[[Plan], float] = lambda plan: plan.rate) -> Model:
     return lambda plan: make_result(plan, p99_ms=5 if load_of(plan) <= capacity else 500)
 
 
@@ -79,7 +80,7 @@ async def test_a_search_that_reaches_its_limits_gives_a_lower_bound(settings: di
         (Plan(workload="put", total=5), "rate", lambda plan: plan.rate),
         (Plan(workload="put"), "val-size", lambda plan: plan.val_size),
         (Plan(workload="watch", watch_per_stream=7), "watchers", lambda plan: plan.streams * 7),
-        (Plan(workload="watch-latency"), "watchers", lambda plan: plan.streams),
+        (Plan(workload="watch-latency"), "watchers", lambda plan: plan.streams * 10),
         (Plan(workload="kube-watch"), "watchers", lambda plan: plan.informers),
     ],
 )
@@ -92,8 +93,15 @@ async def test_each_step_runs_the_load_that_it_reports(plan: Plan, vary: str, lo
 @pytest.mark.parametrize(
     ("changes", "verdict", "reason"),
     [
-        ({"achieved": 0.9}, "failed", "achieved 90% of the rate"),
-        ({"duration_s": 6.0}, "failed", "achieved 50% of the rate"),  # the puts were fast, but their events were not
+        ({"latency_growth": 0.1}, "failed", "backlog: latency grew by 100 ms per second"),
+        ({"achieved": 0.9}, "inconclusive", "the generator sent only 90% of the requests"),
+        (
+            {"errors": 1, "error_messages": {NOT_SENT: 1}},
+            "inconclusive",
+            "the generator cannot keep this many requests in flight",
+        ),
+        ({"p99_ms": 900, "host": BUSY}, "inconclusive", "the host is busy"),
+        ({"lost": 2, "host": BUSY}, "failed", "2 lost events"),
         ({"errors": 1, "error_messages": {"no space": 1}}, "failed", "1 errors: no space"),
         ({"lost": 2}, "failed", "2 lost events"),
         ({"duplicates": 2}, "failed", "2 duplicate events"),
@@ -112,7 +120,7 @@ async def test_a_step_that_is_not_sustained_says_why(changes: dict[str, Any], ve
 
 
 async def test_a_saturated_generator_gives_only_a_lower_bound():
-    curve = await sweep_model(lambda plan: make_result(plan, saturated=plan.put_rate > 300))
+    curve = await sweep_model(lambda plan: make_result(plan, saturated=plan.rate > 300))
     assert (curve.knee, curve.is_lower_bound) == (300, True)
 
 
@@ -124,22 +132,28 @@ async def test_an_inconclusive_step_is_repeated():
     assert (curve.knee, curve.is_lower_bound) == (1000, False)
 
 
-@pytest.mark.parametrize(
-    ("error", "reason"),
-    [
-        (LoadError("unreachable"), "unreachable"),
-        (asyncio.CancelledError(), "stopped by the user"),
-        (None, "stopped by the user"),
-    ],
-)
-async def test_an_interrupted_sweep_keeps_its_finished_steps(error: BaseException | None, reason: str):
+async def test_a_sweep_whose_server_disappears_keeps_its_finished_steps():
     def model(plan: Plan) -> Result:
-        if plan.put_rate > 200 and error is not None:
-            raise error
-        return make_result(plan, interrupted=reason if plan.put_rate > 200 else None)
+        if plan.rate > 200:
+            raise LoadError("unreachable")
+        return make_result(plan)
 
     curve = await sweep_model(model)
-    assert (len(curve.steps), curve.knee, curve.is_lower_bound, curve.interrupted) == (2, 200, True, reason)
+    assert (len(curve.steps), curve.knee, curve.is_lower_bound, curve.interrupted) == (2, 200, True, "unreachable")
+
+
+async def test_a_busy_host_gives_only_a_lower_bound_and_every_report_says_why():
+    curve = await sweep_model(lambda plan: make_result(plan, p99_ms=plan.rate / 3, host=BUSY))
+    assert (curve.knee, curve.is_lower_bound, curve.doubts) == (275, True, ["the host is busy"])
+    report = {
+        "workload": "watch",
+        "vary": "rate",
+        "slo": ["p99_ms < 100"],
+        "curves": [{"name": "a", **curve.to_json()}],
+    }
+    assert all(row.endswith(",the host is busy") for row in build_sweep_csv(report).splitlines()[1:])
+    for text in (build_sweep_text(report), draw_knee_svg(report)):
+        assert "Doubtful: the host is busy" in text
 
 
 @pytest.mark.parametrize(
@@ -163,7 +177,7 @@ async def test_invalid_settings_are_rejected(settings: dict[str, Any], message: 
 
 async def test_the_reports_have_the_knee_of_each_curve():
     curves = {
-        "fast": await sweep_model(lambda plan: make_result(plan, saturated=plan.put_rate > 300)),
+        "fast": await sweep_model(lambda plan: make_result(plan, saturated=plan.rate > 300)),
         "<slow>": await sweep_model(server_with_capacity(50)),
         "down": Curve(sweep=Sweep(), steps=[], interrupted="Connection refused"),
     }
@@ -176,6 +190,4 @@ async def test_the_reports_have_the_knee_of_each_curve():
     assert "down: no step was sustained\n    The sweep was interrupted: Connection refused." in text
     assert len(build_sweep_csv(report).splitlines()) == 1 + sum(len(curve.steps) for curve in curves.values())
     page = build_sweep_html(report, draw_knee_svg(report))
-    assert (
-        "knee ≥ 300" in page and "knee 50" in page and "inconclusive (load generator)" in page and "<slow>" not in page
-    )
+    assert "knee ≥ 300" in page and "knee 50" in page and ">inconclusive<" in page and "<slow>" not in page

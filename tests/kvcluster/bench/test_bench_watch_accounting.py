@@ -171,9 +171,10 @@ def test_results_of_the_workers_are_merged():
     reader = Reader()
     reader.turn(4_000 * MS, *(response(watcher, 2, 3) for watcher in (1, 2, 3)))
     partial_result = {**reader_partial_result(reader.deliveries), "watchers": 3, "streams": 1, "expected": 6, "lost": 0}
-    writer = {"puts": 2, "first_put_ns": 2_000 * MS, "last_put_ns": 3_000 * MS}
+    writer = {"puts": 2, "sent": 2, "first_put_ns": 2_000 * MS, "writing_s": 1.0}
     block = merge(json.loads(json.dumps([partial_result, partial_result, writer])))
     assert block == {
+        "sent": 2,
         "watchers": 6, "streams": 2, "delivered": 12, "expected": 12, "lost": 0, "duplicates": 0, "out_of_order": 0,
         "puts": 2, "puts_per_s": 2.0, "fan_out": 6.0, "events_per_response": 2.0, "delivering_s": 2.0,
         "skew_ms": {"p50": 0.0, "p99": 0.0, "max": 0.0}, "lag_revisions": {"p50": 0, "p99": 0, "max": 0},

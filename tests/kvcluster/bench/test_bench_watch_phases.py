@@ -100,7 +100,8 @@ async def test_writer_makes_exactly_the_planned_puts():
     partial_result = run.writer.partial_result()
     assert (
         partial_result["puts"] == 20
-        and partial_result["first_put_ns"] == run.write_times_ns[0] <= partial_result["last_put_ns"]
+        and partial_result["first_put_ns"] == run.write_times_ns[0]
+        and partial_result["writing_s"] >= 0
     )
 
 
@@ -161,14 +162,14 @@ async def test_writer_does_not_wait_for_a_lost_reader():
 
 
 async def test_open_loop_stamps_puts_with_the_time_when_they_were_due():
-    run = Run(replace(PLAN, put_rate=10_000.0, put_total=50))
+    run = Run(replace(PLAN, rate=10_000.0, put_total=50))
     await run.run()
     steps = {later - earlier for earlier, later in pairwise(run.write_times_ns)}
     assert run.numbers == list(range(50)) and steps == {100_000}
 
 
 async def test_open_loop_stops_after_its_duration():
-    run = Run(replace(PLAN, put_rate=1000.0, duration_s=0.03, warm_up_s=0.02))
+    run = Run(replace(PLAN, rate=1000.0, duration_s=0.03, warm_up_s=0.02))
     (written,) = await run.run()
     assert written is not None
     measured = run.write_times_ns[run.resets[0].puts :]

@@ -39,7 +39,8 @@ async def check(url: str, plan: Plan, delivered: int) -> None:
     assert watch["events_per_response"] >= 1
     assert 0 < result["latency_ms"]["min"] <= result["latency_ms"]["p50"] <= result["latency_ms"]["max"]
     assert sum(row["ops"] for row in result["timeline"]) == delivered
-    assert result["throughput"] == pytest.approx(delivered / watch["delivering_s"], rel=1e-3)
+    if not plan.rate:  # test_bench_accuracy.py has the throughput of an open loop
+        assert result["throughput"] == pytest.approx(delivered / watch["delivering_s"], rel=1e-3)
 
 
 @pytest.mark.parametrize("watched", ["prefix", "key", "overlapping"])
@@ -62,11 +63,11 @@ async def test_real_etcd_delivers_the_same_events(etcd_url: str, watched: str):
     await check(etcd_url, replace(SMALL, watched=watched, prefix=f"watch-{watched}/"), DELIVERED_EVENTS[watched])
 
 
-async def test_watch_latency_uses_one_key_and_one_watcher_per_stream(etcd_url: str):
-    plan = replace(SMALL, workload="watch-latency", clients=1, put_total=20, put_rate=1000.0)
+async def test_watch_latency_sends_each_put_to_all_watchers(etcd_url: str):
+    plan = replace(SMALL, workload="watch-latency", clients=1, put_total=20, rate=1000.0)
     async with AsyncCluster(members=1) as cluster:
-        await check(await cluster.listen(), plan, 3 * 20)
-    await check(etcd_url, replace(plan, put_rate=0.0), 3 * 20)
+        await check(await cluster.listen(), plan, 15 * 20)
+    await check(etcd_url, replace(plan, rate=0.0), 15 * 20)
 
 
 async def test_events_of_the_warm_up_are_not_measured(etcd_url: str):
@@ -84,7 +85,7 @@ async def test_result_names_the_server(etcd_url: str):
 
 async def test_writing_stops_after_the_duration():
     async with AsyncCluster(members=1) as cluster:
-        result = await run_plan(replace(SMALL, endpoints=[await cluster.listen()], duration_s=0.1, put_rate=500.0))
+        result = await run_plan(replace(SMALL, endpoints=[await cluster.listen()], duration_s=0.1, rate=500.0))
     assert result.watch is not None
     assert 0 < result.watch["puts"] <= 51
     assert result.watch["delivered"] == result.watch["expected"] == 15 * result.watch["puts"]
@@ -109,17 +110,11 @@ async def test_result_of_a_run_whose_server_stops_is_kept():
     assert result.watch["duplicates"] == result.watch["out_of_order"] == 0
 
 
-async def test_result_of_a_cancelled_run_has_no_lost_events():
+async def test_result_of_a_stopped_run_has_no_lost_events():
     async with AsyncCluster(members=1) as cluster:
-        running: asyncio.Task[object] | None = None
-
-        def on_progress(progress: BenchProgress) -> None:
-            if progress.operations and running is not None:
-                running.cancel()
-
+        stop = asyncio.Event()
         plan = replace(SMALL, endpoints=[await cluster.listen()], duration_s=60.0)
-        running = task = asyncio.ensure_future(run_plan(plan, on_progress))
-        result = await task
+        result = await run_plan(plan, lambda progress: progress.operations and stop.set(), stop=stop)
     assert result.interrupted == "stopped by the user"
     assert result.watch is not None and result.watch["lost"] == 0
     assert result.watch["delivered"] >= result.watch["expected"] > 0

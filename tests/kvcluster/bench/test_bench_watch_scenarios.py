@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
@@ -11,15 +10,15 @@ from typing import Any
 import pytest
 
 from kvcluster import AsyncCluster, pb
-from kvcluster.bench import LoadError, Plan, PlanError, build_result, run_plan
+from kvcluster.bench import LoadError, Plan, PlanError, run_plan
 from kvcluster.bench.connections import BenchChannel
 from kvcluster.bench.report import build_html, build_text, parse_condition
 from kvcluster.bench.watching import KeySelection, WriteReport, phases
 from kvcluster.bench.watching.history import History
 from kvcluster.bench.watching.value_header import decode_header
 from kvcluster.bench.worker import run_worker
-from kvcluster.bench.workloads import count_processes
 from kvcluster.client import connect
+from tests.kvcluster.bench.stub import LocalChannel, run_workers
 from tests.processes import run_etcd
 from tests.waiting import WAIT_S
 
@@ -33,30 +32,9 @@ SCENARIOS = [
 ]  # fmt: skip
 
 
-class LocalChannel:
-    """A WorkerChannel for workers that share one event loop."""
-
-    def __init__(self, peers: list[LocalChannel]) -> None:
-        self._peers = peers
-        self._inbox: asyncio.Queue[tuple[str, Any]] = asyncio.Queue()
-        self._inbox.put_nowait(("go", 0.0))
-
-    def send(self, kind: str, data: Any = None) -> None:
-        for peer in self._peers:
-            if kind == "broadcast" and peer is not self:
-                peer._inbox.put_nowait(("message", data))
-
-    async def receive(self) -> tuple[str, Any]:
-        return await self._inbox.get()
-
-
 async def run(urls: list[str], **settings: Any) -> dict[str, Any]:
     """Runs the workers in this process, and returns the result's JSON."""
-    plan = replace(PLAN, endpoints=urls, **settings)
-    channels: list[LocalChannel] = []
-    channels += [LocalChannel(channels) for _ in range(count_processes(plan))]
-    workers = [run_worker(plan, index, channel) for index, channel in enumerate(channels)]
-    return build_result(plan, await asyncio.gather(*workers)).to_json()
+    return (await run_workers(replace(PLAN, endpoints=urls, **settings))).to_json()
 
 
 def faults_of(result: dict[str, Any]) -> tuple[int, int, int]:
@@ -121,7 +99,7 @@ async def test_timeline_does_not_end_with_the_length_of_the_warm_up():
     The workers share an event loop, because one that waits for a stalled worker records idle seconds, too.
     """
     async with AsyncCluster(members=1) as cluster:
-        result = await run([await cluster.listen()], warm_up_s=2.1, put_rate=20.0, put_total=2)
+        result = await run([await cluster.listen()], warm_up_s=2.1, rate=20.0, put_total=2)
     assert result["timeline"][-1]["ops"] > 0
 
 

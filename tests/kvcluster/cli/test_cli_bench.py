@@ -76,21 +76,21 @@ async def test_progress_is_printed_as_lines_without_a_terminal(url: str):
     process = await start_bench("put", "--endpoints", url, "--duration", "600", "--rate", "100")
     assert process.stderr is not None
     async with asyncio.timeout(WAIT_S):
-        lines = [(await process.stderr.readline()).decode() for _ in range(2)]
+        lines = [(await process.stderr.readline()).decode()]
+        while "warming up" in lines[-1]:
+            lines.append((await process.stderr.readline()).decode())
         process.send_signal(signal.SIGINT)
         out, _ = await process.communicate()
-    assert all("done" in line and "/s" in line and "errors" in line for line in lines)
+    assert "done" in lines[-1] and "/s" in lines[-1] and "errors" in lines[-1]
     assert process.returncode == 1
     assert out.decode().startswith("INTERRUPTED: stopped by the user")
 
 
 @pytest.mark.process
 async def test_fail_if_gives_exit_code_1(url: str):
-    output = await run_bench(
-        "range", "--endpoints", url, *SMALL, "--fail-if", "errors > 0", "--fail-if", "throughput > 1"
-    )
+    output = await run_bench("range", "--endpoints", url, *SMALL, "--fail-if", "errors > 0", "--fail-if", "errors == 0")
     assert output.code == 1
-    assert "kvcluster: throughput > 1: it is" in output.err and "errors" not in output.err
+    assert output.err == "kvcluster: errors == 0: it is 0\n"
 
 
 @pytest.mark.process
@@ -152,7 +152,7 @@ def test_the_flags_match_the_fields_of_the_plan():
     for workload, (_, fields) in WORKLOADS.items():
         plan = Plan(workload=workload)
         for name, (_, default, _) in fields.items():
-            value = getattr(plan, name)
+            value = 0 if name == "watchers" else getattr(plan, name)  # it sets streams and watch_per_stream
             if name == "endpoints":
                 value = "" if workload == "kube-watch" else ",".join(value)
             assert value == default, (workload, name)

@@ -55,9 +55,35 @@ def test_a_difference_counts_only_beyond_the_spread(compare: Compare, throughput
     assert (output.code, header, first) == (0, "metric before after.json ratio", f"throughput (/s) {row}")
 
 
-def test_a_saturated_generator_is_named(compare: Compare):
-    output = compare(make_runs(1, 2, generator={"saturated": True, "cpu_share": 1.0}))
-    assert "after.json: the generator was saturated." in output.out
+BUSY = {"system": "", "python": "", "load": [0, 0], "cpus": 2, "usable_cpus": 2, "idle_cores": 0, "other_cores": 1}
+
+
+@pytest.mark.parametrize(
+    ("throughput", "fields", "doubt"),
+    [
+        (2000, {"host": BUSY}, "the host is busy"),
+        (500, {"host": BUSY}, "the host is busy"),
+        (2000, {"generator": {"saturated": True, "cpu_share": 1.0}}, "the generator is saturated"),
+    ],
+)
+def test_a_gate_on_doubtful_runs_is_inconclusive(compare: Compare, throughput: int, fields: Any, doubt: str):
+    runs = make_runs(throughput) + make_runs(throughput, **fields)
+    output = compare(runs, "--fail-if", "throughput < -10%", "--html", "page.html")
+    assert output.code == 3 and output.err.startswith("kvcluster: inconclusive: ") and doubt in output.err
+    for report in (output.out, Path("page.html").read_text()):
+        assert f"Doubtful: after.json: {doubt} in 1 of 2 runs." in report
+        assert not any(word in report for word in ("better", "worse", "Passed", "Failed"))
+
+
+@pytest.mark.parametrize(
+    ("runs", "condition"),
+    [
+        (make_runs(999, 999, host=BUSY, errors=1), "errors > 0"),
+        (make_runs(999, host=BUSY) + make_runs(5), "throughput < 10"),
+    ],
+)
+def test_doubts_excuse_no_fault_and_no_other_run(compare: Compare, runs: Runs, condition: str):
+    assert compare(runs, "--fail-if", "throughput < -10%", "--fail-if", condition).code == 1
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,131 @@
+"""When a host counts as busy, and that every report of a result has its doubts."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kvcluster.bench import Plan, Result, build_result, usage
+from kvcluster.bench.doubts import find_doubts
+from kvcluster.bench.report import build_csv, build_html, build_text, parse_condition, plots, spread_text
+
+EMPTY = build_result(Plan(workload="put"), [])
+HOST = {"system": "Linux", "python": "3.11", "load": [0, 0], "cpus": 2, "usable_cpus": 2}
+on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+
+
+def make_result(waited_share: float = 0.0, **host: float) -> Result:
+    generator = {**EMPTY.generator, "waited_share": waited_share}
+    timeline = [{"s": 0, "span_s": 1, "ops": 1, "errors": 0, "p50_ms": 1, "p99_ms": 1, "max_ms": 1}]
+    return replace(EMPTY, throughput=1, operations=1, timeline=timeline, generator=generator, host=HOST | host)
+
+
+@pytest.mark.parametrize(
+    ("result", "is_busy"),
+    [
+        pytest.param(make_result(0.4, idle_cores=0, other_cores=0.1), False, id="the server uses both cores"),
+        pytest.param(make_result(0.0, idle_cores=0.9, other_cores=1), False, id="a core is still idle"),
+        pytest.param(make_result(0.4, idle_cores=0.9, other_cores=1), True, id="the generator waits for others"),
+        pytest.param(make_result(0.0, idle_cores=0, other_cores=1), True, id="only the server waits for others"),
+    ],
+)
+def test_only_other_processes_make_a_host_busy(result: Result, is_busy: bool):
+    assert result.doubts == ["the host is busy"] * is_busy == find_doubts(result.to_json())
+
+
+def test_an_old_result_file_keeps_its_warning():
+    result = make_result(0.4).to_json()
+    del result["doubts"]
+    assert find_doubts(result) == ["the host is busy"]
+
+
+def test_a_suspended_generator_is_a_doubt():
+    generator = {**EMPTY.generator, "longest_delay_ms": 2000}
+    assert replace(EMPTY, generator=generator, latency_ms={"max": 2000}).doubts == ["the generator stalled"]
+
+
+def test_every_report_has_the_doubts(monkeypatch: pytest.MonkeyPatch, tmp_path: Path):
+    result = make_result(idle_cores=0, other_cores=1).to_json() | {"histogram": ""}
+    pictures: list[str] = []
+    monkeypatch.setattr(plots, "save_png", lambda figure, path: pictures.append(plots.to_svg(figure)))
+    plots.draw_png(result | {"timeline": []}, tmp_path)
+    reports = [build_text(result), build_csv(result), build_html(result | {"timeline": []}), spread_text([result])]
+    assert all("host is busy" in report for report in (*result["doubts"], *pictures, *reports))
+
+
+@pytest.mark.parametrize(
+    ("condition", "outcome"),
+    [("p99_ms > 1", "Inconclusive"), ("throughput < 5", "Inconclusive"), ("errors > 0", "Passed"), ("rss_mb > 1", "Failed")],
+)  # fmt: skip
+def test_a_condition_on_a_doubtful_run(condition: str, outcome: str):
+    runs = [make_result(idle_cores=0, other_cores=1).to_json()]
+    assert parse_condition(condition).verdict(runs).outcome == outcome
+
+
+def write_proc(proc: Path, *, idle_s: float, processes: dict[int, tuple[str, float]]) -> None:
+    """Writes the /proc of a host with two CPUs. `processes` has the command line and the CPU seconds of each."""
+    ticks = os.sysconf("SC_CLK_TCK")
+    (proc / "stat").write_text(f"cpu 1 0 0 {int(idle_s * ticks)} 0 0 0 0\ncpu0\ncpu1\n")
+    for pid, (command, cpu_s) in processes.items():
+        (proc / str(pid)).mkdir(exist_ok=True)
+        (proc / f"{pid}/cmdline").write_text(command.replace(" ", "\0"))
+        (proc / f"{pid}/stat").write_text(f"{pid} (a b) {'0 ' * 11}{int(cpu_s * ticks)} 0")
+        (proc / f"{pid}/statm").write_text("1 1")
+
+
+@on_linux
+@pytest.mark.parametrize(
+    ("command", "other_cores"),
+    [("/usr/bin/etcd --name a", 0), ("python3 -P -m kvcluster serve", 0), ("make -j2", 1.2), ("python kvcluster bench", 1.2)],
+)  # fmt: skip
+def test_a_server_whose_sockets_are_hidden_is_known_by_its_name(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, command: str, other_cores: float
+):
+    clock: Any = type("Clock", (), {"monotonic": iter([0, 100]).__next__})
+    monkeypatch.setattr(usage, "PROC", tmp_path)
+    monkeypatch.setattr(usage, "time", clock)
+    write_proc(tmp_path, idle_s=0, processes={7: ("worker", 1), 8: (command, 50)})
+    meter = usage.CpuUsage([], worker_pids=[7])
+    write_proc(tmp_path, idle_s=10, processes={7: ("worker", 71), 8: (command, 170)})
+    meter.sample()
+    assert (meter.host()["idle_cores"], meter.host()["other_cores"]) == (0.1, other_cores)
+
+
+RELAY = """
+import socket, sys
+server = socket.create_server(("127.0.0.1", 0))
+upstream = [socket.create_connection(("127.0.0.1", int(port))) for port in sys.argv[1:]]
+print(server.getsockname()[1], flush=True)
+sys.stdin.readline()
+client = server.accept()
+print(flush=True)
+sys.stdin.read()
+"""
+
+
+@on_linux
+@pytest.mark.process
+async def test_the_server_is_what_the_workers_are_connected_to_and_what_is_behind_that():
+    processes, ports = [], []
+    pipe = asyncio.subprocess.PIPE
+    try:
+        for _ in ("server", "proxy", "worker", "a client of the worker"):
+            processes.append(
+                await asyncio.create_subprocess_exec(sys.executable, "-Sc", RELAY, *ports[-1:], stdin=pipe, stdout=pipe)
+            )
+            ports.append((await processes[-1].stdout.readline()).decode())
+        for process in processes[:-1]:
+            process.stdin.write(b"accept\n")
+            await process.stdout.readline()
+        server, proxy, worker, _ = (process.pid for process in processes)
+        assert usage.find_servers([worker]) == {server, proxy}
+    finally:
+        for process in processes:
+            process.kill()
+            await process.communicate()

@@ -47,6 +47,7 @@ from kvcluster.member.peer_messages import (
     PeerMessage,
     decode_peer_message,
     encode_peer_message,
+    encode_peer_message_chunks,
 )
 from kvcluster.member.proposals import ENTRY_HEADER_BYTES
 from kvcluster.member.snapshot import estimate_snapshot_cost

@@ -9,9 +9,10 @@ Upstream: server/lease/leasehttp (the forwarded lease requests).
 from __future__ import annotations
 
 import struct
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from kvcluster.raft import Message, check_message, decode_message, encode_message
+from kvcluster.raft import Message, check_message, decode_message, encode_message_chunks
 
 RENEW: Final = 1
 TIME_TO_LIVE: Final = 2
@@ -54,24 +55,30 @@ _LENGTH: Final = struct.Struct("<I")
 
 def encode_peer_message(message: PeerMessage) -> bytes:
     """Encodes one message, without its length."""
+    return b"".join(encode_peer_message_chunks(message))
+
+
+def encode_peer_message_chunks(message: PeerMessage) -> list[bytes]:
+    """Encodes one message as a list of chunks, without copying its snapshot."""
     if isinstance(message, Message):
-        return _RAFT + encode_message(message)
+        return [_RAFT, *encode_message_chunks(message)]
     if isinstance(message, LeaseRequest):
-        return _REQUEST + _REQUEST_FORMAT.pack(*message)
+        return [_REQUEST, _REQUEST_FORMAT.pack(*message)]
     chunks = [_RESPONSE, _RESPONSE_FORMAT.pack(*message[:5], len(message.keys))]
     for key in message.keys:
         chunks += (_LENGTH.pack(len(key)), key)
-    return b"".join(chunks)
+    return chunks
 
 
-def decode_peer_message(data: bytes) -> PeerMessage:
-    """Decodes one message. Raises ValueError for invalid bytes."""
+def decode_peer_message(data: bytes, following: Sequence[bytes] = ()) -> PeerMessage:
+    """Decodes one message, which may continue in `following`, as for `decode_message`. Raises ValueError if it is invalid."""
     kind, body = data[:1], data[1:]
     try:
         if kind == _RAFT:
-            message = decode_message(body)
+            message = decode_message(body, following)
             check_message(message)
             return message
+        body += b"".join(following)
         if kind == _REQUEST:
             return _decode_request(body)
         if kind == _RESPONSE:

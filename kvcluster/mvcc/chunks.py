@@ -29,9 +29,10 @@ factor limits the waste to about a sixteenth.
 """
 
 MAX_SHARED_CHUNK_BYTES: Final = 16 << 20
-"""`read_shared` shares no larger chunk. A snapshot from the leader is one chunk, which would stay in memory as a whole.
+"""`read_shared` shares no larger chunk, because a single slab would keep all of it in memory.
 
-The limit must be at least SNAPSHOT_CHUNK_BYTES (wal/recovery.py), or a restart copies all slabs.
+The limit must be at least SNAPSHOT_CHUNK_BYTES (wal/recovery.py) and CHUNK_BYTES (peer/framing.py), or a restart and a
+follower that catches up copy all slabs.
 """
 
 

@@ -31,7 +31,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, cast
 
 from kvcluster.errors import KvClusterError, MemberRemovedError
-from kvcluster.member import PeerMessage, decode_peer_message, encode_peer_message
+from kvcluster.member import PeerMessage, decode_peer_message, encode_peer_message_chunks
+from kvcluster.peer.framing import CHUNK_BYTES, MessageSplitter
 from kvcluster.peer.handshake import HANDSHAKE_S, SECRET_IS_MISSING, PeerAuthenticationError, send_hello
 from kvcluster.peer.protocol import (
     FIRST_OPTIONAL_KIND,
@@ -61,6 +62,7 @@ from kvcluster.peer.protocol import (
 )
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
 from kvcluster.process.listening import BACKLOG
+from kvcluster.raft import Message
 from kvcluster.timing.clock import backoff_s
 from kvcluster.timing.histogram import NETWORK_BUCKETS_S, Histogram
 
@@ -160,6 +162,7 @@ class TcpPeerTransport:
         During the handshake the sender counts as member 0, as in etcd.
         """
         self.received_bytes: Counter[int] = Counter()
+        self.received_snapshots: Counter[int] = Counter()
         self.dropped_sends: Counter[int] = Counter()
         self.lost_links: Counter[int] = Counter()
         self.round_trips: dict[int, Histogram] = {}
@@ -229,15 +232,16 @@ class TcpPeerTransport:
         """Encodes and writes the messages, with one write per member. Drops what cannot be sent now."""
         by_peer: dict[int, list[bytes]] = {}
         for message in messages:
-            data = encode_peer_message(message)
-            if len(data) > self.limits.max_message_bytes:
-                log.error("dropped a message to member %x: too large (%d bytes)", message.to, len(data))
+            chunks = encode_peer_message_chunks(message)
+            size_bytes = sum(map(len, chunks))
+            if size_bytes > self.limits.max_message_bytes:
+                log.error("dropped a message to member %x: too large (%d bytes)", message.to, size_bytes)
                 self.dropped_sends[message.to] += 1
                 continue
-            by_peer.setdefault(message.to, []).extend((LENGTH.pack(len(data)), data))
+            by_peer.setdefault(message.to, []).extend((LENGTH.pack(size_bytes), *chunks))
         for id, pieces in by_peer.items():
             link = self._links.get(id)
-            if link is None or not link.write(b"".join(pieces)):
+            if link is None or not link.write(pieces):
                 self.dropped_sends[id] += 1
                 self.unreachable(id)
 
@@ -317,29 +321,34 @@ class _Link:
         self._is_dialing = True
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer link to {self._peer:x}")
 
-    def write(self, data: bytes) -> bool:
-        """Writes or buffers the data. Returns False if it was dropped."""
+    def write(self, chunks: list[bytes]) -> bool:
+        """Writes or buffers the chunks. Returns False if they were dropped."""
         writer = self._writer
         if writer is None:
-            return self._buffer_while_dialing(data)
+            return self._buffer_while_dialing(chunks)
         if writer.transport.is_closing():  # lost, but `_run` has not noticed yet; uvloop would raise on a write
             return False
         if writer.transport.get_write_buffer_size() > self._owner.limits.max_buffer_bytes:
             return False
-        self._owner.sent_bytes[self._peer] += len(data)
-        writer.write(data)
+        size_bytes = sum(map(len, chunks))
+        self._owner.sent_bytes[self._peer] += size_bytes
+        if size_bytes <= CHUNK_BYTES:
+            writer.write(b"".join(chunks))
+        else:
+            writer.writelines(filter(None, chunks))  # Python 3.12 never finishes writing an empty last chunk
         return True
 
-    def _buffer_while_dialing(self, data: bytes) -> bool:
-        if not self._is_dialing or self._held_bytes + len(data) > self._owner.limits.max_held_bytes:
+    def _buffer_while_dialing(self, chunks: list[bytes]) -> bool:
+        held_bytes = self._held_bytes + sum(map(len, chunks))
+        if not self._is_dialing or held_bytes > self._owner.limits.max_held_bytes:
             return False
-        self._held.append(data)
-        self._held_bytes += len(data)
+        self._held += chunks
+        self._held_bytes = held_bytes
         return True
 
-    def _pop_buffered(self) -> bytes:
+    def _pop_buffered(self) -> list[bytes]:
         """Removes and returns the buffered messages."""
-        held, self._held, self._held_bytes = b"".join(self._held), [], 0
+        held, self._held, self._held_bytes = self._held, [], 0
         return held
 
     def on_peer_connected(self) -> None:
@@ -400,7 +409,7 @@ class _Link:
         now_s = asyncio.get_running_loop().time
         times = self._owner.round_trips.setdefault(self._peer, Histogram(NETWORK_BUCKETS_S))
         while True:
-            self.write(PING)
+            self.write([PING])
             begun_s: float | None = now_s()
             try:
                 async with asyncio.timeout(PING_S):
@@ -457,6 +466,8 @@ class _Incoming(asyncio.Protocol):
         self._owner = owner
         self._transport: asyncio.Transport | None = None
         self._buffer = bytearray()
+        """The unread bytes of the handshake."""
+        self._splitter = MessageSplitter(owner.limits.max_message_bytes)
         self._hello = self._challenge = self._nonce = b""
         self._is_welcome = False
         self._is_meeting = False
@@ -488,11 +499,14 @@ class _Incoming(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._owner.received_bytes[self.sender] += len(data)
-        self._buffer += data
         try:
-            if not self._is_welcome and not self._handshake():
-                return
-            self._parse_messages()
+            if not self._is_welcome:
+                self._buffer += data
+                if not self._handshake():
+                    return
+                data = self._take(len(self._buffer))
+            for chunks in self._splitter.split(data):
+                self._on_message(*chunks)
         except ValueError as error:
             log.warning("peer connection closed: %s", error)
             self.close()
@@ -589,28 +603,16 @@ class _Incoming(asyncio.Protocol):
         if not self._transport.get_write_buffer_size():
             self._transport.write(PONG)
 
-    def _parse_messages(self) -> None:
-        buffer = self._buffer
-        offset = 0
-        while len(buffer) - offset >= LENGTH.size:
-            (length,) = LENGTH.unpack_from(buffer, offset)
-            if length > self._owner.limits.max_message_bytes:
-                raise ValueError(f"a message of {length} bytes")
-            end = offset + LENGTH.size + length
-            if not length:
-                self._send_pong()
-                offset = end
-                continue
-            if end > len(buffer):
-                break
-            data = bytes(buffer[offset + LENGTH.size : end])
-            if self._is_meeting:
-                self._is_meeting = False
-                self._owner.meet(self.sender, decode_addresses(data))
-            elif data[0] < FIRST_OPTIONAL_KIND:
-                message = decode_peer_message(data)
-                if message.sender != self.sender or message.to != self._owner.member_id:
-                    raise ValueError(f"member {self.sender:x} sent a message of {message.sender:x} to {message.to:x}")
-                self._owner.deliver(message)
-            offset = end
-        del buffer[:offset]
+    def _on_message(self, data: bytes, *following: bytes) -> None:
+        if not data:
+            self._send_pong()
+        elif self._is_meeting:
+            self._is_meeting = False
+            self._owner.meet(self.sender, decode_addresses(data))
+        elif data[0] < FIRST_OPTIONAL_KIND:
+            message = decode_peer_message(data, following)
+            if message.sender != self.sender or message.to != self._owner.member_id:
+                raise ValueError(f"member {self.sender:x} sent a message of {message.sender:x} to {message.to:x}")
+            if isinstance(message, Message) and message.snapshot is not None:
+                self._owner.received_snapshots[self.sender] += 1
+            self._owner.deliver(message)

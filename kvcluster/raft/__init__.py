@@ -19,7 +19,7 @@ follower, candidate, leader with replication and reads. quorum, inflights, progr
 and storage each contain one independent concept.
 """
 
-from kvcluster.raft.codec import decode_message, decode_snapshot, encode_message, encode_snapshot
+from kvcluster.raft.codec import decode_message, decode_snapshot, encode_message, encode_message_chunks, encode_snapshot
 from kvcluster.raft.confstate import build_conf_state
 from kvcluster.raft.errors import (
     LogCompacted,
@@ -86,6 +86,7 @@ __all__ = [
     "decode_message",
     "decode_snapshot",
     "encode_message",
+    "encode_message_chunks",
     "encode_snapshot",
     "payload_size",
 ]

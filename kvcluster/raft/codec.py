@@ -33,7 +33,12 @@ _ENTRY_TYPES: Final = {int(type): int(type) for type in EntryType}
 
 
 def encode_message(m: Message) -> bytes:
-    """Encodes a message for the transport.
+    """Encodes a message for the transport. Raises ValueError, like `encode_message_chunks`."""
+    return b"".join(encode_message_chunks(m))
+
+
+def encode_message_chunks(m: Message) -> list[bytes]:
+    """Encodes a message as a list of chunks, without copying its entries or its snapshot.
 
     Raises:
         ValueError: A field does not fit, such as a negative index or 4 GiB of data.
@@ -64,7 +69,7 @@ def encode_message(m: Message) -> bytes:
             chunks.extend(encode_snapshot(m.snapshot))
     except StructError as error:
         raise ValueError(f"{m.type!r} cannot be encoded: {error}") from None
-    return b"".join(chunks)
+    return chunks
 
 
 def encode_snapshot(snapshot: Snapshot) -> list[bytes]:
@@ -75,8 +80,12 @@ def encode_snapshot(snapshot: Snapshot) -> list[bytes]:
     return [header, ids, *chunks_of(snapshot.data)]
 
 
-def decode_message(data: bytes | memoryview) -> Message:
+def decode_message(data: bytes | memoryview, following: Sequence[bytes] = ()) -> Message:
     """Decodes a message that was received from the transport.
+
+    Args:
+        data: The message, or its start up to the data of its snapshot or further.
+        following: The rest of the message. These chunks are not copied if they are the data of a snapshot.
 
     Raises:
         ValueError: The bytes are not what `encode_message` produces.
@@ -91,14 +100,16 @@ def decode_message(data: bytes | memoryview) -> Message:
     type = _MESSAGE_TYPES.get(type_number)
     if version != VERSION or type is None or flags & ~(_REJECT | _HAS_SNAPSHOT):
         raise ValueError(f"not a raft message: version {version}, type {type_number}, flags {flags}")
+    if following and not flags & _HAS_SNAPSHOT:
+        data = b"".join((data, *following))
     context, offset = _take(data, _HEADER.size, context_size)
     if count * _ENTRY.size > len(data) - offset:
         raise ValueError(f"{count} entries do not fit into {len(data) - offset} bytes")
     entries, offset = _decode_entries(data, offset, count)
     snapshot = None
     if flags & _HAS_SNAPSHOT:
-        snapshot, offset = _decode_snapshot_at(data, offset)
-    if offset != len(data):
+        snapshot = decode_snapshot(data, offset, following)
+    elif offset != len(data):
         raise ValueError(f"{len(data) - offset} bytes are left over after a raft message")
     reject = bool(flags & _REJECT)
     fields = (type, to, sender, term, log_term, index, entries, commit, reject, reject_hint, context, snapshot)

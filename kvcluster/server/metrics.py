@@ -174,6 +174,11 @@ class MemberMetrics:
             for id, count in counts.items():
                 counter.add_metric([f"{id:x}"], count)
             yield counter
+        # A gauge, because a counter would get the suffix _total, which etcd's name lacks.
+        snapshots = GaugeMetricFamily("etcd_network_snapshot_receive_success", "Snapshots received.", labels=["From"])
+        for id, count in peers.received_snapshots.items():
+            snapshots.add_metric([f"{id:x}"], count)
+        yield snapshots
         trips = HistogramMetricFamily(
             "etcd_network_peer_round_trip_time_seconds", "Round-trip time to peers.", labels=["To"]
         )

@@ -23,6 +23,7 @@ from kvcluster.peer import (
     read_secret,
     tcp,
 )
+from kvcluster.peer.framing import CHUNK_BYTES
 from kvcluster.peer.protocol import (
     FIRST_OPTIONAL_KIND,
     HELLO_BYTES,
@@ -36,7 +37,7 @@ from kvcluster.peer.protocol import (
     encode_versions,
     encode_welcome,
 )
-from kvcluster.raft import Entry, EntryType, Message, MessageType
+from kvcluster.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot, chunks_of
 from kvcluster.timing.histogram import Histogram
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
@@ -183,6 +184,19 @@ async def test_a_message_of_20_megabytes_arrives(net: Net):
     snapshot = append(1, 2, 9, size=20_000_000)
     one.transport.send([snapshot])
     assert await two.inbox.get() == snapshot
+
+
+async def test_a_large_snapshot_arrives_in_chunks_and_before_later_messages(net: Net):
+    one, two = await net.start(1), await net.start(2)
+    await exchange(one, two, append(1, 2))
+    data = [bytes([number]) * 1_000_003 for number in range(20)]
+    snapshot = Snapshot(9, 1, ConfState((1, 2)), data)
+    one.transport.send([Message(MessageType.SNAP, 2, 1, 1, snapshot=snapshot), append(1, 2, 9)])
+    chunks = chunks_of((await two.inbox.get()).snapshot.data)
+    assert b"".join(chunks) == b"".join(data)
+    assert max(map(len, chunks)) <= CHUNK_BYTES
+    assert await two.inbox.get() == append(1, 2, 9)
+    assert two.transport.received_snapshots == {1: 1}
 
 
 async def test_a_stopped_member_is_unreachable_until_it_starts(net: Net):
@@ -534,7 +548,7 @@ async def test_another_process_on_a_stopped_members_port_learns_nothing(net: Net
 async def test_a_connection_without_a_proof_can_neither_read_nor_send(net: Net, first: bytes):
     one = await net.start(1, secret=SECRET)
     reader, writer = await net.dial(1)
-    message = tcp.encode_peer_message(append(2, 1))
+    message = encode_peer_message(append(2, 1))
     writer.write(first + bytes(64) + LENGTH.pack(len(message)) + message)
     response = await reader.read()
     assert response.count(b"the secrets differ") == 1 and b"the members" not in response

@@ -295,7 +295,7 @@ def _divide_watchers(watchers: int, values: Mapping[str, Any], given: Collection
 
 
 def _describe_overridden_flags(plan: Any, given: Collection[str]) -> Iterator[str]:
-    """Yields a note for each flag of a bench.Plan that the run cannot honor, although etcd's `benchmark` would."""
+    """Yields a note for each flag of a bench.Plan that has another effect than in etcd's `benchmark`."""
     from kvcluster.bench.watching.value_header import HEADER_BYTES
 
     is_watch = plan.workload in ("watch", "watch-latency")
@@ -305,7 +305,10 @@ def _describe_overridden_flags(plan: Any, given: Collection[str]) -> Iterator[st
         yield "--clients has no effect with --rate, which sends requests without waiting for responses"
     if "put_total" in given and plan.duration_s:
         yield "--put-total has no effect with --duration"
-    if "key_size" in given and key_bytes > plan.key_size:
+    if "prefix" in given and plan.workload == "range":
+        yield "this run writes its keys under --prefix first; to read existing keys, use `range KEY END`"
+    has_numbered_keys = plan.workload != "lease" and (plan.workload != "txn" or plan.mode == "put")
+    if "key_size" in given and has_numbered_keys and key_bytes > plan.key_size:
         yield f"keys have {key_bytes} bytes, to hold --prefix and their number"
     if "val_size" in given and is_watch and plan.val_size < HEADER_BYTES:
         yield f"values have {HEADER_BYTES} bytes, to hold the time of their write"

@@ -169,7 +169,7 @@ async def test_the_knee_is_the_capacity_in_real_time(workload: str):
     async with await asyncio.get_running_loop().create_server(Stub(Queue(0.4, 130)).accept, "127.0.0.1", 0) as server:
         plan = replace(PLAN, workload=workload, endpoints=[f"127.0.0.1:{server.sockets[0].getsockname()[1]}"])
         curve = await run_sweep(plan, Sweep(slo=["p99_ms < 10000"]), run=run_plan)
-    if set(curve.doubts) - {"the host is busy"}:
+    if curve.is_lower_bound and curve.doubts:
         pytest.skip(f"the steps did not measure the stub: {curve.doubts}")
     assert curve.knee == approx(130, rel=0.1)
     assert requests_per_s(curve.steps[0].result) == approx(100, rel=0.1)

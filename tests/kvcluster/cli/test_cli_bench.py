@@ -9,14 +9,15 @@ import signal
 import subprocess
 import sys
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 from typing import get_args
 
 import pytest
 
 from apiserver import LocalCluster
-from kvcluster import AsyncCluster
-from kvcluster.bench import Plan
+from kvcluster import AsyncCluster, cli
+from kvcluster.bench import Plan, Result, build_result
 from kvcluster.bench.plan import CHOICES
 from kvcluster.bench.report import read_runs
 from kvcluster.cli.bench import WORKLOADS
@@ -102,6 +103,28 @@ async def test_a_sweep_without_a_sustained_step_gives_exit_code_1(url: str, tmp_
     report = json.loads((tmp_path / "steps.json").read_text())
     assert (report["slo"], [curve["name"] for curve in report["curves"]]) == (["max_ms < 0.001"], ["ours"])
     assert (tmp_path / "steps.csv").read_text().splitlines()[1].startswith("ours,")
+
+
+@pytest.mark.parametrize(
+    ("is_interrupted", "code", "line"),
+    [(True, 1, "The sweep was interrupted: stopped by the user."), (False, 3, "is inconclusive: generator saturated.")],
+)
+def test_a_sweep_that_finds_no_limit_reports_its_finished_steps(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], is_interrupted: bool, code: int, line: str
+):
+    async def run_step(plan: Plan) -> Result:
+        if plan.rate > 100 and is_interrupted:
+            signal.raise_signal(signal.SIGINT)
+            await asyncio.Event().wait()
+        empty = build_result(plan, [])
+        return replace(empty, operations=300, generator={**empty.generator, "saturated": plan.rate > 100})
+
+    monkeypatch.setattr("kvcluster.bench.run_plan", run_step)
+    monkeypatch.setattr("kvcluster.cli.running.os._exit", lambda code: None)  # a busy host may miss the time to stop
+    with pytest.raises(SystemExit) as exit:
+        cli.run(["bench", "sweep", "put"])
+    out = capsys.readouterr().out
+    assert exit.value.code == code and "at least 100 requests/s" in out and line in out
 
 
 @pytest.mark.process

@@ -146,6 +146,7 @@ def test_invalid_combinations_are_rejected(run_invalid: RunInvalid, line: str, m
     ("line", "note"),
     [
         ("--clients=10 put --rate=100", "--clients has no effect with --rate"),
+        ("range --prefix foo", "this run writes its keys under --prefix"),
         ("put --key-size=8", "keys have 9 bytes"),
         ("watch-latency --val-size=8", "values have 16 bytes"),
     ],

@@ -63,7 +63,7 @@ class LogCompactor:
     """Controls the snapshots and compaction of a member's storage. The member reports what it has applied."""
 
     __slots__ = ("applied_index", "log_bytes", "created_index", "_config", "_storage", "_state", "_spans", "_encoder",
-                 "_encoder_index", "_encoder_members", "_leadership", "_max_log_bytes", "_is_retaining",
+                 "_encoder_index", "_encoder_members", "_leadership", "_snapshot_bytes", "_is_retaining",
                  "_snapshot_index", "_snapshot_tick", "_idle_until_tick")  # fmt: skip
 
     def __init__(
@@ -79,7 +79,7 @@ class LogCompactor:
         self._storage = storage
         self._state = state
         self._leadership = leadership
-        self._max_log_bytes = config.max_log_bytes
+        self._snapshot_bytes = snapshot.size_bytes  # of the last snapshot that was loaded or created
         self._is_retaining = False  # whether the last `_prune` had to consider a follower that catches up
         self._spans: deque[tuple[int, int, int]] = deque()  # groups of those entries: (last index, number, size)
         self._encoder: StateEncoder | None = None
@@ -136,7 +136,8 @@ class LogCompactor:
         if self._is_being_replaced:
             return
         if self.applied_index > self._snapshot_index:
-            self._storage.create_snapshot(self.applied_index, encode_state(self._state))
+            snapshot = self._storage.create_snapshot(self.applied_index, encode_state(self._state))
+            self._snapshot_bytes = snapshot.size_bytes
             self._snapshot_index = self.created_index = self.applied_index
         while self._prune(1):
             pass
@@ -173,9 +174,7 @@ class LogCompactor:
         index = self._snapshot_index = self.created_index = self._encoder_index
         chunks = encoder.chunks()
         self._abort_snapshot()
-        snapshot = self._storage.create_snapshot(index, chunks, self._encoder_members)
-        # A link that is faster than the clients' writes carries the snapshot before the log has grown by its size.
-        self._max_log_bytes = max(self._config.max_log_bytes, snapshot.size_bytes)
+        self._snapshot_bytes = self._storage.create_snapshot(index, chunks, self._encoder_members).size_bytes
         return False
 
     def _abort_snapshot(self) -> None:
@@ -221,7 +220,8 @@ class LogCompactor:
 
     def _find_limit(self, first: int) -> int:
         """Returns the last index that may be dropped from a log that begins at `first`. Enforces the size limit."""
-        if self.log_bytes > self._max_log_bytes:
+        # A link that is faster than the clients' writes carries the snapshot before the log has grown by its size.
+        if self.log_bytes > max(self._config.max_log_bytes, self._snapshot_bytes):
             self._abort_snapshot()
             self._release_snapshot()
             return self.applied_index

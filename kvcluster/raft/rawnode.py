@@ -414,6 +414,8 @@ class RawNode:
         progress: dict[int, ProgressStatus] = {}
         if raft.role is LEADER:
             for id, p in raft.tracker.progress.items():
+                # The member may have got past the compacted entries with a snapshot of an earlier leader.
+                awaits_snapshot = p.awaits_snapshot and p.next < raft.log.first_index()
                 progress[id] = ProgressStatus(
                     p.match,
                     p.next,
@@ -421,7 +423,7 @@ class RawNode:
                     p.recent_active,
                     p.is_paused,
                     p.silent_ticks,
-                    p.awaits_snapshot,
+                    awaits_snapshot,
                     p.sent_snapshot,
                 )
         return Status(

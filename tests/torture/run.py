@@ -79,7 +79,8 @@ async def torture(
         Violation: A guarantee was broken, or the cold tier was not reached. The message has the last lines of the members' logs.
     """
     with TemporaryDirectory(prefix="kvcluster-torture-") as directory:
-        async with FaultyCluster(Path(directory), disks=disks) as cluster:
+        cluster = FaultyCluster(Path(directory), disks=disks)
+        async with cluster:
             try:
                 return await _Run(cluster, Random(seed), DISK_FAULTS if disks else FAULTS).run_rounds(rounds, log)
             except* Violation as group:

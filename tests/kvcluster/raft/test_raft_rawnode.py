@@ -327,3 +327,25 @@ def test_an_idle_single_member_has_no_work():
         node.tick()
         assert not node.has_ready()
     assert node.role is Role.LEADER
+
+
+def test_a_member_awaits_a_snapshot_only_while_its_next_entry_is_compacted():
+    node, storage = build_leader(max_inflight_messages=1)
+    node.step(Message(MessageType.APP_RESP, 1, 3, 1, index=1))
+    for index in (2, 3):
+        node.propose([b"a"])
+        run(node, storage)
+        node.step(Message(MessageType.APP_RESP, 1, 2, 1, index=index))
+    run(node, storage)
+    storage.compact(3)
+    node.step(Message(MessageType.HEARTBEAT_RESP, 1, 3, 1))
+    assert node.status().progress[3].awaits_snapshot
+    node.step(Message(MessageType.APP_RESP, 1, 3, 1, index=3))
+    assert not node.status().progress[3].awaits_snapshot
+
+
+def test_a_long_backlog_is_read_in_full_messages():
+    storage = MemoryStorage(voters=[1])
+    storage.append([Entry(1, index, 0, b"x") for index in range(1, 20_001)])
+    for max_bytes, count in [(4096, 4096), (10_000, 10_000), (1 << 20, 19_998)]:
+        assert [entry.index for entry in storage.entries(2, 20_000, max_bytes)] == list(range(2, 2 + count))

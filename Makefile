@@ -105,7 +105,7 @@ bench bench-crds bench-envtest bench-growth bench-scale bench-tests: export ETCD
 bench: $(TEST_STAMP)  ## Measure ours against etcd in paired runs (ETCD=path of the binary)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.run
 
-bench-store: $(TEST_STAMP)  ## Measure restart, memory, watched puts, three members and the knee against etcd (PAIRS=5 ROWS='restart knee')
+bench-store: $(TEST_STAMP)  ## Measure restart, catch-up, memory, watched puts, three members and the knee against etcd (PAIRS=5 ROWS='restart knee')
 	$(BIN)/python -m benchmarks.store --pairs $(or $(PAIRS),5) $(ROWS)
 
 bench-knee: $(TEST_STAMP)  ## Sweep the rate of writes for 1,000 watchers, ours and etcd, and draw docs/knee.png

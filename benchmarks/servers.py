@@ -95,6 +95,10 @@ def wait_healthy(name: str, port: int, process: subprocess.Popen[bytes], path: s
     raise RuntimeError(f"{name} was not healthy within {START_TIMEOUT_S:.0f} s")
 
 
+def spawn(command: list[str]) -> subprocess.Popen[bytes]:
+    return subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+
+
 def stop(processes: list[subprocess.Popen[bytes]]) -> None:
     for process in processes:
         process.terminate()
@@ -109,9 +113,7 @@ def stop(processes: list[subprocess.Popen[bytes]]) -> None:
 @contextmanager
 def running(name: str, commands: list[list[str]], ports: list[int], path: str = "/health") -> Iterator[Server]:
     """Starts a process for each command, and yields when all of them are healthy."""
-    processes = [
-        subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for command in commands
-    ]
+    processes = [spawn(command) for command in commands]
     try:
         for port, process in zip(ports, processes, strict=True):
             wait_healthy(name, port, process, path)

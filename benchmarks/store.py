@@ -18,7 +18,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
 
-from benchmarks import memory, restart, workloads
+from benchmarks import catch_up, memory, restart, workloads
 from benchmarks.pairs import describe_run, format_doubts, measure_on, read, write, write_table
 from benchmarks.servers import Server, etcd_name, etcd_server, kvcluster_server
 from kvcluster.bench import Sweep, run_sweep
@@ -35,6 +35,8 @@ class Figure(NamedTuple):
     value: float
     is_lower_bound: bool = False
     doubts: Sequence[str] = ()
+    puts_per_s: float = 0.0
+    """The load under which it was measured, if that differs between the servers."""
 
 
 Pairs = Iterator[tuple[Figure, Figure]]
@@ -58,6 +60,12 @@ def _on_new_servers(measure: Callable[[Server], Awaitable[Figure]], pairs: int, 
 def _restart_ms(pairs: int) -> Pairs:
     for ours, etcd in restart.measure_pairs(pairs):
         yield Figure(ours.ms), Figure(etcd.ms)
+
+
+def _catch_up_ms(pairs: int) -> Pairs:
+    for pair in catch_up.measure_pairs(pairs):
+        ours, etcd = (Figure(run.ms, doubts=run.doubts, puts_per_s=run.puts_per_s) for run in pair)
+        yield ours, etcd
 
 
 async def _memory_mb(server: Server) -> Figure:
@@ -84,6 +92,7 @@ async def _knee_puts_per_s(server: Server) -> Figure:
 
 ROWS = {
     "restart": Row("restart with 1,000,000 keys, to the first response", "ms", _restart_ms),
+    "catch_up": Row("a follower fetches 1,000,000 keys, under half the highest load", "ms", _catch_up_ms),
     "memory": Row("memory with 1,000,000 keys of 256 bytes", "MB", partial(_on_new_servers, _memory_mb)),
     "watched_puts": Row(
         "puts under 10,000 watchers of distinct keys", "puts/s", partial(_on_new_servers, _watched_puts_per_s)
@@ -101,8 +110,8 @@ def measure_row(row: Row, pairs: int) -> dict[str, Any]:
     for ours, etcd in row.measure(pairs):
         figures.append((ours, etcd))
         print(
-            f"  after {time.monotonic() - started_s:.0f} s: ours {_format_median([ours])}, etcd {_format_median([etcd])} "
-            f"{row.unit}, ratio {_format_ratio([(ours, etcd)])}",
+            f"  after {time.monotonic() - started_s:.0f} s: ours {_format_median([ours], row.unit)}, "
+            f"etcd {_format_median([etcd], row.unit)}, ratio {_format_ratio([(ours, etcd)])}",
             flush=True,
         )
     return {"run": f"{describe_run()}; {etcd_name()}", "pairs": figures}
@@ -120,17 +129,19 @@ def build_table(results: dict[str, Any]) -> str:
 
 def _format_row(name: str, row: Row, stored: list[list[Any]]) -> str:
     pairs = [(Figure(*ours), Figure(*etcd)) for ours, etcd in stored]
-    ours, etcd = map(_format_median, zip(*pairs, strict=True))
+    ours, etcd = (_format_median(figures, row.unit) for figures in zip(*pairs, strict=True))
     doubts = format_doubts(doubt for pair in pairs for figure in pair for doubt in figure.doubts)
     return (
-        f"| `{name}` | {row.title} | {ours} {row.unit} | {etcd} {row.unit} "
+        f"| `{name}` | {row.title} | {ours} | {etcd} "
         f"| **{_format_ratio(pairs)}**{doubts} | {', '.join(_format_ratio([pair]) for pair in pairs)} |"
     )
 
 
-def _format_median(figures: Sequence[Figure]) -> str:
+def _format_median(figures: Sequence[Figure], unit: str) -> str:
     sign = "≥ " if any(figure.is_lower_bound for figure in figures) else ""
-    return f"{sign}{statistics.median(figure.value for figure in figures):,.0f}"
+    puts_per_s = statistics.median(figure.puts_per_s for figure in figures)
+    load = f" at {puts_per_s:,.0f} puts/s" if puts_per_s else ""
+    return f"{sign}{statistics.median(figure.value for figure in figures):,.0f} {unit}{load}"
 
 
 def _format_ratio(pairs: Sequence[tuple[Figure, Figure]]) -> str:

@@ -66,3 +66,9 @@ def test_a_ratio_has_the_doubts_about_its_runs():
 )
 def test_a_knee_that_is_a_lower_bound_gives_no_ratio(ours, etcd, cells):
     assert cells in store.build_table({"knee": {"run": "today", "pairs": [[[6, ours], [2, etcd]]]}})
+
+
+def test_a_time_is_shown_with_the_load_of_its_server():
+    pair = Figure(1500, puts_per_s=9000), Figure(3000, puts_per_s=4000)
+    table = store.build_table({"catch_up": {"run": "today", "pairs": [pair]}})
+    assert "| 1,500 ms at 9,000 puts/s | 3,000 ms at 4,000 puts/s | **0.50** |" in table

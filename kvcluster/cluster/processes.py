@@ -19,6 +19,7 @@ import asyncio
 from collections.abc import Collection, Sequence
 from contextlib import nullcontext
 from pathlib import Path
+from typing import Self
 
 from kvcluster.client import RemoteClient
 from kvcluster.cluster.children import Children
@@ -136,7 +137,7 @@ class ProcessCluster:
         cluster._planner = MemberPlanner.from_member(cluster._directory, first)
         return cluster
 
-    async def __aenter__(self) -> ProcessCluster:
+    async def __aenter__(self) -> Self:
         await self.start(exit_with_parent=True)
         return self
 

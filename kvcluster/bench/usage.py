@@ -18,7 +18,7 @@ TCP_LISTEN = "0A"
 FORWARDERS = frozenset({"docker-proxy", "rootlessport", "rootlesskit", "slirp4netns", "pasta"})
 """The processes that forward a port into a container, whose sockets are not visible here."""
 SERVERS = frozenset({"etcd", "kube-apiserver", "kvcluster", "apiserver"})
-"""The commands that count as the server if its sockets are not visible: in a container, of another user, or unix sockets."""
+"""The commands that count as a local server if its sockets are hidden: in a container, of another user, or unix sockets."""
 
 
 class _Process(NamedTuple):
@@ -117,14 +117,17 @@ def find_servers(client_pids: Collection[int]) -> set[int]:
     """Returns the local processes that serve these clients, directly or through each other."""
     pids = [int(path.name) for path in PROC.glob("[0-9]*")]
     sockets = {pid: set(_sockets_of(pid)) for pid in pids}
-    accepted = _read_local_connections()
+    rows = [line.split() for table in ("tcp", "tcp6") for line in _read(PROC / "net" / table).splitlines()[1:]]
+    accepted = _pair_local_sockets(rows)
     servers: set[int] = set()
     clients = set(client_pids)
     while clients:
         wanted = {accepted[inode] for pid in clients for inode in sockets.get(pid, ()) if inode in accepted}
         clients = {pid for pid in pids if sockets[pid] & wanted} - servers
         servers |= clients
-    if all(_command_of(pid) in FORWARDERS for pid in servers):
+    remote = {row[9] for row in rows if row[1].partition(":")[0] != row[2].partition(":")[0]}
+    is_remote = any(sockets.get(pid, set()) & remote for pid in client_pids)
+    if not is_remote and all(_command_of(pid) in FORWARDERS for pid in servers):
         servers.update(pid for pid in pids if _command_of(pid) in SERVERS | FORWARDERS)
     return servers
 
@@ -138,17 +141,16 @@ def _sockets_of(pid: int) -> Iterator[str]:
                     yield target.removeprefix("socket:[").removesuffix("]")
 
 
-def _read_local_connections() -> dict[str, str]:
+def _pair_local_sockets(rows: Sequence[Sequence[str]]) -> dict[str, str]:
     """Maps the inode of the client's socket to that of the server's, for each TCP connection within this host."""
     listening, inodes = set(), {}
-    for table in ("net/tcp", "net/tcp6"):
-        for row in map(str.split, _read(PROC / table).splitlines()[1:]):
-            # Only ports are compared, because an IPv6 socket shows an IPv4 address in another form.
-            port, peer_port = (address.rpartition(":")[2] for address in row[1:3])
-            if row[3] == TCP_LISTEN:
-                listening.add(port)
-            elif row[9] != "0":  # a closed connection has no inode
-                inodes[port, peer_port] = row[9]
+    for row in rows:
+        # Only ports are compared, because an IPv6 socket shows an IPv4 address in another form.
+        port, peer_port = (address.rpartition(":")[2] for address in row[1:3])
+        if row[3] == TCP_LISTEN:
+            listening.add(port)
+        elif row[9] != "0":  # a closed connection has no inode
+            inodes[port, peer_port] = row[9]
     return {
         inode: inodes[peer_port, port]
         for (port, peer_port), inode in inodes.items()

@@ -97,6 +97,20 @@ def test_a_server_whose_sockets_are_hidden_is_known_by_its_name(
     assert (meter.host()["idle_cores"], meter.host()["other_cores"]) == (0.1, other_cores)
 
 
+@on_linux
+@pytest.mark.parametrize(("address", "servers"), [("0100000A", {8}), ("0200000A", set())], ids=["local", "remote"])
+def test_a_local_etcd_is_not_the_server_of_a_remote_endpoint(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, address: str, servers: set[int]
+):
+    monkeypatch.setattr(usage, "PROC", tmp_path)
+    write_proc(tmp_path, idle_s=0, processes={7: ("worker", 0), 8: ("etcd", 0)})
+    for directory in ("net", "7/fd"):
+        (tmp_path / directory).mkdir()
+    (tmp_path / "7/fd/3").symlink_to("socket:[55]")
+    (tmp_path / "net/tcp").write_text(f"header\n0: 0100000A:9000 {address}:094B 01 0 0 0 0 0 55\n")
+    assert usage.find_servers([7]) == servers
+
+
 RELAY = """
 import socket, sys
 server = socket.create_server(("127.0.0.1", 0))

@@ -138,13 +138,12 @@ def on_append_response(raft: Raft, m: Message) -> None:
     is_updated = progress.try_update(m.index)
     if not is_updated and not (progress.state is PROBE and progress.match == m.index):
         return
-    if progress.state is PROBE:
-        progress.become_replicate()
-    elif progress.state is SNAPSHOT:
-        if progress.match + 1 >= raft.log.first_index():
-            progress.become_replicate()
-    else:
+    if progress.state is REPLICATE:
         progress.inflights.free_to(m.index)
+    elif progress.match + 1 >= raft.log.first_index():
+        # An acknowledgement before the log may be late, or respond to a message of an earlier term with index 0. Going
+        # back to it would send a snapshot, so only the rejection of a probe may do that.
+        progress.become_replicate()
     if try_commit(raft) or progress.next <= raft.log.last_index() or progress.sent_commit < raft.log.committed:
         raft.append_due = True
     if m.sender == raft.transferee and progress.match == raft.log.last_index():

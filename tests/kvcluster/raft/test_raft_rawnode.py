@@ -349,3 +349,19 @@ def test_a_long_backlog_is_read_in_full_messages():
     storage.append([Entry(1, index, 0, b"x") for index in range(1, 20_001)])
     for max_bytes, count in [(4096, 4096), (10_000, 10_000), (1 << 20, 19_998)]:
         assert [entry.index for entry in storage.entries(2, 20_000, max_bytes)] == list(range(2, 2 + count))
+
+
+def test_the_response_to_a_message_of_an_earlier_term_causes_no_snapshot():
+    """It is an acknowledgement of index 0. Seed 360 of the simulator found this."""
+    node, storage = build_leader()
+    node.propose([b"a", b"b"])
+    run(node, storage)
+    node.step(Message(MessageType.APP_RESP, 1, 2, 1, index=3))
+    run(node, storage)
+    storage.create_snapshot(3, b"ab")
+    storage.compact(3)
+    node.step(Message(MessageType.HEARTBEAT_RESP, 1, 3, 1))
+    run(node, storage)
+    node.report_snapshot(3, True)
+    node.step(Message(MessageType.APP_RESP, 1, 3, 1, index=0))
+    assert MessageType.SNAP not in [m.type for m in run(node, storage)]

@@ -66,7 +66,7 @@ class Branch:
         entries: The label and the content of each field or item.
         is_list: Whether it is a list.
         is_ordered: Whether its order counts.
-        is_negligible: Whether it equals an absent field: it has only ignored fields, or is an empty part of a status.
+        is_negligible: Whether it equals an absent field: it has only ignored fields, or is an empty spec or part of a status.
         is_secret: Whether it is the JSON of a secret value, so that not even its keys may be shown.
         losses: Why its labels do not show some changes.
     """
@@ -227,7 +227,7 @@ class _TreeBuilder:
             branch.is_ordered = _is_ordered(self._resource, keys)
             losses += [NOT_ATOMIC] * (len(value) > 1 and not branch.is_ordered)
         branch.losses = losses
-        if keys and keys[-1] is not None and (branch.entries or keys[0] == "status"):
+        if keys and keys[-1] is not None and (branch.entries or keys[0] == "status" or keys == ("spec",)):
             branch.is_negligible = all(is_negligible(child) for _, child in branch.entries)
         return branch
 

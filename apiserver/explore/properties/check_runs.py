@@ -183,9 +183,13 @@ class CheckRun(SampleRun[bool]):
     ) -> list[Difference] | None:
         """Waits until a goal is met, or missed. Returns the violations; None if the operator does not become idle."""
         operator, timers = self._operator, self._timers
-        if goal is Goal.BROKEN:  # the cluster retries a pull for ever, so only the objects can come to rest
-            while (operator.unchanged_s < timers.settled_s or operator.is_busy) and self._waited_s < SLEEP_S:
+        if (
+            goal is Goal.BROKEN
+        ):  # the cluster retries a pull for ever, so only the operator and the objects come to rest
+            busy_s = operator.now_s
+            while min(operator.unchanged_s, operator.now_s - busy_s) < timers.settled_s and self._waited_s < SLEEP_S:
                 await self._sample()
+                busy_s = operator.now_s if operator.is_busy else busy_s
             return []
         # A new process may wait for its predecessor to expire, as with kopf's peering.
         while goal is Goal.UNCHANGED and self._unwatched and self._waited_s < self.patience_s and not self._has_exited:

@@ -23,12 +23,14 @@ _BOOKKEEPING = re.compile(
 )
 _WORDING = re.compile(r"status\b.*\.\w*(message|reason)", re.IGNORECASE)
 _PAST = re.compile(r"status\b.*\.(last|previous)\w+(\..*)?", re.IGNORECASE)
-_COUNTER = re.compile(
-    r"(attempt|retr[iy]|start|fail|succe|error|reconcil|sync|revision|version|generation|epoch|serial|sequence|index"
-    r"|update(s|count)|change|rollout|upgrade|runs|create|delet|replace|terminat|time|(?-i:I[dD]\b|\bid\b)|port\b)[^.]*$",
-    re.IGNORECASE,
+_COUNTING = re.compile(
+    r"attempts?|retry|retries|(re)?starts?|fail(ed|ures?)|succe(eded|ss|sses)|errors?|reconcil\w+|syncs?|updates?|changes"
+    r"|rollouts|upgrades|runs|created|deleted|replaced|revision|version|generation|epoch|serial|sequence|index|id|port"
+    r"|(up)?time|timestamp|seconds"
 )
-"""The name of a number that counts events, or is allocated. Any other describes the present, as `readyReplicas` does."""
+"""A word in the name of a number that counts events or time, or is allocated. Any other number describes the present."""
+_PRESENT = frozenset(["replicas", "active", "ready", "available", "pending", "running"])
+"""The words that outweigh those, as in `activeRuns`."""
 _FAILURE = re.compile(
     r"[.\[](?!last|previous)\w*(degraded|fail|error|stalled)(?!\w*(count|attempts|retries|total|ures))\w*(\]|\[\])?$",
     re.IGNORECASE,
@@ -48,7 +50,7 @@ def find_excuse(difference: Difference, own_resources: Collection[str], *, is_af
     """
     path, kind, is_own = difference.path, difference.name.kind, difference.resource in own_resources
     is_failure = difference.is_excess and bool(_FAILURE.search(path))
-    is_gauge = difference.is_number and is_own and not _COUNTER.search(path)
+    is_gauge = difference.is_number and is_own and not _is_counter(path)
     is_growth = difference.is_excess and not is_affected and not is_gauge
     is_past = bool(_PAST.fullmatch(path)) and not is_affected
     excuses = {
@@ -61,3 +63,10 @@ def find_excuse(difference: Difference, own_resources: Collection[str], *, is_af
         MARK: is_growth and "annotations" in path and "<time>" in difference.text,
     }
     return next((excuse for excuse, applies in excuses.items() if applies), "")
+
+
+def _is_counter(path: str) -> bool:
+    words = {word.lower() for word in re.findall(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])", path.rpartition(".")[2])}
+    if "terminating" in words:  # a pod in its grace period counts as deleted
+        return True
+    return words.isdisjoint(_PRESENT) and any(map(_COUNTING.fullmatch, words))

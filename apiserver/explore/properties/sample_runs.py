@@ -134,7 +134,11 @@ class SampleRun(BaseRun[Result]):
         """Whether it is clear that the operator will not become idle. It gets a period more than the patience."""
         is_late = self._waited_s > self.patience_s + SLEEP_S and self._operator.idle_s < QUIET_S
         is_overdue = self._waited_s > self.patience_s + START_S + SLEEP_S
-        return self._has_exited or is_late or is_overdue or max(self._writes.values(), default=0) > HOT_WRITES
+        return self._has_exited or is_late or is_overdue or self._is_hot
+
+    @property
+    def _is_hot(self) -> bool:
+        return max(self._writes.values(), default=0) > HOT_WRITES
 
     def _is_final(self, idle_s: float) -> bool:
         """Returns whether the operator has been idle for so long, and no pod is about to become ready."""
@@ -308,4 +312,5 @@ class WatchRun(SampleRun[Watching]):
             await self._fail_for_exit()
         error = f"after the create of {sample.label}, {self._describe_activity()}"
         run = self._report(state, "never idle", moved, error)._replace(reproduction=steps)
-        return Watching(run, 0.0, self._find_contact(state))
+        is_own_fault = is_looping or operator.find_rejected_write() or self._is_hot  # no real pod would prevent these
+        return Watching(run, 0.0, "" if is_own_fault else self._find_contact(state))

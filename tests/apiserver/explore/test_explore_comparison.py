@@ -56,6 +56,11 @@ def test_a_quantity_of_a_custom_resource_is_compared_in_its_canonical_form(play:
     ]
 
 
+def test_an_empty_spec_equals_an_absent_one(play: Play):
+    """A webhook in Go adds one to an object that has none."""
+    assert differences(ExpectedState([play(site())]), play(manifest("example.com/v1", "Site"))) == []
+
+
 # ---- objects ----
 
 

@@ -26,9 +26,9 @@ def play() -> Iterator[Play]:
 def test_a_larger_number_in_a_status_is_a_violation_unless_it_counts_events(play: Play):
     empty = play()
     judge = Judge(SAMPLE, [empty], [play(site(members=2, reconciles=2))], {"sites"}, Masks())
-    state = play(site(members=3, pending=1, reconciles=5, restarts=1))
+    state = play(site(members=3, activeRuns=1, reconciles=5, restartCount=1))
     violations = judge.find_violations(Goal.SAMPLE, state, Start(empty, empty))
-    assert [violation.path for violation in violations] == ["status.members", "status.pending"]
+    assert [violation.path for violation in violations] == ["status.activeRuns", "status.members"]
 
 
 def test_a_field_about_the_past_must_follow_the_change_on_which_it_depends(play: Play):

@@ -182,6 +182,24 @@ controller.run(reconcile)
     assert warning.runs[0].remark.endswith("has tried to reach a simulated pod (blog.default)")
 
 
+@pytest.mark.slow
+def test_recovery_waits_for_an_operator_that_reads_for_long_before_it_writes(kube: LocalCluster):
+    source = """
+import controller, manifests, time
+def reconcile(api, site):
+    for number in range(10):
+        api.get("secrets", f"optional-{number}")
+        time.sleep(0.2)
+    config = api.ensure("configmaps", {"metadata": {"name": "blog"}})
+    if config.get("data") != site["spec"]:
+        api.update("configmaps", config | {"data": site["spec"]})
+controller.run(reconcile)
+"""
+    options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "properties": ["recovery"], "faults": []}
+    [run] = kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], **options).runs
+    assert run.verdict == "passed"
+
+
 FAILING_HANDLER = """
 import controller, kopf, manifests
 @kopf.on.create("sites")

@@ -23,7 +23,7 @@ MAX_FURTHER_SYMPTOMS = 3
 MAX_LISTED = 12
 MAX_NAMES = 2
 EXPLANATIONS: Mapping[str, str] = {
-    "unconfirmed": "No second run has confirmed this failure. It may still be a bug, for example one that depends on timing.",
+    "unconfirmed": "This failure is not confirmed; the remark says why. It may still be a bug, such as a race.",
     "also without a fault": "This also happens without a fault, so the fault is not to blame.",
     "transient object": "An object existed that the references never had. It is gone again, and the state is right.",
     "denied read": "This happens without a fault. If the operator only probes for an optional right, accept this warning.",

@@ -253,6 +253,7 @@ class ProcessCluster:
         self._children.reap_all()
 
     async def _start_members(self, specs: Sequence[MemberSpec]) -> None:
+        self._directory.remove_old_logs()
         self._planner.save(specs)  # all at once, so that an interrupted start loses no member
         listening = {spec.name: spec.peer_url for spec in specs}
         if self._has_proxy:

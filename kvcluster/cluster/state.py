@@ -4,7 +4,7 @@
 
 The directory belongs to one cluster at a time: cluster.json is created exclusively, and `claim` fails while a process
 listed in it is running. A process is identified by its PID and its start time, because PIDs are reused. A file lock
-(`locked`) serializes concurrent commands. A free directory may contain the logs of the last cluster, until the next `claim`.
+(`locked`) serializes concurrent commands. A free directory may contain the logs of the last cluster, until the next one starts.
 """
 
 from __future__ import annotations
@@ -63,6 +63,8 @@ class StateDir:
         self.path = path
         self._up, self._down = up, down
         self._file = path / "cluster.json"
+        self._old_logs: list[Path] = []
+        """The logs that the last cluster left. They outlast a start that is rejected."""
         self.ready_file = path / "ready.json"
         """The saved output of `apiserver up --json`. A store without an API server has no such file."""
         self.secret_file = path / "peer-secret"
@@ -90,8 +92,7 @@ class StateDir:
         stale_proxy: MemberProcess | None = None
         if not self._file.exists():
             self._check_unused()
-            for log in filter(Path.is_file, self._find_logs()):
-                log.unlink()
+            self._old_logs = [log for log in self._find_logs() if log.is_file()]
         for _ in range(2):
             try:
                 with self._file.open("x") as file:
@@ -190,12 +191,17 @@ class StateDir:
         """Writes a new random secret."""
         write_private_file(self.secret_file, os.urandom(SECRET_BYTES))
 
+    def remove_old_logs(self) -> None:
+        """Removes the logs of the cluster that was stopped before `claim`. Call it before the first process starts."""
+        while self._old_logs:
+            self._old_logs.pop().unlink(missing_ok=True)
+
     def _find_logs(self) -> list[Path]:
         return [path for pattern in LOGS for path in self.path.glob(pattern)]
 
     def clear(self, *, keep_logs: bool = False) -> None:
         """Removes the files of the cluster, and the directory if it is then empty."""
-        logs = [] if keep_logs else self._find_logs()
+        logs = [] if keep_logs else [log for log in self._find_logs() if log not in self._old_logs]
         files = [self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self._file]
         temp_files = [temp_file for file in files for temp_file in find_temp_files(file)]
         shutil.rmtree(self.restored_dir, ignore_errors=True)

@@ -114,6 +114,7 @@ def test_flags_that_contradict_the_data_directory_are_rejected(kvcluster: Comman
     assert f"listens on port {port}, not on 2379" in kvcluster(f"{up} --base-port 2379", code=1)
     assert "listens on 127.0.0.1, not on 127.0.0.2" in kvcluster(f"{up} --host 127.0.0.2", code=1)
     assert "has no TLS between its members" in kvcluster(f"{up} --peer-auto-tls", code=1)
+    assert "m0 became leader" in kvcluster("logs"), "a rejected start has removed the logs"
     kvcluster(f"{up} --members 1 --base-port {port} --host 127.0.0.1")
 
 

@@ -27,6 +27,7 @@ from benchmarks.servers import etcd_binary, member_flags, memory_dir, running, s
 from benchmarks.workloads import UNARY
 from kvcluster import PutOp, connect, prefix_end
 from kvcluster.bench import Plan, Result, run_plan
+from kvcluster.bench.doubts import BUSY_HOST
 from kvcluster.client import RemoteClient
 from kvcluster.errors import KvClusterError
 
@@ -115,7 +116,7 @@ class _Cluster:
         rate = highest.to_json()["throughput"] / 2
         async with asyncio.timeout(TIMEOUT_S), AsyncExitStack() as stack:
             leader = await stack.enter_async_context(await connect(endpoint))
-            async with _under_load(leader, replace(puts, rate=rate, duration_s=TIMEOUT_S)):
+            async with _under_load(leader, replace(puts, rate=rate, duration_s=TIMEOUT_S)) as load:
                 before = await leader.status()
                 started_s = time.monotonic()
                 stack.callback(stop, [spawn(self._commands[2])])
@@ -125,7 +126,9 @@ class _Cluster:
             if (after.leader, after.raft_term) != (before.member_id, before.raft_term):
                 raise RuntimeError(f"{self._name}: the leader has changed")
             await self._check_follower()
-        result = CatchUp(duration_s * 1e3, (after.revision - before.revision) / duration_s, list(highest.doubts))
+        # The follower starts after the load tester, which therefore takes it for another process on a busy host.
+        doubts = [*highest.doubts, *(doubt for doubt in load.result().doubts if doubt != BUSY_HOST)]
+        result = CatchUp(duration_s * 1e3, (after.revision - before.revision) / duration_s, doubts)
         if result.puts_per_s < MIN_LOAD * rate:
             raise RuntimeError(f"{self._name}: the leader took {result.puts_per_s:,.0f} of {rate:,.0f} puts/s")
         return result
@@ -144,24 +147,28 @@ def _key(number: int) -> bytes:
     return b"%s%09d" % (PREFIX, number)
 
 
-async def _run_puts(plan: Plan) -> Result:
-    result = await run_plan(plan)
-    if problem := result.interrupted or result.to_json()["error_messages"]:
+async def _run_puts(plan: Plan, done: asyncio.Event | None = None) -> Result:
+    """Runs the load tester, until `done` is set if there is one. Raises RuntimeError if a put fails."""
+    result = await run_plan(plan, stop=done)
+    if problem := result.error_messages or (done is None and result.interrupted):
         raise RuntimeError(f"put: {problem}")
     return result
 
 
 @asynccontextmanager
-async def _under_load(leader: RemoteClient, plan: Plan) -> AsyncIterator[None]:
-    """Runs the load tester in the background. It yields after the puts of the first second."""
+async def _under_load(leader: RemoteClient, plan: Plan) -> AsyncIterator[asyncio.Task[Result]]:
+    """Runs the load tester in the background. It yields after the puts of the first second; the result is ready on exit."""
     first = (await leader.status()).revision
-    load = asyncio.create_task(_run_puts(plan))
+    done = asyncio.Event()
+    load = asyncio.create_task(_run_puts(plan, done))
     try:
         while not load.done() and (await leader.status()).revision < first + plan.rate:  # noqa: ASYNC110 - polls a server
             await asyncio.sleep(POLL_S)
-        yield
+        yield load
         if load.done():
-            raise RuntimeError(f"the load ended too early: {load.exception()}")
+            raise RuntimeError(f"the load ended too early: {load.result().interrupted}")
+        done.set()
+        await load
     finally:
         load.cancel()
         await asyncio.gather(load, return_exceptions=True)

@@ -117,13 +117,18 @@ async def _pad_log(url: str) -> None:
 
 
 async def send_slow_snapshot(target: TortureCluster) -> None:
-    """Restarts a follower that needs a snapshot, whose transfer takes several election timeouts."""
-    await move_leader(target)  # the old leader would keep its log for a follower that has had a snapshot from it
-    follower = target.others(await target.cluster.wait_leader())[0]
-    await target.cluster.faults.kill(follower)
-    await target.progress.wait_for_calls(target.others(follower), calls=2 * CATCH_UP_ENTRIES)
-    target.cluster.set_slow_links(True)
-    await target.start(follower)
+    """Restarts a follower that needs a snapshot, whose transfer takes several election timeouts.
+
+    It is repeated until a snapshot was sent, so that the round cannot pass without one.
+    """
+    while not target.snapshots_since_healing():
+        await move_leader(target)  # the old leader would keep its log for a follower that has had a snapshot from it
+        follower = target.others(await target.cluster.wait_leader())[0]
+        await target.cluster.faults.kill(follower)
+        await target.progress.wait_for_calls(target.others(follower), calls=2 * CATCH_UP_ENTRIES)
+        target.cluster.set_slow_links(True)
+        await target.start(follower)
+        await target.progress.wait_for_calls([follower])
 
 
 async def pause_leader(target: TortureCluster) -> None:

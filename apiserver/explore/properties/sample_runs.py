@@ -131,8 +131,11 @@ class SampleRun(BaseRun[Result]):
 
     @property
     def _is_restless(self) -> bool:
-        """Whether it is clear that the operator will not become idle. It gets a period more than the patience."""
-        is_late = self._waited_s > self.patience_s + SLEEP_S and self._operator.idle_s < QUIET_S
+        """Whether it is clear that the operator will not become idle. It gets a period more than the patience.
+
+        A short patience suits an operator that retries soon, and says nothing about how long its work takes.
+        """
+        is_late = self._waited_s > max(self.patience_s, START_S) + SLEEP_S and self._operator.idle_s < QUIET_S
         is_overdue = self._waited_s > self.patience_s + START_S + SLEEP_S
         return self._has_exited or is_late or is_overdue or self._is_hot
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import json as jsonlib
+import os
 import re
 import shlex
 import sys
@@ -21,7 +22,7 @@ import click
 
 from kvcluster.cli.click_flags import INTERRUPTED, PASS_ON_UNKNOWN, PATH, Group, option
 from kvcluster.cli.connection import ConnectionFlags
-from kvcluster.cli.flags import parse_flags
+from kvcluster.cli.flags import env_var_name, parse_flags
 from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
 from kvcluster.cluster import (
     BASE_PORT,
@@ -219,6 +220,9 @@ def _read_serve_flags(arguments: Sequence[str]) -> dict[str, str]:
     for name in RESERVED_FLAGS:
         if name != "data-dir" and name in flags:
             raise ConfigError(f"--{name} differs between members; `up` sets it")
+    for name in ("data-dir", "config-file"):  # the members inherit the variables, and `up` overrides only the others
+        if name not in flags and os.environ.get(env_var_name(name)):
+            raise ConfigError(f"{env_var_name(name)} would apply to every member; unset it, and use the flags of `up`")
     if values["force-new-cluster"]:
         raise ConfigError("--force-new-cluster would make each member remove the others; use it with `kvcluster serve`")
     for name in ignored:
@@ -242,9 +246,9 @@ def _print_usage(cluster: ProcessCluster, state_dir: Path | None) -> None:
 
 
 def _is_degraded(directory: StateDir) -> bool:
-    """Returns whether a cluster is running, and some of its members have exited."""
+    """Returns whether members of a cluster have exited, while others run or a new cluster would delete its data."""
     alive = [is_alive(member.pid, member.started) for member in directory.members()]
-    return any(alive) and not all(alive)
+    return not all(alive) and (any(alive) or directory.restored_dir.exists())
 
 
 def _find_conflict(running: ProcessCluster, layout: Layout, flags: Mapping[str, str], *, faults: bool) -> str:

@@ -68,9 +68,17 @@ def write_member_specs(data_dir: Path, specs: Sequence[MemberSpec]) -> None:
 
 
 def find_members(data_dir: Path) -> dict[str, str]:
-    """Returns the advertised peer URL of each member that has a directory, by name."""
+    """Returns the advertised peer URL of each member that has a directory, by name.
+
+    Raises ClusterError for the data of etcd, which an empty cluster beside it would seem to have lost.
+    """
     from kvcluster.server import find_peer_url  # noqa: PLC0415 - --help needs no server
 
+    if databases := [*data_dir.glob("member/snap/db"), *data_dir.glob("*/member/snap/db")]:
+        raise ClusterError(
+            f"{data_dir} contains etcd data: use --from-snapshot with a snapshot of it and another directory, or "
+            f"restore one member with `kvcluster snapshot restore --skip-hash-check {databases[0]}`"
+        )
     names = ["m0", *sorted(path.name for path in data_dir.iterdir() if path.is_dir())]
     return {name: url for name in names if (url := find_peer_url(member_data_dir(data_dir, name)))}
 

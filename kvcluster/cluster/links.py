@@ -42,8 +42,8 @@ async def edit_links(directory: StateDir) -> AsyncIterator[Links]:
     proxy = directory.proxy()
     if proxy is None:
         raise ClusterError(
-            "links between members can only be changed in a cluster started with: kvcluster up --faults. To keep data "
-            "that is only in memory, first run `kvcluster snapshot save FILE`, and add --from-snapshot FILE"
+            "links between members can only be changed in a cluster started with: kvcluster up --faults. If it has no "
+            "--data-dir, keep its data with `kvcluster snapshot save FILE` and `up --from-snapshot FILE`"
         )
     links = Links.from_json(directory.links_file.read_text())
     yield links

@@ -105,6 +105,32 @@ def test_a_restored_member_is_not_started_in_place_of_three(kvcluster: Command):
     assert "no cluster is running" in kvcluster("status", code=1)
 
 
+@pytest.mark.parametrize("member_dir", ["data", "data/m0"])
+def test_no_empty_cluster_starts_beside_the_data_of_etcd(kvcluster: Command, member_dir: str):
+    Path(member_dir, "member/snap").mkdir(parents=True)
+    Path(member_dir, "member/snap/db").touch()
+    assert "contains etcd data: use --from-snapshot" in kvcluster("up --data-dir data --base-port 0", code=1)
+
+
+def test_the_members_cannot_inherit_one_data_directory(kvcluster: Command, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setenv("ETCD_DATA_DIR", "data")
+    assert "ETCD_DATA_DIR would apply to every member" in kvcluster("up --base-port 0", code=2)
+
+
+def test_up_keeps_the_changes_to_a_snapshot_when_all_members_have_exited(kvcluster: Command):
+    with Cluster() as original:
+        kvcluster(f"snapshot save backup.db --endpoints {original.url}")
+    (member,) = json.loads(
+        kvcluster(f"up --members 1 --from-snapshot backup.db --base-port 0 --json --timeout {WAIT_S}")
+    )
+    with connect(member["url"]) as client:
+        client.put(b"later", b"1")
+    kvcluster("kill m0")
+    assert kvcluster(f"up --timeout {WAIT_S}").startswith("started m0\n")
+    with connect(member["url"]) as client:
+        assert client.get(b"later").kv
+
+
 def test_flags_that_contradict_the_data_directory_are_rejected(kvcluster: Command):
     up = f"up --data-dir data --timeout {WAIT_S}"
     assert "--wal-dir is accepted and ignored" in kvcluster(f"{up} --members 1 --base-port 0 --wal-dir wal")

@@ -24,6 +24,9 @@ from apiserver.explore.running.durations import QUIET_S, SLEEP_S
 from apiserver.explore.running.runs import Subject
 
 INCOMPLETE = "in this run, the sample did not reach the state that it has in the references"
+LEASE_LOST = "leader election lost"
+"""The error with which controller-runtime exits if it cannot renew its Lease within ten seconds of real time."""
+OVERLOADED = "the operator has exited because it lost its leader election, probably on an overloaded host"
 WITHIN_RUN = (Goal.UNCHANGED, Goal.UNDISTURBED, Goal.INTACT)
 """These goals hold until the operator reacts, so it must have been idle for as long as in a reference."""
 
@@ -159,6 +162,8 @@ class CheckRun(SampleRun[bool]):
                 return failure or await self._conclude(task, "not checked", f"the server rejects a step: {error}")
             violations = await self._reach(stage.goal, task.target, is_patient=self._is_patient)
             if self._has_exited:
+                if any(LEASE_LOST in line for line in self._operator.read_last_lines()):
+                    return failure or await self._conclude(task, "not checked", OVERLOADED)
                 return failure or await self._fail(task, number, None)
             if obstacle := await self._find_obstacle(stage, violations or ()):
                 return failure or await self._conclude(task, "not checked", obstacle)

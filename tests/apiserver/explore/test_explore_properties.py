@@ -200,6 +200,21 @@ controller.run(reconcile)
     assert run.verdict == "passed"
 
 
+@pytest.mark.slow
+def test_an_operator_that_loses_its_leader_election_is_not_blamed(kube: LocalCluster):
+    source = """
+import controller, crash, sys
+def reconcile(api, site):
+    if site["metadata"]["generation"] > 1:
+        sys.exit("problem running manager: leader election lost")
+    crash.corrected(api, site)
+controller.run(reconcile)
+"""
+    options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "properties": ["recovery"], "faults": []}
+    with pytest.raises(ExplorationError, match="no property could be checked: .* lost its leader election"):
+        kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], **options)
+
+
 FAILING_HANDLER = """
 import controller, kopf, manifests
 @kopf.on.create("sites")

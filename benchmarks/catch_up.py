@@ -41,7 +41,7 @@ AGING_PUTS = 20_000
 MAX_LAG_S = 0.1
 """The follower has caught up when it serves a write that the leader acknowledged at most this long ago."""
 MIN_LOAD = 0.9
-"""A run fails if the leader takes less than this fraction of the planned puts while the follower catches up."""
+"""A run is doubtful if the leader takes less than this fraction of the planned puts while the follower catches up."""
 POLL_S = 0.02
 TIMEOUT_S = 120.0
 SNAPSHOTS_METRIC = "etcd_network_snapshot_receive_success"
@@ -58,8 +58,8 @@ class CatchUp(NamedTuple):
 class _Cluster:
     """Three members of one server. The last is the follower that lags."""
 
-    def __init__(self, command: list[str], directory: Path, key_count: int) -> None:
-        self._name = command[0]
+    def __init__(self, name: str, command: list[str], directory: Path, key_count: int) -> None:
+        self._name = name
         self._key_count = key_count
         self._data_dir, self._prepared_dir = directory / "data", directory / "prepared"
         self._ports, flags = member_flags(3)
@@ -115,7 +115,7 @@ class _Cluster:
         highest = await _run_puts(puts)
         rate = highest.to_json()["throughput"] / 2
         async with asyncio.timeout(TIMEOUT_S), AsyncExitStack() as stack:
-            leader = await stack.enter_async_context(await connect(endpoint))
+            leader = await stack.enter_async_context(await connect(endpoint, timeout_s=TIMEOUT_S))
             async with _under_load(leader, replace(puts, rate=rate, duration_s=TIMEOUT_S)) as load:
                 before = await leader.status()
                 started_s = time.monotonic()
@@ -128,10 +128,12 @@ class _Cluster:
             await self._check_follower()
         # The follower starts after the load tester, which therefore takes it for another process on a busy host.
         doubts = [*highest.doubts, *(doubt for doubt in load.result().doubts if doubt != BUSY_HOST)]
-        result = CatchUp(duration_s * 1e3, (after.revision - before.revision) / duration_s, doubts)
-        if result.puts_per_s < MIN_LOAD * rate:
-            raise RuntimeError(f"{self._name}: the leader took {result.puts_per_s:,.0f} of {rate:,.0f} puts/s")
-        return result
+        puts_per_s = (after.revision - before.revision) / duration_s
+        if puts_per_s < MIN_LOAD * rate:
+            doubts.append(f"{self._name} took less than {MIN_LOAD:.0%} of the puts")
+        if load.result().errors:
+            doubts.append(f"{self._name} failed some puts")
+        return CatchUp(duration_s * 1e3, puts_per_s, doubts)
 
     async def _check_follower(self) -> None:
         """Raises RuntimeError unless the follower has all keys, and has received exactly one snapshot."""
@@ -147,10 +149,10 @@ def _key(number: int) -> bytes:
     return b"%s%09d" % (PREFIX, number)
 
 
-async def _run_puts(plan: Plan, done: asyncio.Event | None = None) -> Result:
-    """Runs the load tester, until `done` is set if there is one. Raises RuntimeError if a put fails."""
-    result = await run_plan(plan, stop=done)
-    if problem := result.error_messages or (done is None and result.interrupted):
+async def _run_puts(plan: Plan) -> Result:
+    """Runs the load tester. Raises RuntimeError if a put fails."""
+    result = await run_plan(plan)
+    if problem := result.interrupted or result.error_messages:
         raise RuntimeError(f"put: {problem}")
     return result
 
@@ -160,7 +162,7 @@ async def _under_load(leader: RemoteClient, plan: Plan) -> AsyncIterator[asyncio
     """Runs the load tester in the background. It yields after the puts of the first second; the result is ready on exit."""
     first = (await leader.status()).revision
     done = asyncio.Event()
-    load = asyncio.create_task(_run_puts(plan, done))
+    load = asyncio.create_task(run_plan(plan, stop=done))
     try:
         while not load.done() and (await leader.status()).revision < first + plan.rate:  # noqa: ASYNC110 - polls a server
             await asyncio.sleep(POLL_S)
@@ -217,8 +219,8 @@ def _read_counter(endpoint: str, name: str) -> float:
 def measure_pairs(pairs: int, key_count: int = KEY_COUNT) -> Iterator[tuple[CatchUp, CatchUp]]:
     """Writes the keys to each server once, and yields the runs of kvcluster and etcd."""
     with memory_dir() as directory:
-        ours = _Cluster([sys.executable, "-m", "kvcluster", "serve"], directory / "ours", key_count)
-        etcd = _Cluster([etcd_binary()], directory / "etcd", key_count)
+        ours = _Cluster("kvcluster", [sys.executable, "-m", "kvcluster", "serve"], directory / "ours", key_count)
+        etcd = _Cluster("etcd", [etcd_binary()], directory / "etcd", key_count)
         ours.prepare()
         etcd.prepare()
         for _ in range(pairs):

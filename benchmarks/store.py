@@ -3,7 +3,7 @@
     python -m benchmarks.store [--pairs N] [ROW ...]
 
 Updates results/store.json and the table in benchmarks/README.md after each row. Rows that are not selected, or that
-fail, keep their last results. All rows with five pairs take about fifteen minutes on two idle cores.
+fail, keep their last results. All rows with five pairs take over twenty minutes on two idle cores.
 """
 
 from __future__ import annotations

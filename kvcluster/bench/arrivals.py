@@ -19,7 +19,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Protocol
 
-from kvcluster.bench.recorder import Recorder
+from kvcluster.bench.recorder import PRECISION_BITS, Recorder
 from kvcluster.wire import Outcome
 
 Source = Callable[[int], tuple[str, bytes]]
@@ -111,6 +111,8 @@ class Arrivals(ABC):
             else:
                 counts = recorder.counts
                 latency_us = int((now - started_at) * 1e6)
+                if latency_us >> PRECISION_BITS > 0:
+                    latency_us &= -1 << (latency_us.bit_length() - PRECISION_BITS)
                 counts[latency_us] = counts.get(latency_us, 0) + 1
                 recorder.moved_bytes += sent_bytes + len(outcome[2])
         self.completed += 1

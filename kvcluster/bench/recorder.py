@@ -26,6 +26,11 @@ HIGHEST_US = 60_000_000
 """Twice the default timeout of a run. Longer latencies are recorded as this value."""
 DIGITS = 3
 """Significant digits: an error of 0.1 %, far below the noise of a run. Each further one takes ten times the memory."""
+PRECISION_BITS = 11
+"""The bits of a latency that a histogram with DIGITS keeps. Callers clear the others before they count an operation.
+
+Otherwise a second could have as many different values as operations, and its tick would stall the worker.
+"""
 MAX_ERROR_MESSAGES = 100
 """Messages may contain keys or IDs, so their number is unbounded. Further ones are counted together."""
 EARLY_S = 0.02

@@ -81,33 +81,39 @@ class GeneratorMeter:
     def __init__(self, context: WorkerContext) -> None:
         self._context = context
         self.begun_s = 0.0
-        self.longest_delay_s = 0.0
+        self._delays: list[tuple[float, float]] = []
+        """The start and the length of each delay that was longer than all before it."""
         self._cpu_s = 0.0
         self._waited_s = 0.0
 
     def begin(self) -> None:
         self._context.recorder.begin()
         self.begun_s = self._context.now()
-        self.longest_delay_s = 0.0
+        self._delays = []
         self._cpu_s = time.process_time()
         self._waited_s = _waited_s()
 
     async def sample_lag(self) -> None:
         """Samples the event loop lag until it is cancelled."""
-        loop = asyncio.get_running_loop()
+        now = self._context.now
         while True:
-            due_s = loop.time() + LAG_SAMPLE_S
+            due_s = now() + LAG_SAMPLE_S
             await asyncio.sleep(LAG_SAMPLE_S)
-            self.longest_delay_s = max(self.longest_delay_s, loop.time() - due_s)
+            if (delay_s := now() - due_s) > (self._delays[-1][1] if self._delays else 0.0):
+                self._delays.append((due_s, delay_s))
 
-    def measurements(self, finished_s: float) -> dict[str, float]:
-        """Returns the measurements. `cpu_share` and `waited_share` are fractions of one core."""
+    def measurements(self, finished_s: float, last_operation_s: float) -> dict[str, float]:
+        """Returns the measurements. `cpu_share` and `waited_share` are fractions of one core.
+
+        A delay after the last operation, such as that of counting the lost events, is in no latency and is left out.
+        """
+        delays_s = [delay_s for due_s, delay_s in self._delays if due_s < last_operation_s]
         cpu_s, span_s = time.process_time() - self._cpu_s, max(finished_s - self.begun_s, 1e-9)
         return {
             "cpu_s": cpu_s,
             "cpu_share": cpu_s / span_s,
             "waited_share": (_waited_s() - self._waited_s) / span_s,
-            "longest_delay_s": self.longest_delay_s,
+            "longest_delay_s": max(delays_s, default=0.0),
         }
 
 
@@ -153,7 +159,7 @@ async def _measure(
         "unit": workload.unit,
         "begun_s": meter.begun_s,
         "finished_s": finished_s,
-        **meter.measurements(finished_s),
+        **meter.measurements(finished_s, workload.last_operation_s()),
         "interrupted": context.interrupted,
         "extra": workload.extra(),
     }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from kvcluster.bench.arrivals import NOT_SENT
@@ -118,7 +118,8 @@ def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, h
         if (sent := _count_completed(result)) < math.floor(MIN_SENT_SHARE * planned):
             return f"the generator sent only {sent / planned:.0%} of the requests"
         return None if result.operations else "no watched key was written: lower --watched-keys"
-    if _find_errors(result):
+    # A request that was not sent is a consequence of latency, which the generator may have caused.
+    if _find_errors(replace(result, errors=result.errors - result.error_messages.get(NOT_SENT, 0))):
         return None
     if BUSY_HOST in result.doubts:  # a step that is sustained on a busy host would also be on an idle one
         return BUSY_HOST

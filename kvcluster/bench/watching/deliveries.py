@@ -18,7 +18,7 @@ from array import array
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Sequence
 
-from kvcluster.bench.recorder import Recorder
+from kvcluster.bench.recorder import PRECISION_BITS, Recorder
 from kvcluster.bench.watching.batch import Batch
 
 MAX_SAMPLED_REVISIONS = 2000
@@ -153,6 +153,8 @@ class Deliveries:
             lags[lag] = lags.get(lag, 0) + deliveries
             for written_ns in batch.write_times_ns:
                 latency_us = (now_ns - written_ns) // 1000
+                if latency_us >> PRECISION_BITS > 0:
+                    latency_us &= -1 << (latency_us.bit_length() - PRECISION_BITS)
                 counts[latency_us] = counts.get(latency_us, 0) + deliveries
             if trend is not None and batch.count:
                 due_ns = sum(batch.write_times_ns) // batch.count

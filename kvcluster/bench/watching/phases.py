@@ -116,15 +116,21 @@ async def _receive(context: WorkerContext, grace_s: float | None) -> Any:
 
 
 async def _wait_for_missing_events(context: WorkerContext, deliveries: Deliveries, missing: Callable[[], int]) -> None:
-    """Waits until no event is missing, or for the quiet period. The measurement stops at the last delivery."""
+    """Waits until no event is missing, or for the quiet period. The measurement stops at the last delivery.
+
+    Counting the missing events of a long run blocks the event loop. So it waits for a pause in the deliveries, whose
+    latencies would include that time.
+    """
     loop = asyncio.get_running_loop()
     seen, since_s = -1, loop.time()
     plan = context.plan
     # In a scenario, a long silence may be the server's catch-up time, which is to be measured.
     running_quiet_s = plan.timeout_s if plan.scenarios else min(QUIET_S, plan.timeout_s)
-    while missing():
+    while True:
         if deliveries.events != seen:
             seen, since_s = deliveries.events, loop.time()
+        elif not missing():
+            return
         quiet_s = STOPPED_QUIET_S if context.stop.is_set() else running_quiet_s
         if loop.time() - since_s > quiet_s:
             return

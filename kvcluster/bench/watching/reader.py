@@ -66,6 +66,9 @@ class EventReader(BenchWorkload):
         self._expected_in_warm_up = self._expected(written)
         self.deliveries.begin()
 
+    def last_operation_s(self) -> float:
+        return self.deliveries.last_seen_ns / 1e9
+
     def extra(self) -> dict[str, Any]:
         """Returns this worker's metrics (metrics.py).
 

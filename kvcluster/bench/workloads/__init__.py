@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import importlib
+import math
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
@@ -81,6 +82,10 @@ class BenchWorkload(ABC):
     def finish(self) -> None:
         """Ends the measurement of a timed workload. `run` returns when the responses that belong to it have arrived."""
         return
+
+    def last_operation_s(self) -> float:
+        """Returns the time of the last measured operation, if `run` does other work after it."""
+        return math.inf
 
     def extra(self) -> dict[str, Any]:
         """Returns data to add to the recorder's partial result, as plain JSON."""

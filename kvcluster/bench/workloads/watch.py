@@ -151,6 +151,9 @@ class WriterWorkload(BenchWorkload):
 
         self._channels[index].connection.call_unary(PUT, request, on_response)
 
+    def last_operation_s(self) -> float:
+        return self._writer.last_put_ns / 1e9
+
     def extra(self) -> dict[str, Any]:
         return self._writer.partial_result() | (self._scenario.partial_result() if self._scenario else {})
 

@@ -158,6 +158,17 @@ async def test_latency_counts_from_when_a_request_was_due():
     assert sorted(round(us / 1e5) for us in recorder.counts) == [0, 1, 2, 3, 4, 5]
 
 
+async def test_latencies_that_the_histogram_cannot_tell_apart_are_counted_together():
+    """Each different value costs time in the next tick, which once stalled the generator at high rates."""
+    time, connection = FakeTime(), FakeConnection()
+    _, recorder = start_open_loop(time, connection, rate=100_000.0)
+    time.pass_until(100.01)
+    time.now_s = 101.0
+    while connection.calls:
+        connection.respond()
+    assert len(recorder.counts) < 25 < 800 < recorder.counts.total()
+
+
 async def test_requests_over_the_limit_in_flight_count_as_errors():
     time, connection = FakeTime(), FakeConnection()
     _, recorder = start_open_loop(time, connection, rate=1000.0, max_in_flight=10)

@@ -110,6 +110,11 @@ async def test_each_step_runs_the_load_that_it_reports(plan: Plan, vary: str, lo
         ({"p99_ms": 100}, "failed", "p99_ms is 100"),
         ({"p99_ms": 900, "longest_delay_ms": 150}, "failed", "p99_ms is 900"),
         ({"p99_ms": 140, "longest_delay_ms": 150}, "inconclusive", "generator stalled for 150 ms"),
+        (
+            {"p99_ms": 428, "longest_delay_ms": 390, "errors": 17, "error_messages": {NOT_SENT: 17}},
+            "inconclusive",
+            "generator stalled for 390 ms",
+        ),
         ({"saturated": True}, "inconclusive", "generator saturated"),
         ({"operations": 0}, "inconclusive", "no watched key was written: lower --watched-keys"),
     ],

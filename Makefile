@@ -108,7 +108,7 @@ bench: $(TEST_STAMP)  ## Measure ours against etcd in paired runs (ETCD=path of 
 bench-store: $(TEST_STAMP)  ## Measure restart, catch-up, memory, watched puts, three members and the knee against etcd (PAIRS=5 ROWS='restart knee')
 	$(BIN)/python -m benchmarks.store --pairs $(or $(PAIRS),5) $(ROWS)
 
-bench-knee: $(TEST_STAMP)  ## Sweep the rate of writes for 1,000 watchers, ours and etcd, and draw docs/knee.png
+bench-knee: $(TEST_STAMP)  ## Sweep the rate of writes under watchers, ours and etcd, and draw docs/knee.png
 	$(BIN)/python -m benchmarks.knee
 
 bench-crds: $(TEST_STAMP)  ## Measure custom resources against kube-apiserver in paired runs (PAIRS=5)

@@ -1,25 +1,46 @@
-"""Draws docs/knee.png: the latency of 1,000 watchers over the rate of writes, for kvcluster and for etcd.
+"""Finds the knee of kvcluster and of etcd under watchers, and draws docs/knee.png: `make bench-knee`.
 
-Run it with `make bench-knee`. Arguments are passed on to `kvcluster bench sweep watch`.
+The row `knee` of `make bench-store` repeats the same sweeps in pairs.
 """
 
 from __future__ import annotations
 
-import subprocess
-import sys
+from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
-from benchmarks.servers import etcd_server, kvcluster_server
+from benchmarks import workloads
+from benchmarks.pairs import measure_on
+from benchmarks.servers import Server, etcd_server, kvcluster_server
+from kvcluster.bench import Curve, Sweep, run_sweep
+from kvcluster.bench.report import build_sweep_text, draw_knee_png
 
 PICTURE = Path(__file__).resolve().parents[1] / "docs/knee.png"
-SWEEP = ("bench", "sweep", "watch", "--slo", "p99_ms < 100", "--conns", "4", "--streams", "100", "--start", "25")
+PLAN = replace(workloads.WATCH, streams=4, watch_per_stream=1, workers=1, duration_s=10, warm_up_s=0.5)
+"""With ten or more watchers, the load tester is saturated below etcd's knee on two cores."""
+SLO = "p99_ms < 100"
+FIRST_RATES = {"kvcluster": 11_000, "etcd": 4500}
+"""A little over half of each knee on two cores, so that a sweep needs few steps and no heavy overload."""
+TITLE = f"knee of {PLAN.streams * PLAN.watch_per_stream:,} watchers at p99 < 100 ms"
 
 
-def main() -> int:
-    with kvcluster_server() as ours, etcd_server() as theirs:
-        flags = ["--endpoints", ours.endpoint, "--endpoints", theirs.endpoint, "--png", str(PICTURE), *sys.argv[1:]]
-        return subprocess.run([sys.executable, "-m", "kvcluster", *SWEEP, *flags], check=False).returncode
+async def find_knee(server: Server) -> Curve:
+    """Runs the sweep, and prints its steps."""
+    plan = replace(PLAN, endpoints=list(server.endpoints), server_pids=list(server.pids))
+    curve = await run_sweep(plan, Sweep(slo=[SLO], start=FIRST_RATES[server.name.split()[0]]))
+    print(f"    {server.name}: {', '.join(f'{step.load} {step.verdict}' for step in curve.steps)}", flush=True)
+    if curve.interrupted or curve.knee is None:
+        raise RuntimeError(f"{server.name} has no knee: {curve.interrupted or 'no step was sustained'}")
+    return curve
+
+
+def draw(curves: Sequence[Curve]) -> None:
+    """Prints the knees, and draws the picture."""
+    named = [{"name": curve.steps[0].result.server_version, **curve.to_json()} for curve in curves]
+    report = {"workload": PLAN.workload, "vary": "rate", "slo": [SLO], "curves": named}
+    print(build_sweep_text(report), end="")
+    draw_knee_png(report, PICTURE)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    draw([measure_on(opener, find_knee) for opener in (kvcluster_server, etcd_server)])

@@ -14,19 +14,15 @@ import sys
 import time
 import traceback
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
 
-from benchmarks import catch_up, memory, restart, workloads
+from benchmarks import catch_up, knee, memory, restart, workloads
 from benchmarks.pairs import describe_run, format_doubts, measure_on, read, write, write_table
 from benchmarks.servers import Server, etcd_name, etcd_server, kvcluster_server
-from kvcluster.bench import Sweep, run_sweep
 
 NAME = "store"
 WORKLOADS = {work.name: work for work in workloads.WORKLOADS}
-KNEE = replace(workloads.WATCH, streams=100, watch_per_stream=10, duration_s=1.5)
-KNEE_SWEEP = Sweep(slo=["p99_ms < 100"], start=500)
 
 
 class Figure(NamedTuple):
@@ -83,11 +79,8 @@ async def _put_cpu_us(server: Server) -> Figure:
 
 
 async def _knee_puts_per_s(server: Server) -> Figure:
-    curve = await run_sweep(replace(KNEE, endpoints=list(server.endpoints)), KNEE_SWEEP)
-    print(f"    {server.name}: {', '.join(f'{step.load} {step.verdict}' for step in curve.steps)}", flush=True)
-    if curve.interrupted or curve.knee is None:
-        raise RuntimeError(f"{server.name} has no knee: {curve.interrupted or 'no step was sustained'}")
-    return Figure(curve.knee, curve.is_lower_bound, curve.doubts)
+    curve = await knee.find_knee(server)
+    return Figure(curve.knee or 0, curve.is_lower_bound, curve.doubts)
 
 
 ROWS = {
@@ -98,7 +91,7 @@ ROWS = {
         "puts under 10,000 watchers of distinct keys", "puts/s", partial(_on_new_servers, _watched_puts_per_s)
     ),
     "three_members": Row("server CPU for a put, three members", "µs", partial(_on_new_servers, _put_cpu_us, members=3)),
-    "knee": Row("knee of 1,000 watchers at p99 < 100 ms", "puts/s", partial(_on_new_servers, _knee_puts_per_s)),
+    "knee": Row(knee.TITLE, "puts/s", partial(_on_new_servers, _knee_puts_per_s)),
 }
 
 

@@ -17,7 +17,10 @@ MIN_RISING_SHARE = 0.75
 Noise does so in about 2 % of the runs with ten slices (the Mann-Kendall test).
 """
 MAX_GROWTH = 0.02
-"""Latency that grows by more seconds per second is a backlog. So a knee is at most 2 % above the server's capacity."""
+"""Latency that grows by more seconds per second is a backlog.
+
+With a steady delay, a knee is therefore at most 2 % above the server's capacity. Jitter can hide a small backlog.
+"""
 
 
 class LatencyTrend:

@@ -58,7 +58,7 @@ def _is_host_busy(result: Mapping[str, Any]) -> bool:
     """Whether processes other than the server and the generator used much CPU time, while it was scarce."""
     host = result.get("host") or {}
     if "other_cores" not in host:
-        return "doubts" not in result and _has_waited(result)  # an old file has no better evidence
+        return _has_waited(result)  # there is no better evidence in old files and with Dask
     is_scarce = _has_waited(result) or host["idle_cores"] < MIN_IDLE_CORES
     return bool(is_scarce and host["other_cores"] > MAX_OTHER_SHARE * host["usable_cpus"])
 

@@ -308,10 +308,23 @@ def _describe_overridden_flags(plan: Any, given: Collection[str]) -> Iterator[st
     if "prefix" in given and plan.workload == "range":
         yield "this run writes its keys under --prefix first; to read existing keys, use `range KEY END`"
     has_numbered_keys = plan.workload != "lease" and (plan.workload != "txn" or plan.mode == "put")
+    yield from (f"{_flag_name(name)} has no effect in this test" for name in _find_unused_flags(plan) if name in given)
     if "key_size" in given and has_numbered_keys and key_bytes > plan.key_size:
         yield f"keys have {key_bytes} bytes, to hold --prefix and their number"
     if "val_size" in given and is_watch and plan.val_size < HEADER_BYTES:
         yield f"values have {HEADER_BYTES} bytes, to hold the time of their write"
+
+
+def _find_unused_flags(plan: Any) -> Iterator[str]:
+    """Yields the flags that the command of a bench.Plan accepts, but that its workload, mode or scenario does not read."""
+    if plan.workload == "lease":
+        yield from ("key_size", "val_size")
+    if plan.workload == "txn" and plan.mode == "create":
+        yield from ("key_size", "key_space_size", "sequential_keys")
+    if "slow" not in plan.scenarios:
+        yield "read_rate"
+    if plan.watcher_scenario not in ("reconnect", "slow"):
+        yield "outage"
 
 
 def split_endpoints(urls: str) -> list[str]:

@@ -49,8 +49,8 @@ REJECTED_FLAGS = {
     "mixed --rw-ratio": "--read-ratio F, where F is R / (1 + R)",
 }
 """The nearest equivalent of each."""
-PREFIX_EQUIVALENT = "`range KEY END`, such as `range foo fop` for the prefix foo"
-"""etcd's `range --prefix` takes no value. Ours takes the prefix of the keys that the test writes."""
+PREFIX_EQUIVALENT = "`range KEY END`, such as `range foo fop` for the prefix foo; --prefix=foo writes keys under foo"
+"""etcd's `range --prefix foo` only reads, and ours would write under foo. So only the form with "=" is ours."""
 REJECTED_SWITCHES = frozenset(
     {"--precise", "--sample", "--report-perfdash", "--check-hashkv", "--stream", "--paginate"}
 )
@@ -86,7 +86,7 @@ def translate(bench: click.Group, arguments: list[str]) -> list[str]:
     command, *implied = COMMANDS.get(words[0], words[:1])
     flags = [flag._replace(name=_look_up(FLAGS, command, flag) or flag.name) for flag in flags]
     flags = _resolve_booleans(flags, switches)
-    _reject_flags(command, flags)
+    _reject_flags(command, flags, has_prefix_switch=not {"--prefix", "--prefix=true"}.isdisjoint(arguments))
     if not group:  # in a sweep, each --endpoints is a curve
         flags = _join_endpoints(flags)
     positional = words[1:]
@@ -144,10 +144,10 @@ def _resolve_booleans(flags: list[_Flag], switches: set[str]) -> list[_Flag]:
     return resolved
 
 
-def _reject_flags(command: str, flags: list[_Flag]) -> None:
+def _reject_flags(command: str, flags: list[_Flag], *, has_prefix_switch: bool) -> None:
     """Names all rejected flags at once, so that one correction is enough."""
     equivalents = {flag.name: _look_up(REJECTED_FLAGS, command, flag) for flag in flags}
-    if command == "range" and any(flag.name == "--prefix" and flag.value in (None, "true") for flag in flags):
+    if command == "range" and has_prefix_switch:
         equivalents["--prefix"] = PREFIX_EQUIVALENT
     if rejected := [
         f"etcd's {name} is not supported; the nearest equivalent is {equivalent}"

@@ -109,6 +109,8 @@ def describe_environment(result: Mapping[str, Any]) -> list[str]:
         loads = [f"{load:g}" for load in host["load"] if load is not None]
         load = f", load average {' before and '.join(loads)} after the run" if len(loads) == 2 else ""
         lines.append(f"Machine: {host['cpus']} CPUs{load}, {host['system']}, Python {host['python']}")
+        if "doubts" in result and "other_cores" not in host:
+            lines.append("It was not checked whether other processes used the CPUs.")
     return lines
 
 
@@ -134,6 +136,8 @@ def _read_results(path: Path) -> list[dict[str, Any]]:
             raise ConfigError(f"{path}: not a result of `kvcluster bench`: {', '.join(missing)} missing")
         if put_rate := result.get("plan", {}).pop("put_rate", 0):  # the rate of watch tests in old files
             result["plan"]["rate"] = put_rate
+        if result["workload"] == "watch-latency" and "doubts" not in result and "plan" in result:
+            result["plan"]["watch_per_stream"] = 1  # old versions recorded the setting, but ignored it
     return results
 
 
@@ -173,7 +177,12 @@ class Verdict(NamedTuple):
 
 
 def judge(condition: str, metric: str, failure: str | None, runs: Sequence[Mapping[str, Any]]) -> Verdict:
-    """Returns the verdict on a condition. On doubtful runs it neither passes nor fails, unless it counts faults."""
+    """Returns the verdict on a condition. On doubtful runs it neither passes nor fails, unless it counts faults.
+
+    It never passes on a run that was interrupted or completed nothing: the missing requests might have violated it.
+    """
+    if not failure and any(run.get("interrupted") or not run["throughput"] for run in runs):
+        return Verdict("Inconclusive", f"{condition} is false, but a run was interrupted or completed no operation")
     is_measured = all(metric in metrics_of(run) and run["throughput"] for run in runs)
     if is_measured and metric not in FAULT_COUNTS and (doubts := collect_doubts(runs)):
         return Verdict("Inconclusive", f"{condition} is {'true' if failure else 'false'}, but {' and '.join(doubts)}")

@@ -11,7 +11,7 @@ from kvcluster.bench.arrivals import NOT_SENT
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR
 from kvcluster.bench.plan import PlanError
-from kvcluster.bench.report.metrics import FailCondition, format_number, metrics_of
+from kvcluster.bench.report.metrics import FAULT_COUNTS, FailCondition, format_number, metrics_of
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import Verdict
 from kvcluster.bench.sweep.settings import offered_rate
@@ -110,6 +110,8 @@ def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, h
     planned = offered_rate(result.plan) * result.plan.duration_s
     if planned < 1:
         return "too short for one operation: raise --duration"
+    if result.watch and any(result.watch.get(name) for name in FAULT_COUNTS):
+        return None  # a retry must not hide a lost event
     if set(result.error_messages) == {NOT_SENT} and not _find_backlog(result) + _find_slo_violations(result, slo):
         return "the generator cannot keep this many requests in flight"
     if SATURATED_GENERATOR in result.doubts:

@@ -39,10 +39,8 @@ def test_only_other_processes_make_a_host_busy(result: Result, is_busy: bool):
     assert result.doubts == ["the host is busy"] * is_busy == find_doubts(result.to_json())
 
 
-def test_an_old_result_file_keeps_its_warning():
-    result = make_result(0.4).to_json()
-    del result["doubts"]
-    assert find_doubts(result) == ["the host is busy"]
+def test_without_the_usage_of_other_processes_a_waiting_generator_makes_a_host_busy():
+    assert make_result(0.4).doubts == ["the host is busy"]
 
 
 def test_a_suspended_generator_is_a_doubt():
@@ -66,6 +64,19 @@ def test_every_report_has_the_doubts(monkeypatch: pytest.MonkeyPatch, tmp_path: 
 def test_a_condition_on_a_doubtful_run(condition: str, outcome: str):
     runs = [make_result(idle_cores=0, other_cores=1).to_json()]
     assert parse_condition(condition).verdict(runs).outcome == outcome
+
+
+@pytest.mark.parametrize("changes", [{"interrupted": "no response for 30 s"}, {"operations": 0, "throughput": 0}])
+@pytest.mark.parametrize("condition", ["errors > 0", "throughput > 100"])
+def test_no_condition_passes_on_an_incomplete_run(condition: str, changes: dict[str, Any]):
+    complete = make_result(idle_cores=1, other_cores=0).to_json()
+    assert parse_condition(condition).verdict([complete]).outcome == "Passed"
+    assert parse_condition(condition).verdict([complete, complete | changes]).outcome == "Inconclusive"
+
+
+def test_a_report_says_if_the_host_was_not_checked():
+    assert "It was not checked" in build_text(make_result().to_json())
+    assert "It was not checked" not in build_text(make_result(idle_cores=1, other_cores=0).to_json())
 
 
 def write_proc(proc: Path, *, idle_s: float, processes: dict[int, tuple[str, float]]) -> None:

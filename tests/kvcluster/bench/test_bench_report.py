@@ -88,7 +88,10 @@ def test_more_workers_are_advised_only_if_they_would_help(cpu_share: float, wait
         **Recorder().partial_result(), "unit": "puts", "begun_s": 0.0, "finished_s": 1.0, "cpu_s": cpu_share,
         "cpu_share": cpu_share, "waited_share": waited_share, "longest_delay_s": 0.0, "interrupted": None, "extra": {},
     }  # fmt: skip
-    text = build_text(build_result(Plan(workload="put"), [partial_result]).to_json())
+    result = build_result(Plan(workload="put"), [partial_result]).to_json()
+    result["host"] = {"system": "Linux", "python": "3.11", "load": [], "cpus": 2}
+    result["host"] |= {"usable_cpus": 2, "idle_cores": 0, "other_cores": 0}  # only the test uses the CPUs
+    text = build_text(result)
     assert advice in text and ("--workers" in text) == (cpu_share > 0.9)
 
 

@@ -178,6 +178,7 @@ def test_what_is_not_compared_is_listed_with_its_reason():
     gaps = ExpectedState(references, Masks(["status.tries"])).not_compared()
     assert [(str(gap), gap.is_routine) for gap in gaps] == [
         ("site/blog: metadata.generation: it counts writes or attempts", True),
+        ("site/blog: spec: it is empty, which equals an absent field", True),
         ("site/blog: status.at: it has a time of the run", True),
         ("site/blog: status.id: the value differs between the references", False),
         ("site/blog: status.tries: a mask excludes it", True),

@@ -29,7 +29,7 @@ from apiserver.explore.running.durations import QUIET_S, SLEEP_S, START_S
 from apiserver.explore.running.runs import BaseRun, Result, Subject
 from apiserver.explore.running.scenario import is_webhook_down
 from apiserver.explore.running.states import State
-from apiserver.explore.running.supervisor import POLLING_ROUNDS, Habits
+from apiserver.explore.running.supervisor import Habits
 from apiserver.explore.steps import parse_step
 from apiserver.server.fault_injection import LoggedRequest
 
@@ -304,7 +304,7 @@ class WatchRun(SampleRun[Watching]):
                 has_settled = self._waited_s < self.patience_s + hold_s and await self._settle()
         has_settled = has_settled and (not self._find_failure() or await self._settle())  # a slow retry shows only now
         # A loop of reads or of failing writes changes nothing, and passes for polling in the other runs.
-        is_looping = operator.repeats >= max(POLLING_ROUNDS, 2 * LOOP_RATE * operator.unchanged_s)
+        is_looping = operator.is_looping(2 * LOOP_RATE)
         state = await self._record("end")
         moved: Sequence[Difference] = compare_within_run(first, state, self._masks)
         steps = format_steps(sample, [], state)

@@ -109,8 +109,7 @@ class CheckedRun(BaseRun[Outcome]):
 
     @property
     def _is_looping(self) -> bool:
-        operator = self._operator
-        return operator.repeats >= max(POLLING_ROUNDS, LOOP_RATE * self._timers.rate * operator.unchanged_s)
+        return self._operator.is_looping(LOOP_RATE * self._timers.rate)
 
     async def _find_events(self) -> set[Event]:
         operator, state = self._operator, self.state

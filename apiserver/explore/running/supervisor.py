@@ -6,7 +6,7 @@ import asyncio
 import itertools
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from time import monotonic
+from time import monotonic, thread_time
 from typing import TYPE_CHECKING, NamedTuple
 
 from apiserver.client import Object
@@ -94,7 +94,7 @@ class Supervisor:
         exit_codes: The codes with which the operator has exited by itself.
         habits: What does not count as work.
         now_s: The run's clock: the seconds until the last `observe`, without those in which the operator or its cluster
-            waited for a CPU. So a busy host changes no verdict.
+            waited for a CPU. So a busy host rarely changes a verdict.
         changed_s: When an object last changed, or `note_change` was called.
         changes: How often that has happened.
         is_busy: Whether the operator needed a CPU at the last `observe`.
@@ -110,7 +110,8 @@ class Supervisor:
         self.now_s = self.changed_s = self._active_s = self._computing_s = self._due_s = 0.0
         self.changes = self._observed_changes = 0
         self.is_busy = True
-        self._observed_s = monotonic()
+        self._observed_s = self._repeating_since_s = monotonic()
+        self._cluster_cpu_s = thread_time()
         self._computed_s = 0.0  # how long the operator has needed a CPU since its last visible activity
         self._owed_s: dict[str, float] = {}  # the waits of its threads that the clock has not made up for yet
         self._cluster = cluster
@@ -155,6 +156,7 @@ class Supervisor:
         """Records that the operator may have new work: an object has changed, it has started, or a fault has ended."""
         self.changed_s = self.now_s
         self.changes += 1
+        self._repeating_since_s = monotonic()
         self._repeats.clear()
         self._rejections.clear()
 
@@ -237,6 +239,11 @@ class Supervisor:
         elapsed_s = monotonic() - self._observed_s
         self._observed_s += elapsed_s
         passed_s = elapsed_s - self._find_pause_s(elapsed_s, interval_s)
+        used_cpu_s = thread_time() - self._cluster_cpu_s
+        self._cluster_cpu_s += used_cpu_s
+        # A starved cluster needs several late samples for one request. A whole interval for each would exceed any timeout.
+        if max(silent_s, interval_s) < elapsed_s:
+            passed_s = min(passed_s, used_cpu_s)
         self.now_s += passed_s
         if self._awaits_webhooks and not self.pod.webhook_problem:  # its controllers may have waited for them
             self._awaits_webhooks = False
@@ -330,6 +337,13 @@ class Supervisor:
     def repeats(self) -> int:
         """How often the operator has sent its most frequent request since `changed_s`."""
         return max(self._repeats.values(), default=0)
+
+    def is_looping(self, rate: float) -> bool:
+        """Returns whether the operator has repeated a request `rate` times per second or more since `changed_s`.
+
+        These are real seconds, as in its own sleeps. On the clock of a starved run, any polling would look like a loop.
+        """
+        return self.repeats >= max(POLLING_ROUNDS, rate * (monotonic() - self._repeating_since_s))
 
     @property
     def idle_s(self) -> float:

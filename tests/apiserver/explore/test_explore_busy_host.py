@@ -14,6 +14,7 @@ from types import SimpleNamespace
 import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver.client import Client, HttpTransport, load_kubeconfig
 from apiserver.explore.explorer import REFERENCES
 from apiserver.explore.running import runs, supervisor
 from apiserver.explore.running.pod import process as operator_process
@@ -33,6 +34,7 @@ class FakeHost:
 
     def __init__(self) -> None:
         self.now_s = 0
+        self.cluster_cpu_s = 0.0
         self.is_runnable = False
         self.cpu_wait_s: Counter[str] = Counter()
 
@@ -52,6 +54,7 @@ def host(monkeypatch: pytest.MonkeyPatch) -> FakeHost:
     host = FakeHost()
     for module in (supervisor, activity):
         monkeypatch.setattr(module, "monotonic", lambda: host.now_s)
+    monkeypatch.setattr(supervisor, "thread_time", lambda: host.cluster_cpu_s)
     monkeypatch.setattr(operator_process, "_read_thread_files", host.read_thread_files)
     return host
 
@@ -65,6 +68,14 @@ async def operator(host: FakeHost, monkeypatch: pytest.MonkeyPatch) -> AsyncIter
     ):
         await operator.start()
         yield operator
+
+
+@pytest.fixture
+async def as_operator(operator: Supervisor) -> AsyncIterator[Client]:
+    """A client with the credentials of the operator's process."""
+    [path] = operator.pod.log.parent.glob("home-*/.kube/config")
+    async with Client(HttpTransport.from_kubeconfig(load_kubeconfig(path))) as client:
+        yield client
 
 
 async def poll_clock(operator: Supervisor, interval_s: float = inf) -> float:
@@ -109,6 +120,28 @@ async def test_the_waits_before_and_after_a_restart_add_up(host: FakeHost, opera
 async def test_the_clock_stands_still_while_the_cluster_waits_for_a_cpu(host: FakeHost, operator: Supervisor):
     host.advance(60)
     assert await poll_clock(operator, interval_s=1) == 1
+
+
+async def test_the_requests_to_a_starved_cluster_take_only_its_cpu_time(
+    host: FakeHost, operator: Supervisor, as_operator: Client
+):
+    for _ in range(4):
+        host.advance(60)
+        await as_operator.list("secrets")
+        host.cluster_cpu_s += 0.125
+        await poll_clock(operator, interval_s=1)
+    assert operator.now_s == 0.5
+
+
+async def test_polling_does_not_look_like_a_hot_loop_while_the_clock_stands_still(
+    host: FakeHost, operator: Supervisor, as_operator: Client
+):
+    for _ in range(5):
+        host.advance(1, "main")
+        await as_operator.list("secrets")
+        assert await poll_clock(operator) == 0
+    assert operator.is_looping(1)
+    assert not operator.is_looping(2)
 
 
 async def test_an_operator_that_needs_a_cpu_is_not_quiet(host: FakeHost, operator: Supervisor):

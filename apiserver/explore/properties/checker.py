@@ -10,7 +10,7 @@ from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.planning.selection import Selection
 from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.properties.scripts import write_life_cycle
-from apiserver.explore.properties.study import FAILING, IGNORED, Study
+from apiserver.explore.properties.study import Study
 from apiserver.explore.properties.survey import Survey
 from apiserver.explore.reporting.evidence import describe_failure
 from apiserver.explore.reporting.layout import pluralize
@@ -66,8 +66,10 @@ class Checker:
             if will_run and study.scripts is None:
                 study.watch()
         self._drive(lambda: all(study.scripts is not None for study in self._studies), self._relearn)
-        if all(study.obstacle.startswith((IGNORED, FAILING)) for study in self._studies):
+        if all(script.obstacle for study in self._studies for script in study.scripts or ()):
             study = self._studies[0]
+            if not study.references:
+                raise ExplorationError(study.obstacle)
             message = study.obstacle.replace("the sample", f"the sample {study.sample.label}", 1)
             raise ExplorationError(describe_failure(message, study.references[0].run))
         checks = [script.check for study in self._studies for script in study.scripts or ()]

@@ -19,6 +19,7 @@ from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.differences import Difference, ObjectName
 from apiserver.explore.planning.tracker import is_write
+from apiserver.explore.properties.changes import REJECTIONS
 from apiserver.explore.properties.contacts import find_contact
 from apiserver.explore.properties.goals import compare_within_run, find_failing_handler, is_warming_up
 from apiserver.explore.properties.samples import Sample, identify
@@ -26,7 +27,7 @@ from apiserver.explore.properties.wording import format_steps
 from apiserver.explore.results import ExplorationError, Run, Verdict
 from apiserver.explore.running.checked_runs import LOOP_RATE
 from apiserver.explore.running.durations import QUIET_S, SLEEP_S, START_S
-from apiserver.explore.running.runs import BaseRun, Result, Subject
+from apiserver.explore.running.runs import BaseRun, RejectedSampleError, Result, Subject
 from apiserver.explore.running.scenario import is_webhook_down
 from apiserver.explore.running.states import State
 from apiserver.explore.running.supervisor import Habits
@@ -113,12 +114,14 @@ class SampleRun(BaseRun[Result]):
         await self._sample()
 
     async def _apply(self, objects: Sequence[Object]) -> None:
-        """Applies the companions or the sample. Raises ExplorationError if the server rejects one."""
+        """Applies the companions or the sample. Raises RejectedSampleError, or ExplorationError for other errors."""
         for obj in objects:
             try:
                 await self._take([{"apply": obj}])
             except STEP_ERRORS as error:
-                raise ExplorationError(f"the sample {identify(obj)} cannot be applied: {error}") from None
+                is_rejected = isinstance(error, StatusError) and error.code in REJECTIONS
+                message = f"the sample {identify(obj)} cannot be applied: {error}"
+                raise (RejectedSampleError if is_rejected else ExplorationError)(message) from None
 
     @property
     def _step_requests(self) -> list[LoggedRequest]:

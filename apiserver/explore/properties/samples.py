@@ -95,7 +95,8 @@ def read_samples(sources: Manifests, crds: Sequence[Object], namespaces: Collect
 
 
 def _read_source(source: Any, crds: Mapping[tuple[str, str], Object], namespaces: Collection[str]) -> Iterator[Sample]:
-    objects = load_manifests(source)
+    written = load_manifests(source)
+    objects = [_drop_nulls(obj) if identify(obj).group_kind in crds else obj for obj in written]
     custom = [_complete(obj, crd) for obj in objects if (crd := crds.get(identify(obj).group_kind))]
     others = [obj for obj in objects if identify(obj).group_kind not in crds]
     if not custom:
@@ -108,13 +109,20 @@ def _read_source(source: Any, crds: Mapping[tuple[str, str], Object], namespaces
         if version not in served:
             raise ExplorationError(f"the sample {name} has the version {version}, which its CRD does not serve")
         companions = [*sorted(others, key=lambda other: other["kind"] != "Namespace"), *_find_named(obj, custom, [obj])]
-        file = _find_file(source, len(objects) == len(companions) + 1)
+        file = _find_file(source, objects == written and len(objects) == len(companions) + 1)
         known = {"", *namespaces, *(identify(other).name for other in others if other["kind"] == "Namespace")}
         if absent := sorted({identify(other).namespace for other in (*companions, obj)} - known):
             companions, file = [*map(build_namespace, absent), *companions], ""
         schema = served[version]["schema"]["openAPIV3Schema"]
         label = f"{name.kind.lower()}/{name.name}"
         yield Sample(label, obj, spec["names"]["plural"], schema, companions, len(served) > 1, file)
+
+
+def _drop_nulls(value: Any) -> Any:
+    """Kubebuilder scaffolds `spec:` without a value. `kubectl apply` accepts that, but server-side apply does not."""
+    if isinstance(value, dict):
+        return {key: _drop_nulls(member) for key, member in value.items() if member is not None}
+    return [*map(_drop_nulls, value)] if isinstance(value, list) else value
 
 
 def _complete(obj: Object, crd: Object) -> Object:

@@ -23,12 +23,12 @@ from apiserver.explore.properties.survey import Survey
 from apiserver.explore.results import FAILURES, PROPERTIES, Check, FieldCoverage, Run
 from apiserver.explore.running.baseline import REFERENCES
 from apiserver.explore.running.pool import AnyRun, ClusterPool
-from apiserver.explore.running.runs import Subject
+from apiserver.explore.running.runs import RejectedSampleError, Subject
 from apiserver.server.fault_injection import LoggedRequest
 
 CHECKS_PER_SERIES = 3
 """Another series starts when so many checks wait for each. Fewer are over before a new operator has created the sample."""
-IGNORED = "the operator ignores the sample: it creates nothing, and writes no status"
+IGNORED = "the operator ignores the sample: it creates nothing, and the status stays empty"
 FAILING = "the operator fails on the sample, and creates nothing"
 RESTLESS = "the operator does not become idle after the creation of the sample"
 UNWORKABLE = "the changed sample does not work when it is created"
@@ -154,11 +154,16 @@ class Study:
             yield lambda: self._start(self._check(None))
 
     def record(self, run: AnyRun, result: object) -> None:
-        """Takes the result of a run, if it is one of this study's."""
+        """Takes the result of a run, if it is one of this study's. Raises ExplorationError."""
         if (job := self._running.pop(run, None)) is None:
             return
         if result is None:
             self._urgent.appendleft(job)
+        elif isinstance(result, RejectedSampleError):
+            if self.scripts is not None and not self.obstacle:  # the references could create it
+                raise result
+            self._give_up(str(result), PROPERTIES)
+            self.stop()
         else:
             job.on_result(result)
 

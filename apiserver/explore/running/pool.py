@@ -10,7 +10,14 @@ from functools import partial
 from typing import Any
 
 from apiserver.explore.cluster_copy import ClusterCopy
-from apiserver.explore.running.runs import POLL_S, BaseRun, InterferenceError, Seat, SharedPortError
+from apiserver.explore.running.runs import (
+    POLL_S,
+    BaseRun,
+    InterferenceError,
+    RejectedSampleError,
+    Seat,
+    SharedPortError,
+)
 from apiserver.explore.running.states import State
 
 MAX_WAITING = 24
@@ -112,7 +119,8 @@ class ClusterPool:
     def collect(self) -> list[tuple[AnyRun, Any]]:
         """Waits briefly, and returns the runs that have finished, each with its result.
 
-        The result is None if another run may have disturbed the operator. Such a run must be repeated.
+        The result is None if another run may have disturbed the operator. Such a run must be repeated. If the server has
+        rejected its sample, the result is that RejectedSampleError.
 
         Raises:
             ExplorationError: A run has raised it.
@@ -124,6 +132,8 @@ class ClusterPool:
                 del self._running[run]
                 try:
                     results.append((run, future.result()))
+                except RejectedSampleError as error:
+                    results.append((run, error))
                 except InterferenceError as error:
                     self._interferences.append(error)
                     results.append((run, None))

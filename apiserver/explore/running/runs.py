@@ -80,6 +80,10 @@ class SharedPortError(InterferenceError):
     """The operator's webhooks listen on a fixed port of the host, where another run's might respond in their place."""
 
 
+class RejectedSampleError(ExplorationError):
+    """Validation or admission rejects a sample or its companion. The runs for other samples can go on."""
+
+
 class BaseRun(Generic[Result]):
     """The base class of all runs. Other threads may read its attributes.
 

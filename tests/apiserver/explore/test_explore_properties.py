@@ -15,6 +15,7 @@ import pytest
 from apiserver import ExplorationError, LocalCluster
 from apiserver.cli.explore.formats import FORMATS
 from apiserver.explore.properties import checker, sample_runs
+from apiserver.explore.properties.samples import read_samples
 from apiserver.explore.running import runs
 from apiserver.explore.steps import read_scenario
 
@@ -22,6 +23,7 @@ EXAMPLES = Path(__file__).resolve().parents[3] / "examples/faulty_operators"
 SAMPLE = EXAMPLES / "site.yaml"
 # It sets no owner references, and does not watch what it has created.
 OPERATOR = [sys.executable, str(EXAMPLES / "crash.py"), "corrected"]
+INVALID_SAMPLE = {"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "Stub"}}
 DRIFT = "drift:site/blog:delete:configmap/blog"
 
 pytestmark = pytest.mark.kube(apply=[EXAMPLES / "site-crd.yaml"])
@@ -31,6 +33,28 @@ def test_a_sample_needs_a_crd(kube: LocalCluster):
     sample = {"apiVersion": "example.com/v1", "kind": "Shop", "metadata": {"name": "a"}}
     with pytest.raises(ExplorationError, match="the sample has no CRD: it is Shop of example.com/v1"):
         kube.explore(samples=sample, operator=OPERATOR)
+
+
+def test_a_scaffolded_sample_may_have_a_spec_without_a_value(kube: LocalCluster):
+    schema = {"type": "object", "properties": {"spec": {"type": "object"}}}
+    operation = {"op": "replace", "path": "/spec/versions/0/schema/openAPIV3Schema", "value": schema}
+    crd = kube.patch("crd/sites.example.com", [operation])
+    [sample] = read_samples("{apiVersion: example.com/v1, kind: Site, metadata: {name: a}, spec: }", [crd], ["default"])
+    assert "spec" not in kube.apply(sample.obj)[0]
+
+
+@pytest.mark.process
+def test_it_is_an_error_if_the_server_rejects_all_samples(kube: LocalCluster):
+    with pytest.raises(ExplorationError, match=r"^the sample site/Stub cannot be applied: .*metadata.name: Invalid"):
+        kube.explore(samples=INVALID_SAMPLE, operator=OPERATOR)
+
+
+@pytest.mark.process
+def test_a_rejected_sample_is_not_checked_and_the_others_are(kube: LocalCluster):
+    options = {"properties": ["restart"], "faults": [], "patience_s": 1}
+    stub, blog = kube.explore(samples=[INVALID_SAMPLE, SAMPLE], operator=OPERATOR, **options).runs
+    assert (stub.verdict, blog.verdict) == ("not checked", "passed")
+    assert stub.remark.startswith("the sample site/Stub cannot be applied")
 
 
 @pytest.mark.parametrize(

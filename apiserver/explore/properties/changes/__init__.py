@@ -11,6 +11,6 @@ dry_run      whether the server accepts it, with its CEL rules and webhooks
 from __future__ import annotations
 
 from apiserver.explore.properties.changes.derivation import Change, derive_broken, derive_changes, list_unchanged
-from apiserver.explore.properties.changes.dry_run import find_rejection
+from apiserver.explore.properties.changes.dry_run import REJECTIONS, find_rejection
 
-__all__ = ["Change", "derive_broken", "derive_changes", "find_rejection", "list_unchanged"]
+__all__ = ["REJECTIONS", "Change", "derive_broken", "derive_changes", "find_rejection", "list_unchanged"]

@@ -16,7 +16,6 @@ from collections.abc import Callable, Iterator
 from http import HTTPStatus
 from typing import Any, Unpack
 
-from apiserver.errors import StatusError
 from apiserver.features import FeatureSet, using_features
 from apiserver.objects.meta import format_local_time, format_micro_time
 from apiserver.server.fault_injection.contents import find_metadata, object_name
@@ -149,7 +148,7 @@ class LoggedRequest:
 
         Raises:
             LookupError: The body was dropped to save memory.
-            ValueError: The body has another format.
+            ValueError: The body is invalid or has another format. It is empty if the client died while sending it.
         """
         with using_features(self._features):
             return decode_content(self.body, self._media_type)
@@ -187,7 +186,7 @@ class LoggedRequest:
 def _read_message(response: Response) -> str:
     try:
         return str(decode_content(response.body)["message"])
-    except (ValueError, LookupError, TypeError, StatusError):  # a proxied response need not be a Status
+    except (ValueError, LookupError, TypeError):  # a proxied response need not be a Status
         return ""
 
 

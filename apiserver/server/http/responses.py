@@ -518,13 +518,16 @@ def message_name(api_version: str, kind: str) -> str:
 
 
 def decode_content(body: bytes, media_type: str = "") -> Any:
-    """Decodes a body into JSON values. Raises ValueError for an unknown format, and StatusError for invalid YAML."""
-    if body.startswith(MAGIC):
-        envelope = open_envelope(body)
-        obj = decode_message(message_name(envelope.api_version, envelope.kind), envelope.message)
-        return {"kind": envelope.kind, "apiVersion": envelope.api_version, **obj}
-    if "yaml" in media_type and not body.startswith(b"{"):
-        return decode_yaml(body).obj
+    """Decodes a body into JSON values. Raises ValueError if it is invalid, or has an unknown format or kind."""
+    try:
+        if body.startswith(MAGIC):
+            envelope = open_envelope(body)
+            obj = decode_message(message_name(envelope.api_version, envelope.kind), envelope.message)
+            return {"kind": envelope.kind, "apiVersion": envelope.api_version, **obj}
+        if "yaml" in media_type and not body.startswith(b"{"):
+            return decode_yaml(body).obj
+    except (StatusError, KeyError) as error:
+        raise ValueError(f"the body cannot be decoded: {error}") from error
     return orjson.loads(body)
 
 

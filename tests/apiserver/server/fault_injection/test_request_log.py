@@ -59,6 +59,25 @@ async def test_failed_requests_are_logged_with_their_body(client: Client, reques
     assert (logged.status, logged.name, logged.json()["data"]) == (503, "a", {"k": "v"})
 
 
+@pytest.mark.parametrize(
+    ("media_type", "body"),
+    [
+        ("application/apply-patch+yaml", b""),
+        ("application/apply-patch+yaml", b"a: ["),
+        ("application/merge-patch+json", b"{"),
+        ("application/vnd.kubernetes.protobuf", b"k8s\x00"),
+    ],
+)
+async def test_a_body_that_cannot_be_decoded_raises_value_error(
+    server: ApiServer, requests: RequestLog, media_type: str, body: bytes
+):
+    path = "/api/v1/namespaces/default/configmaps/a"
+    await server.in_process_transport().request("PATCH", path, headers=[("content-type", media_type)], body=body)
+    (logged,) = requests
+    with pytest.raises(ValueError):
+        logged.json()
+
+
 async def test_requests_of_the_cluster_are_hidden_unless_selected(
     server: ApiServer, client: Client, requests: RequestLog
 ):

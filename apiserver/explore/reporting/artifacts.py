@@ -34,11 +34,14 @@ WITHOUT_BODY = ("secrets", "tokenreviews")
 class Artifacts:
     """The directory of one exploration. With None, nothing is kept. Runs in several threads may use it at once.
 
+    A write that fails, as on a full disk, becomes a note of the report. It must not cost the results.
+
     Raises:
         ValueError: The directory cannot be created.
     """
 
     def __init__(self, directory: str | os.PathLike[str] | None) -> None:
+        self._error: OSError | None = None
         try:
             self._directory = None if directory is None else _create_numbered(Path(directory), "exploration")
         except OSError as error:
@@ -61,7 +64,6 @@ class Artifacts:
         if self._directory is None:
             return
         name = re.sub(r"[^\w.%-]", "_", run.trial.id)[:MAX_NAME_CHARS] if run.trial else ""
-        directory = _create_numbered(self._directory / name, role)
         redact = list(states.values())[-1].redact if states else str  # a state knows all Secrets up to its time
         files = {
             "run.json": json.dumps(describe_run(run), indent=1),
@@ -69,15 +71,23 @@ class Artifacts:
             "requests.jsonl": "".join(f"{json.dumps(_describe(request, redact))}\n" for request in run.requests),
             **{f"state-{label}.json": json.dumps(state.to_json(), indent=1) for label, state in states.items()},
         }
-        _write(directory, files)
+        try:
+            _write(_create_numbered(self._directory / name, role), files)
+        except OSError as error:
+            self._error = error
 
     def save_result(self, exploration: Exploration) -> Exploration:
         """Writes the report. Returns the exploration with a note that names the directory."""
         if self._directory is None:
             return exploration
         report = format_report(exploration, replay_in_shell)
-        _write(self._directory, {"report.txt": f"{report}\n", "result.json": f"{format_json(exploration)}\n"})
+        try:
+            _write(self._directory, {"report.txt": f"{report}\n", "result.json": f"{format_json(exploration)}\n"})
+        except OSError as error:
+            self._error = error
         note = f"The logs, requests and states of all runs are in {self._directory}."
+        if self._error is not None:
+            note = f"The artifacts in {self._directory} are incomplete: {self._error.strerror or self._error}."
         return exploration._replace(notes=[*exploration.notes, note])
 
 

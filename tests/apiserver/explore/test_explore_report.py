@@ -280,6 +280,16 @@ def test_an_invalid_entry_is_rejected(tmp_path: Path, text: str, message: str):
 # ---- artifacts and progress ----
 
 
+def test_artifacts_that_cannot_be_written_do_not_cost_the_results(tmp_path: Path):
+    artifacts, run = Artifacts(tmp_path), failed("kill", "a", "x")
+    (tmp_path / "exploration-1").rmdir()
+    (tmp_path / "exploration-1").touch()
+    artifacts.save(run, "run", [], {})
+    exploration = finish(run, artifacts=artifacts)
+    assert len(exploration.alarms) == 1
+    assert exploration.notes == [f"The artifacts in {tmp_path / 'exploration-1'} are incomplete: Not a directory."]
+
+
 def test_the_artifacts_have_everything_but_secrets_and_overwrite_nothing(tmp_path: Path, requests: list[LoggedRequest]):
     Artifacts(tmp_path)
     artifacts, run = Artifacts(tmp_path), failed("kill", "../a", "x", requests=requests)

@@ -75,14 +75,14 @@ def explore(
                 checker.plan(will_run=selection.has_checks and not list_only)
             if checker.planned and not list_only:
                 checker.run(progress)
-            if selection.has_faults and checker.planned and monotonic() > deadline_s:
-                exploration = exploration._replace(notes=[*notes, "No fault was tried: the budget was spent before."])
-            elif selection.has_faults:
+            if selection.has_faults:  # even after the budget, so that the report names each fault that was left out
                 try:
-                    subject = subject._replace(scenario=scenario or build_scenario(checker.write_scenario()))
+                    subject = subject._replace(
+                        scenario=scenario or build_scenario(checker.write_scenario()), ends_empty=scenario is None
+                    )
                     faults.prepare(subject, checker.pause_s)
                 except ExplorationError as error:
-                    if not checker.planned:
+                    if list_only or not checker.planned:
                         raise
                     obstacle = f"no fault could be tried: {error}"  # the results of the checks must not get lost
             if list_only:
@@ -90,7 +90,7 @@ def explore(
                     references=faults.references,
                     planned=[*checker.planned, *faults.order],
                     left_out=[*checker.left_out, *faults.plan.left_out],
-                    notes=[*notes, *faults.notes, *filter(None, [obstacle])],
+                    notes=[*notes, *checker.list_gaps(), *faults.notes],
                     duration_s=monotonic() - began_s,
                 )
                 return conclude_plan(listed, check=check)

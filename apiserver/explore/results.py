@@ -239,13 +239,13 @@ class Alarm(NamedTuple):
 
     Attributes:
         verdict: The verdict of the first run; "unused entry" for an entry of the accepted alarms that matches no run,
-            and "denied read" for a read that RBAC has denied without a fault.
+            "denied read" for a read that RBAC has denied without a fault, and "sample not checked".
         symptoms: What went wrong in the first run, in sentences.
         runs: The runs. The first has the fewest differences, and the others may have more.
         reason: Why the alarm is accepted, if it is.
     """
 
-    verdict: Verdict | Literal["unused entry", "denied read"]
+    verdict: Verdict | Literal["unused entry", "denied read", "sample not checked"]
     symptoms: Sequence[str]
     runs: Sequence[Run] = ()
     reason: str = ""

@@ -45,11 +45,13 @@ class Attempt(NamedTuple):
         run: The run with its verdict.
         symptoms: What has failed, in a form that is equal in two runs.
         contact: The evidence that the operator has tried to reach a simulated pod before the failure, if any.
+        changed: If the goal of a change was missed, the state at that moment.
     """
 
     run: Run
     symptoms: frozenset[Hashable] = frozenset()
     contact: str = ""
+    changed: EndState | None = None
 
     @property
     def has_failed(self) -> bool:
@@ -108,9 +110,7 @@ class CheckRun(SampleRun[bool]):
 
     async def _drive(self) -> bool:
         await self._start_up()
-        if self.sample.companions:
-            await self._apply(self.sample.companions)
-            await self._settle(QUIET_S)
+        await self._apply_companions()
         empty = await self._record("before")
         self._start, is_complete = Start(empty, empty), True
         if self._task is None or self._task.script.needs_sample:
@@ -263,6 +263,8 @@ class CheckRun(SampleRun[bool]):
             shown = drop_consequences(violations, judge)
             error = complain(script, stage, shown, judge.expected.compare(state).differences)
         expected = target.states if target and stage.goal is Goal.CHANGED else judge.references
+        if stage.goal is Goal.GONE:
+            expected = judge.empty
         steps = [step for taken in script.stages[: number + 1] for step in taken.steps]
         # A goal that holds until the operator reacts would end the wait at once.
         last = None if stage.goal in WITHIN_RUN else build_wait(shown, expected)
@@ -270,4 +272,4 @@ class CheckRun(SampleRun[bool]):
         run = run._replace(differences=shown, error=state.redact(error), reproduction=reproduction)
         if self._task:
             self._last_report = run
-        return Attempt(run, symptoms)
+        return Attempt(run, symptoms, changed=state if stage.goal is Goal.CHANGED and violations else None)

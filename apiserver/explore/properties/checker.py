@@ -15,9 +15,11 @@ from apiserver.explore.properties.survey import Survey
 from apiserver.explore.reporting.evidence import describe_failure
 from apiserver.explore.reporting.layout import pluralize
 from apiserver.explore.reporting.progress import Progress
-from apiserver.explore.results import Check, Exploration, ExplorationError, FieldCoverage, LeftOut, Omission, Run
+from apiserver.explore.results import Alarm, Check, Exploration, ExplorationError, FieldCoverage, LeftOut, Omission, Run
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.runs import Subject
+
+ALL_FIELDS_HINT = "all_fields=True (--all-fields) changes them too, and a pattern for `only` selects some."
 
 
 class Checker:
@@ -73,7 +75,13 @@ class Checker:
             message = study.obstacle.replace("the sample", f"the sample {study.sample.label}", 1)
             raise ExplorationError(describe_failure(message, study.references[0].run))
         checks = [script.check for study in self._studies for script in study.scripts or ()]
-        self.planned, self.left_out = self._selection.choose_checks(checks)
+        try:
+            self.planned, self.left_out = self._selection.choose_checks(checks)
+        except ExplorationError as error:  # the id may be that of a sample without checks
+            raise ExplorationError("\n".join([str(error), *self.list_gaps()])) from None
+        if not self.planned:  # `run` will not be called, and the faults need the pool for themselves
+            for study in self._studies:
+                study.stop()
 
     def run(self, progress: Progress) -> None:
         """Executes the planned checks. After the budget, it only decides those that have begun."""
@@ -130,6 +138,10 @@ class Checker:
         """The longest time for which the operator has paused before it went on."""
         return max((study.pause_s for study in self._studies), default=0.0)
 
+    def list_gaps(self) -> list[str]:
+        """Returns a sentence for each sample whose checks cannot tell anything, or not all of them."""
+        return [f"{study.sample.label}: {gap}" for study in self._studies if (gap := study.find_gap())]
+
     def write_scenario(self) -> list[Object]:
         """Returns the steps for the faults. Raises ExplorationError if no sample has references."""
         usable = [(study.sample, study.survey.main) for study in self._studies if not study.obstacle]
@@ -149,10 +161,8 @@ class Checker:
             if any(check.kind == "path-independence" for check in own):
                 coverage += study.list_coverage(own)
                 if not study.survey.is_complete:
-                    notes.append(
-                        f"The schema of {study.sample.label} has further fields. all_fields=True (--all-fields) changes "
-                        "them too, and a pattern for `only` selects some."
-                    )
+                    hint = "The budget or `only` has left them out." if self._all_fields else ALL_FIELDS_HINT
+                    notes.append(f"The schema of {study.sample.label} has further fields. {hint}")
             if study.judge is not None and study.warning:
                 notes.append(
                     f"The operator reports a problem in each run that creates {study.sample.label}: {study.warning}"
@@ -166,5 +176,6 @@ class Checker:
             left_out=[*self.left_out, *missing, *exploration.left_out],
             not_compared=list(dict.fromkeys([*not_compared, *exploration.not_compared])),
             coverage=coverage,
+            warnings=[Alarm("sample not checked", [gap]) for gap in self.list_gaps()],
             notes=[*exploration.notes, *notes],
         )

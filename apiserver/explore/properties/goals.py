@@ -63,11 +63,12 @@ class Judge:
         masks: Masks,
     ) -> None:
         self.sample = sample
+        self.empty = empty
         self.references = references
         self.own_resources = set(own_resources)
         self.expected = ExpectedState(references, masks)
         self.excused: dict[NotCompared, None] = {}
-        self._empty = ExpectedState(empty, masks, self.expected.patterns)
+        self._expected_empty = ExpectedState(empty, masks, self.expected.patterns)
         self._masks = masks
 
     def learn_target(self, states: Sequence[EndState]) -> Target:
@@ -105,17 +106,25 @@ class Judge:
                 self.excused[NotCompared(difference.name, difference.path, excuse)] = None
         return violations
 
+    def compare_changed(self, state: EndState, target: Target) -> list[Difference]:
+        """Returns how the state after a change differs from that of the changed sample created directly."""
+        # A field that is as in the sample on both ways differs between them only in what is random.
+        unusual = [*target.effects, *self.expected.compare(state).differences]
+        return [one for one in target.expected.compare(state).differences if overlaps(one, unusual)]
+
     def _compare(self, goal: Goal, state: EndState, start: Start, target: Target | None) -> list[Difference]:
         match goal:
             case Goal.SAMPLE:
                 return self.expected.compare(state).differences
             case Goal.CHANGED:
                 assert target is not None
-                # A field that is as in the sample on both ways differs between them only in what is random.
-                unusual = [*target.effects, *self.expected.compare(state).differences]
-                return [one for one in target.expected.compare(state).differences if overlaps(one, unusual)]
+                return self.compare_changed(state, target)
             case Goal.GONE:
-                return [one for one in self._empty.compare(state).differences if one.kind == "surplus"]
+                return [
+                    one
+                    for one in self._expected_empty.compare(state).differences
+                    if one.kind == "surplus" or (one.kind == "field" and one.resource in self.own_resources)
+                ]
             case Goal.BESIDE:
                 differences = self.expected.compare(state).differences
                 return [one for one in differences if one.kind != "surplus" and one.name not in start.state.objects]

@@ -123,6 +123,12 @@ class SampleRun(BaseRun[Result]):
                 message = f"the sample {identify(obj)} cannot be applied: {error}"
                 raise (RejectedSampleError if is_rejected else ExplorationError)(message) from None
 
+    async def _apply_companions(self) -> None:
+        """Lets the operator handle them, since a webhook may admit the sample only afterwards."""
+        if self.sample.companions:
+            await self._apply(self.sample.companions)
+            await self._settle()
+
     @property
     def _step_requests(self) -> list[LoggedRequest]:
         return self._operator.own_requests[self._first_request :]
@@ -182,7 +188,8 @@ class SampleRun(BaseRun[Result]):
     def _describe_activity(self) -> str:
         if self._has_exited:
             return f"the operator exits with code {self._operator.exit_codes[-1]}"
-        frequent = self._operator.find_frequent_request(self._first_request)
+        requests = self._step_requests
+        frequent = self._operator.find_frequent_request(filter(_is_update, requests) if self._is_hot else requests)
         return self._find_failure() or f"the operator keeps sending: {frequent}"
 
 
@@ -201,6 +208,7 @@ class Recording(NamedTuple):
         watched: The resources that the operator watches once it has started.
         requests: The operator's requests since the create.
         rejected: The writes of any client since then that the server has rejected as invalid or forbidden.
+        is_hot: Whether the operator has written one object again and again without a pause.
     """
 
     run: Run
@@ -209,6 +217,7 @@ class Recording(NamedTuple):
     watched: frozenset[str]
     requests: Sequence[LoggedRequest]
     rejected: Sequence[LoggedRequest]
+    is_hot: bool
 
     def list_dependents(self) -> list[ObjectName]:
         """Returns the objects that the operator has created, and that still exist."""
@@ -236,7 +245,7 @@ class RecordingRun(SampleRun[Recording]):
     async def _drive(self) -> Recording:
         sample, operator = self.sample, self._operator
         await self._start_up()
-        await self._apply(sample.companions)
+        await self._apply_companions()
         await self._settle(QUIET_S if self.changed else None)
         empty, first = await self._record("before"), len(operator.requests)
         error = ""
@@ -257,7 +266,9 @@ class RecordingRun(SampleRun[Recording]):
         state = await self._record("end")
         run = self._report(state, verdict, error=error)
         rejected = [one for one in operator.requests[first:] if is_write(one) and one.status in (400, 403, 422)]
-        recording = Recording(run, empty, state, self._watched or frozenset(), self._step_requests, rejected)
+        recording = Recording(
+            run, empty, state, self._watched or frozenset(), self._step_requests, rejected, self._is_hot
+        )
         if self.survey is not None and not error:
             await self.survey(self._seat.kube.backend.client(user_agent="test/kvcluster"))
         return recording
@@ -294,7 +305,8 @@ class WatchRun(SampleRun[Watching]):
     async def _drive(self) -> Watching:
         sample, operator = self.sample, self._operator
         await self._start_up()
-        await self._apply([*sample.companions, sample.obj])
+        await self._apply_companions()
+        await self._apply([sample.obj])
         has_settled = await self._settle()
         first, pauses_s = await self._record("idle"), list[float]()
         hold_s = max(min(SLEEP_S, self.patience_s), self._timers.late_s)

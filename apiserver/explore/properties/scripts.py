@@ -38,7 +38,7 @@ class Goal(Enum):
     CHANGED = auto()
     """The state is that of the changed sample, created directly."""
     GONE = auto()
-    """No object exists that did not before the sample."""
+    """No object exists that did not before the sample, and the operator has taken back what it wrote into others."""
     UNCHANGED = auto()
     """The state is what it was in this run before the check, even in its random values."""
     UNDISTURBED = auto()
@@ -120,7 +120,7 @@ def name_convergence(sample: Sample) -> Check:
 
 def block(sample: Sample, kind: Property, obstacle: str) -> Script:
     """Returns the script of a property that cannot be checked."""
-    return Script(Check(kind, sample.label, "", "nothing"), obstacle=obstacle)
+    return Script(Check(kind, sample.label, "", "cannot be checked"), obstacle=obstacle)
 
 
 def name_change(sample: Sample, change: Change) -> Check:
@@ -141,7 +141,7 @@ def _change_and_undo(sample: Sample, change: Change) -> Script:
 
 
 def create_directly(script: Script) -> Script:
-    """Returns a check that only creates the changed sample. It confirms that this makes the operator exit."""
+    """Returns a check that only creates the changed sample. It confirms that this makes the operator exit or loop."""
     assert script.change is not None
     return Script(script.check, [Stage([{"apply": script.change.changed}], Goal.HANDLED)], needs_sample=False)
 

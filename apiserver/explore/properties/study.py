@@ -192,6 +192,11 @@ class Study:
             results.setdefault(name_convergence(self.sample), convergence)
         return {script.check: results[script.check] for script in self._chosen if script.check in results}
 
+    def find_gap(self) -> str:
+        """Returns why the sample itself keeps its checks from telling anything; "" if it does not."""
+        is_restless = any(run.remark == RESTLESS for run in self.sum_up(is_final=True).values())
+        return self.obstacle or (RESTLESS if is_restless else "")
+
     def list_coverage(self, results: dict[Check, Run]) -> Iterator[FieldCoverage]:
         """Yields what has become of each change. `results` is from `sum_up`."""
         label = self.sample.label
@@ -316,7 +321,7 @@ class Study:
     def _on_target(self, script: Script, recording: Recording) -> None:
         assert self.judge is not None
         target = self.judge.learn_target([recording.state])
-        if recording.run.verdict == "operator exited":
+        if recording.run.verdict == "operator exited" or recording.is_hot:  # no spec excuses these
             symptoms = frozenset([(0, recording.run.verdict)])
             self._attempts[script.check].append(Attempt(recording.run._replace(check=script.check), symptoms))
             self._has_effect[script.check] = True
@@ -355,6 +360,12 @@ class Study:
             self._skip(task.script.check, f"{UNWORKABLE}: {defect}", recording.requests)
         else:
             target = self.judge.learn_target([*task.target.states, recording.state])
+            [first] = self._attempts[task.script.check]
+            if first.changed is not None and not any(
+                (0, difference.key) in first.symptoms
+                for difference in self.judge.compare_changed(first.changed, target)
+            ):  # it has failed only in what the change makes random
+                del self._attempts[task.script.check]
             self._urgent.append(self._check(task._replace(target=target), is_patient=True))
 
     # ---- the checks ----
@@ -390,8 +401,11 @@ def _decide(attempts: Sequence[Attempt]) -> Run | None:
         return _allow_for_simulation(last.run, [attempt.contact for attempt in attempts])
     if len(earlier) == 1:
         return last.run if last.run.verdict in ("recovered late", "not checked") else None
-    failure = next((attempt for attempt in attempts[1:] if attempt.has_failed), None)
-    return last.run if failure is None else _doubt(failure.run, "other runs of this check did not show the same")
+    if failure := next((attempt for attempt in attempts[1:] if attempt.has_failed), None):
+        return _doubt(failure.run, "other runs of this check did not show the same")
+    if last.run.verdict != "passed":
+        return last.run
+    return _doubt(attempts[0].run, "it then passed twice by itself; it may need a race, or the checks before it")
 
 
 def _doubt(run: Run, reason: str) -> Run:
@@ -413,7 +427,8 @@ def _soften(run: Run) -> Run:
 def _discount(failure: Run, convergence: Run) -> Run:
     """Returns a failure, unless an operator that does not converge explains it."""
     moving = {difference.key for difference in convergence.differences}
-    if convergence.verdict == "passed" or any(difference.key not in moving for difference in failure.differences):
+    is_unexplained = any(difference.key not in moving for difference in failure.differences)
+    if convergence.verdict == "passed" or failure.verdict == "operator exited" or is_unexplained:
         return failure
     return Run(None, "not checked", requests=failure.requests, remark=RESTLESS, check=failure.check)
 

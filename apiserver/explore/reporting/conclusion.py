@@ -97,13 +97,17 @@ def _find_alarms(exploration: Exploration, entries: Sequence[Acceptance], strict
         for warning in group_by_cause([run for run in open_runs if run.verdict == verdict])
     ]
     accepted = [alarm._replace(reason=reason) for reason, runs in by_reason.items() for alarm in group_by_cause(runs)]
-    for missing in usual:
-        reason = next((entry.reason for entry in entries if entry.covers(str(missing))), "")
-        alarm = Alarm("denied read" if missing.is_read else "permission denied", [str(missing)], reason=reason)
-        (accepted if reason else doubts if missing.is_read else alarms).append(alarm)
+    without_runs = [
+        *exploration.warnings,
+        *(Alarm("denied read" if missing.is_read else "permission denied", [str(missing)]) for missing in usual),
+    ]
+    for alarm in without_runs:
+        reason = next((entry.reason for entry in entries if entry.covers(alarm.symptoms[0])), "")
+        (accepted if reason else alarms if alarm.verdict in FAILURES else doubts).append(alarm._replace(reason=reason))
     notes = list(exploration.notes)
     for entry in entries:
-        if any(map(entry.find_symptoms, exploration.runs)) or any(entry.covers(str(missing)) for missing in usual):
+        is_used = any(entry.covers(alarm.symptoms[0]) for alarm in without_runs)
+        if is_used or any(map(entry.find_symptoms, exploration.runs)):
             continue
         sentence = f"{entry.place} matches no run ({entry.reason})"
         if _has_untried_faults(entry, exploration):
@@ -129,8 +133,9 @@ def _find_error(exploration: Exploration, only: Collection[str]) -> str:
     if wanted := [fault.id for fault, _ in exploration.left_out if fault.id in only]:
         return f"the fault {', '.join(wanted)} got no result within the budget"
     unchecked = [run for run in exploration.runs if run.verdict == "not checked"]
-    if blocked := next((run for run in unchecked if run.check and run.check.id in only), None):
-        return f"{blocked.check} could not be checked: {blocked.remark}"
+    for run in unchecked:
+        if run.check and run.check.id in only:
+            return f"{run.check.id} could not be checked: {run.remark}"
     if unchecked and len(unchecked) == len(exploration.runs):
         return f"no property could be checked: {unchecked[0].remark}"
     if not exploration.runs and any(isinstance(left_out.fault, Check) for left_out in exploration.left_out):

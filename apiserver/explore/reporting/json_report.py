@@ -34,7 +34,8 @@ def format_json(exploration: Exploration) -> str:
 def format_plan_json(exploration: Exploration) -> str:
     """Returns the faults that would be tried, and those that would not."""
     planned = [_describe_fault(fault) for fault in exploration.planned]
-    return json.dumps({"planned": planned, "left_out": _describe_left_out(exploration)}, indent=2)
+    document = {"planned": planned, "left_out": _describe_left_out(exploration), "notes": exploration.notes}
+    return json.dumps(document, indent=2)
 
 
 def _describe_alarm(alarm: Alarm) -> dict[str, Any]:

@@ -28,6 +28,7 @@ EXPLANATIONS: Mapping[str, str] = {
     "transient object": "An object existed that the references never had. It is gone again, and the state is right.",
     "denied read": "This happens without a fault. If the operator only probes for an optional right, accept this warning.",
     "edit not reverted": "Many operators leave edits alone on purpose. If yours does, skip the checks drift:*:edit:*.",
+    "sample not checked": "If that is intended, as for a stub, leave the sample out or accept this warning.",
     "unused entry": "If the bug is fixed, remove the entry from the accepted alarms.",
 }
 """What each kind of warning means."""
@@ -78,7 +79,8 @@ def format_plan(exploration: Exploration) -> str:
     """Returns the faults that would be tried, each with its id, and those that would not."""
     lines = align([(fault.id, str(fault)) for fault in exploration.planned])
     total = f"{_count(exploration.planned)} would be tried, in this order. None was injected."
-    return sanitize("\n".join([*lines, *_format_left_out(exploration), "", total]).lstrip("\n"))
+    notes = [line for note in exploration.notes for line in ("", f"Note: {note}")]
+    return sanitize("\n".join([*lines, *_format_left_out(exploration), *notes, "", total]).lstrip("\n"))
 
 
 def format_alarm(alarm: Alarm, replay: Replay) -> str:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Hashable, Mapping
+from fnmatch import fnmatchcase
 from math import inf
 from typing import NamedTuple
 
 from apiserver.explore.comparing.comparison import Comparison
+from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import Difference
 from apiserver.explore.planning.selection import REQUEST_ERRORS
 from apiserver.explore.results import PlannedFault, Run, Step, Verdict
@@ -60,6 +62,12 @@ class Outcome(NamedTuple):
 
 def _find_keys(comparison: Comparison) -> Symptoms:
     return frozenset(difference.key for difference in (*comparison.differences, *comparison.recreated))
+
+
+def _was_never_made(difference: Difference, state: EndState) -> bool:
+    wanted = difference.name
+    deleted = (name.name for name, _ in state.deleted if name.group_kind == wanted.group_kind)
+    return difference.kind == "missing" and not any(fnmatchcase(name, wanted.name) for name in deleted)
 
 
 class CheckedRun(BaseRun[Outcome]):
@@ -147,8 +155,17 @@ class CheckedRun(BaseRun[Outcome]):
         moment = (self.checkpoint, self._recorder.writes)
         if self._compared is None or self._compared[0] != moment:
             state, expected = await self._read_state(), self._baseline.expected[self.checkpoint]
-            self._compared = (moment, expected.compare(state) if expected else Comparison([], [], []))
+            comparison = expected.compare(state) if expected else Comparison([], [], [])
+            if self._may_leave_less:
+                differences = [one for one in comparison.differences if not _was_never_made(one, state)]
+                comparison = comparison._replace(differences=differences)
+            self._compared = (moment, comparison)
         return self._compared[1]
+
+    @property
+    def _may_leave_less(self) -> bool:
+        """Whether what the references leave behind, such as a volume, need not exist now."""
+        return False
 
     async def _leave_checkpoint(self, events: set[Event]) -> None:
         # With a faster clock, a difference may come from libfaketime, and must not excuse one at normal speed.
@@ -257,6 +274,11 @@ class FaultRun(CheckedRun):
         return min(lasting_s, operator.idle_s) >= (
             timers.scale(self._injection.min_idle_s) if is_blocked else SETTLED_S
         )
+
+    @property
+    def _may_leave_less(self) -> bool:
+        """An operator that learns of a sample only when it is gone rightly creates nothing for it."""
+        return self._subject.ends_empty and self.checkpoint == self._baseline.end and bool(self._hurried_steps)
 
     @property
     def _awaits_retry(self) -> bool:

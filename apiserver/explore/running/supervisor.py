@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from time import monotonic, thread_time
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -323,9 +323,10 @@ class Supervisor:
         resting_s = self.now_s - self._computing_s
         return self._silent_s - self._computed_s if resting_s >= QUIET_S else min(self._silent_s, resting_s)
 
-    def find_frequent_request(self, first: int = 0) -> str:
-        """Returns the request that the operator has sent most often from its `first` on, such as "update sites/status"."""
-        requests = (request for request in self.own_requests[first:] if request.resource not in ROUTINE_RESOURCES)
+    def find_frequent_request(self, among: Iterable[LoggedRequest] | None = None) -> str:
+        """Returns the operator's most frequent request, such as "update sites/status"; by default among all of them."""
+        sent = self.own_requests if among is None else among
+        requests = (request for request in sent if request.resource not in ROUTINE_RESOURCES)
         counts = Counter(f"{request.verb} {request.resource_path or request.path}" for request in requests)
         return max(counts, key=counts.__getitem__, default="none")
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver import ExplorationError, LocalCluster
+from apiserver import Exploration, ExplorationError, LocalCluster
 from apiserver.cli.explore.formats import FORMATS
 from apiserver.explore.properties import checker, sample_runs
 from apiserver.explore.properties.samples import read_samples
@@ -25,8 +25,16 @@ SAMPLE = EXAMPLES / "site.yaml"
 OPERATOR = [sys.executable, str(EXAMPLES / "crash.py"), "corrected"]
 INVALID_SAMPLE = {"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "Stub"}}
 DRIFT = "drift:site/blog:delete:configmap/blog"
+CHANGE = "path-independence:site/blog:value:spec.image"
+KILL = "kill:create:secrets:blog:1"
 
 pytestmark = pytest.mark.kube(apply=[EXAMPLES / "site-crd.yaml"])
+
+
+def explore_source(kube: LocalCluster, source: str, **options) -> Exploration:
+    """Explores an operator that is given as its source, which may import the modules of the examples."""
+    defaults = {"samples": SAMPLE, "env": {"PYTHONPATH": str(EXAMPLES)}, "patience_s": 1, "check": False}
+    return kube.explore(operator=[sys.executable, "-c", source], **defaults | options)
 
 
 def test_a_sample_needs_a_crd(kube: LocalCluster):
@@ -50,11 +58,13 @@ def test_it_is_an_error_if_the_server_rejects_all_samples(kube: LocalCluster):
 
 
 @pytest.mark.process
-def test_a_rejected_sample_is_not_checked_and_the_others_are(kube: LocalCluster):
-    options = {"properties": ["restart"], "faults": [], "patience_s": 1}
-    stub, blog = kube.explore(samples=[INVALID_SAMPLE, SAMPLE], operator=OPERATOR, **options).runs
-    assert (stub.verdict, blog.verdict) == ("not checked", "passed")
-    assert stub.remark.startswith("the sample site/Stub cannot be applied")
+def test_a_rejected_sample_is_a_warning_and_the_others_are_checked(kube: LocalCluster):
+    options = {"properties": ["restart"], "faults": [], "patience_s": 1, "check": False}
+    result = kube.explore(samples=[INVALID_SAMPLE, SAMPLE], operator=OPERATOR, **options)
+    assert [run.verdict for run in result.runs] == ["not checked", "passed"]
+    [warning] = result.warnings
+    assert warning.verdict == "sample not checked"
+    assert warning.symptoms[0].startswith("site/Stub: the sample site/Stub cannot be applied")
 
 
 @pytest.mark.parametrize(
@@ -298,3 +308,146 @@ controller.run(reconcile)
     options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "only": "path-*:value:spec.image", "faults": [], "budget_s": 3600}
     with pytest.raises(AssertionError, match="spec.image: changing it has no effect on configmap/blog"):
         kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=1, **options)
+
+
+@pytest.mark.process
+def test_a_fault_that_is_named_beside_the_checks_cannot_get_lost_in_the_budget(kube: LocalCluster):
+    with pytest.raises(ExplorationError, match=f"the fault {KILL} got no result within the budget"):
+        kube.explore(samples=SAMPLE, operator=OPERATOR, only=["restart:*", KILL], budget_s=0.01, patience_s=1)
+
+
+@pytest.mark.process
+def test_a_pattern_may_select_faults_and_no_check(kube: LocalCluster):
+    result = kube.explore(samples=SAMPLE, operator=OPERATOR, only="ki*:secrets:*", check=False)
+    assert [(run.fault.id, run.verdict) for run in result.runs] == [(KILL, "passed")]
+
+
+@pytest.mark.slow
+def test_the_list_names_a_rejected_sample_and_a_mistyped_id(kube: LocalCluster):
+    options = {"samples": [INVALID_SAMPLE, SAMPLE], "operator": OPERATOR, "list_only": True}
+    with pytest.raises(ExplorationError, match="Note: site/Stub: the sample site/Stub cannot be applied"):
+        kube.explore(only="restart:*", **options)
+    with pytest.raises(ExplorationError, match="no run with the id kill:create:typo:blog:1"):
+        kube.explore(only=["restart:*", "kill:create:typo:blog:1"], check=False, **options)
+    with pytest.raises(ExplorationError, match=r"no check with the id drift:site/Stub:.*\n.* cannot be applied"):
+        kube.explore(only="drift:site/Stub:*", **options)
+
+
+@pytest.mark.slow
+def test_an_operator_that_misses_the_whole_life_of_a_sample_need_not_leave_anything_behind(kube: LocalCluster):
+    result = kube.explore(samples=SAMPLE, operator=OPERATOR, only="down:step:1", patience_s=1, check=False)
+    assert [run.verdict for run in result.runs] == ["passed"]
+
+
+@pytest.mark.slow
+def test_each_run_lets_the_operator_handle_the_companions_first(kube: LocalCluster):
+    source = """
+import controller, crash, threading, time
+def grant():
+    api = controller.Api()
+    for _, config in api.watch("configmaps", "0"):
+        if config["metadata"]["name"] == "request":
+            time.sleep(0.5)
+            api.ensure("configmaps", {"metadata": {"name": "granted"}})
+threading.Thread(target=grant, daemon=True).start()
+controller.run(crash.corrected)
+"""
+    kube.apply("""
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: granted}
+spec:
+  paramKind: {apiVersion: v1, kind: ConfigMap}
+  matchConstraints: {resourceRules: [{apiGroups: ["*"], apiVersions: [v1], operations: [CREATE], resources: [sites]}]}
+  validations: [{expression: "true"}]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: granted}
+spec:
+  policyName: granted
+  validationActions: [Deny]
+  paramRef: {name: granted, namespace: default, parameterNotFoundAction: Deny}
+""")
+    request = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "request"}}
+    result = explore_source(kube, source, samples=[request, SAMPLE], properties=["convergence", "restart"], faults=[])
+    assert [run.verdict for run in result.runs] == ["passed", "passed"]
+
+
+@pytest.mark.slow
+def test_a_crash_is_an_alarm_even_if_the_operator_does_not_converge(kube: LocalCluster):
+    source = """
+import controller, crash, threading, time
+def poll():
+    api = controller.Api()
+    while True:
+        for _ in range(10):
+            api.get("configmaps", "settings")
+        time.sleep(1)
+def reconcile(api, site):
+    assert site["metadata"]["generation"] == 1
+    crash.corrected(api, site)
+threading.Thread(target=poll, daemon=True).start()
+controller.run(reconcile)
+"""
+    assert [alarm.verdict for alarm in explore_source(kube, source, only=CHANGE).alarms] == ["operator exited"]
+
+
+@pytest.mark.slow
+def test_a_hot_loop_for_a_changed_sample_is_an_alarm(kube: LocalCluster):
+    source = """
+import controller, time
+def reconcile(api, site):
+    config = api.ensure("configmaps", {"metadata": {"name": "blog", "labels": {"site": "blog"}}})
+    if site["spec"]["image"] != "nginx:1.28":
+        api.update("configmaps", config | {"data": {"time": str(time.time())}})
+controller.run(reconcile, watch=["configmaps"])
+"""
+    [alarm] = explore_source(kube, source, only=CHANGE).alarms
+    assert alarm.verdict == "never idle"
+    assert alarm.symptoms[0].endswith("the operator keeps sending: update configmaps")
+
+
+@pytest.mark.process
+def test_an_entry_that_remains_in_a_shared_object_violates_cleanup(kube: LocalCluster):
+    source = """
+import controller
+def reconcile(api, site):
+    routes = api.get("configmaps", "routes")
+    api.update("configmaps", routes | {"data": routes["data"] | {"blog": "/blog"}})
+controller.run(reconcile)
+"""
+    kube.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "routes"}, "data": {"shop": "/shop"}})
+    [alarm] = explore_source(kube, source, only="cleanup:site/blog:object").alarms
+    assert alarm.symptoms == [
+        "deleting site/blog leaves configmap/routes",
+        'configmap/routes: data.blog is "/blog", but should not be set',
+    ]
+
+
+@pytest.mark.slow
+def test_a_failure_that_needs_earlier_checks_is_a_warning(kube: LocalCluster):
+    source = """
+import controller
+def reconcile(api, site):
+    config = api.ensure("configmaps", {"metadata": {"name": "blog"}})
+    if site["metadata"]["generation"] <= 3:
+        api.update("configmaps", config | {"data": site["spec"]})
+controller.run(reconcile)
+"""
+    sample = INVALID_SAMPLE | {"metadata": {"name": "blog"}, "spec": {"image": "nginx:1.28", "title": "Blog 1"}}
+    result = explore_source(kube, source, samples=sample, only="path-independence:*:value:*", faults=[])
+    assert sorted(run.verdict for run in result.runs) == ["passed", "unconfirmed"]
+
+
+@pytest.mark.slow
+def test_a_random_value_that_only_the_changed_sample_has_is_no_failure(kube: LocalCluster):
+    source = """
+import controller, secrets
+def reconcile(api, site):
+    config = api.ensure("configmaps", {"metadata": {"name": "blog"}})
+    data = {} if site["spec"]["image"] == "nginx:1.28" else config.get("data") or {"salt": secrets.token_hex()}
+    api.update("configmaps", config | {"data": data})
+controller.run(reconcile)
+"""
+    assert [run.verdict for run in explore_source(kube, source, only=CHANGE).runs] == ["passed"]

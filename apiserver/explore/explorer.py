@@ -78,7 +78,7 @@ def explore(
             if selection.has_faults:  # even after the budget, so that the report names each fault that was left out
                 try:
                     subject = subject._replace(
-                        scenario=scenario or build_scenario(checker.write_scenario()), ends_empty=scenario is None
+                        scenario=scenario or build_scenario(checker.write_scenario()), is_derived=scenario is None
                     )
                     faults.prepare(subject, checker.pause_s)
                 except ExplorationError as error:

@@ -97,4 +97,5 @@ def _is_analogous(one: _Damage, other: _Damage) -> bool:
 
 
 def _recreates_in_same_step(one: _Damage, other: _Damage) -> bool:
-    return one.run.verdict == other.run.verdict == "extra creates or deletes" and one.run.step == other.run.step
+    is_alike = one.run.verdict == other.run.verdict and one.run.step == other.run.step
+    return is_alike and one.run.verdict in ("extra creates or deletes", "transient object")

@@ -25,7 +25,7 @@ MAX_NAMES = 2
 EXPLANATIONS: Mapping[str, str] = {
     "unconfirmed": "This failure is not confirmed; the remark says why. It may still be a bug, such as a race.",
     "also without a fault": "This also happens without a fault, so the fault is not to blame.",
-    "transient object": "An object existed that the references never had. It is gone again, and the state is right.",
+    "transient object": "A surplus object existed for a while. It is gone again, and the state is right.",
     "denied read": "This happens without a fault. If the operator only probes for an optional right, accept this warning.",
     "edit not reverted": "Many operators leave edits alone on purpose. If yours does, skip the checks drift:*:edit:*.",
     "sample not checked": "If that is intended, as for a stub, leave the sample out or accept this warning.",

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Hashable, Mapping
-from fnmatch import fnmatchcase
 from math import inf
 from typing import NamedTuple
 
 from apiserver.explore.comparing.comparison import Comparison
-from apiserver.explore.comparing.end_state import EndState
+from apiserver.explore.comparing.deletion import allow_for_deletion
 from apiserver.explore.differences import Difference
 from apiserver.explore.planning.selection import REQUEST_ERRORS
 from apiserver.explore.results import PlannedFault, Run, Step, Verdict
@@ -62,12 +61,6 @@ class Outcome(NamedTuple):
 
 def _find_keys(comparison: Comparison) -> Symptoms:
     return frozenset(difference.key for difference in (*comparison.differences, *comparison.recreated))
-
-
-def _was_never_made(difference: Difference, state: EndState) -> bool:
-    wanted = difference.name
-    deleted = (name.name for name, _ in state.deleted if name.group_kind == wanted.group_kind)
-    return difference.kind == "missing" and not any(fnmatchcase(name, wanted.name) for name in deleted)
 
 
 class CheckedRun(BaseRun[Outcome]):
@@ -156,15 +149,16 @@ class CheckedRun(BaseRun[Outcome]):
         if self._compared is None or self._compared[0] != moment:
             state, expected = await self._read_state(), self._baseline.expected[self.checkpoint]
             comparison = expected.compare(state) if expected else Comparison([], [], [])
-            if self._may_leave_less:
-                differences = [one for one in comparison.differences if not _was_never_made(one, state)]
-                comparison = comparison._replace(differences=differences)
+            steps = self._scenario.steps
+            if self._subject.is_derived and steps and steps[-1].title.startswith("delete"):
+                may_be_unaware = self._has_hurried and self.checkpoint == self._baseline.end
+                comparison = allow_for_deletion(comparison, state, may_be_unaware=may_be_unaware)
             self._compared = (moment, comparison)
         return self._compared[1]
 
     @property
-    def _may_leave_less(self) -> bool:
-        """Whether what the references leave behind, such as a volume, need not exist now."""
+    def _has_hurried(self) -> bool:
+        """Whether a step has begun before the operator could react to the previous one."""
         return False
 
     async def _leave_checkpoint(self, events: set[Event]) -> None:
@@ -276,9 +270,8 @@ class FaultRun(CheckedRun):
         )
 
     @property
-    def _may_leave_less(self) -> bool:
-        """An operator that learns of a sample only when it is gone rightly creates nothing for it."""
-        return self._subject.ends_empty and self.checkpoint == self._baseline.end and bool(self._hurried_steps)
+    def _has_hurried(self) -> bool:
+        return bool(self._hurried_steps)
 
     @property
     def _awaits_retry(self) -> bool:

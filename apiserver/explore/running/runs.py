@@ -46,13 +46,13 @@ Result = TypeVar("Result")
 
 
 class Subject(NamedTuple):
-    """What all runs of an exploration share. `ends_empty` says that the scenario deletes all that it has asked for."""
+    """What all runs of an exploration share. `is_derived` says that the scenario creates, changes and deletes samples."""
 
     command: Command
     patience_s: float
     artifacts: Artifacts
     scenario: Callable[[Any], object] | None = None
-    ends_empty: bool = False
+    is_derived: bool = False
 
     def at_normal_speed(self) -> Subject:
         """Returns the subject without its faster clock."""

@@ -340,6 +340,26 @@ def test_an_operator_that_misses_the_whole_life_of_a_sample_need_not_leave_anyth
 
 
 @pytest.mark.slow
+def test_a_dependent_that_is_made_again_for_a_deleted_sample_is_a_warning(kube: LocalCluster):
+    source = """
+import controller
+def reconcile(api, site):
+    owner = dict(apiVersion="example.com/v1", kind="Site", name="blog", uid=site["metadata"]["uid"])
+    api.ensure("configmaps", {"metadata": {"name": "blog", "labels": {"site": "blog"}, "ownerReferences": [owner]}})
+def trust_the_cache(api, name, done=set()):
+    if name in controller.cache["sites"] and name not in done:
+        done.add(name)
+        reconcile(api, controller.cache["sites"][name])
+controller.run(reconcile, watch=["configmaps"], on_delete=trust_the_cache)
+"""
+    result = explore_source(kube, source, only="stale-cache:create:configmaps:blog:1:sites")
+    assert not result.alarms
+    assert [warning.symptoms for warning in result.warnings] == [
+        ["configmap/blog was deleted twice instead of once, and was created twice instead of once"]
+    ]
+
+
+@pytest.mark.slow
 def test_each_run_lets_the_operator_handle_the_companions_first(kube: LocalCluster):
     source = """
 import controller, crash, threading, time

@@ -9,7 +9,7 @@ from apiserver.client import Object
 from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.planning.selection import Selection
 from apiserver.explore.properties.samples import Sample, identify
-from apiserver.explore.properties.scripts import write_life_cycle
+from apiserver.explore.properties.scripts import name_convergence, write_life_cycle
 from apiserver.explore.properties.study import Study
 from apiserver.explore.properties.survey import Survey
 from apiserver.explore.reporting.evidence import describe_failure
@@ -60,7 +60,9 @@ class Checker:
         survey = Survey(
             sample, self._names, self._selection.includes, all_fields=self._all_fields, deadline_s=self._deadline_s
         )
-        return Study(self._pool, self._subject, sample, self._masks, survey, pause_s, may_learn=not pause_s)
+        arguments = (self._pool, self._subject, sample, self._masks, survey, pause_s)
+        is_selected = self._selection.includes(name_convergence(sample))
+        return Study(*arguments, may_learn=not pause_s, reports_convergence=is_selected)
 
     def plan(self, *, will_run: bool) -> None:
         """Runs the references, whatever the budget is. Raises ExplorationError if the operator works on no sample."""

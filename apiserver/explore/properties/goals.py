@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from apiserver.client import Object, is_deleting
 from apiserver.explore.comparing.comparison import ExpectedState
@@ -14,7 +12,7 @@ from apiserver.explore.comparing.end_state import POD, EndState
 from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.differences import Difference, NotCompared, ObjectName
 from apiserver.explore.properties.history import CONSEQUENCE, MARK, find_excuse
-from apiserver.explore.properties.samples import Sample
+from apiserver.explore.properties.samples import Sample, walk_strings
 from apiserver.explore.properties.scripts import Goal
 
 
@@ -70,6 +68,7 @@ class Judge:
         self.excused: dict[NotCompared, None] = {}
         self._expected_empty = ExpectedState(empty, masks, self.expected.patterns)
         self._masks = masks
+        self._exclusive = _list_exclusive(sample, references[0])
 
     def learn_target(self, states: Sequence[EndState]) -> Target:
         """Returns the goal of a change. One state is enough for a pass, since the sample's references show what is random."""
@@ -126,10 +125,13 @@ class Judge:
                     if one.kind == "surplus" or (one.kind == "field" and one.resource in self.own_resources)
                 ]
             case Goal.BESIDE:
+                shared = start.state.objects.keys() - self._exclusive
                 differences = self.expected.compare(state).differences
-                return [one for one in differences if one.kind != "surplus" and one.name not in start.state.objects]
+                return [one for one in differences if one.kind != "surplus" and one.name not in shared]
             case Goal.UNCHANGED:
-                return compare_within_run(start.state, state, self._masks)
+                differences = compare_within_run(start.state, state, self._masks)
+                times = _compare_times(start.state, state, self._masks)
+                return [*differences, *(one for one in times if not overlaps(one, differences))]
             case Goal.UNDISTURBED | Goal.INTACT:
                 names = start.state.objects.keys() - start.empty.objects.keys()
                 differences = compare_within_run(_restrict(start.state, names), _restrict(state, names), self._masks)
@@ -153,6 +155,16 @@ def compare_within_run(before: EndState, after: EndState, masks: Masks) -> list[
         if one.name.group_kind in lost
     ]
     return [*comparison.differences, *comparison.recreated, *replaced]
+
+
+def _compare_times(before: EndState, after: EndState, masks: Masks) -> list[Difference]:
+    """Compares the desired states with their times as they are. A status and the metadata may record when it was checked."""
+    before, after = replace(before, periods=[]), replace(after, periods=[])
+    return [
+        one
+        for one in ExpectedState([before], masks).compare(after).differences
+        if one.kind == "field" and not one.path.startswith(("metadata", "status")) and not one.is_derived
+    ]
 
 
 def overlaps(difference: Difference, others: Iterable[Difference]) -> bool:
@@ -184,6 +196,20 @@ def _may_be_shared(difference: Difference, state: EndState) -> bool:
     return not difference.is_derived and not any(owner.get("controller") for owner in owners)
 
 
+def _list_exclusive(sample: Sample, state: EndState) -> set[ObjectName]:
+    """Returns the dependents that no second object may have: the sample controls them, and its spec does not name them."""
+    stored = state.objects.get(sample.name, {})
+    uid, chosen = stored.get("metadata", {}).get("uid"), set(walk_strings(stored.get("spec")))
+    return {
+        name
+        for name, obj in state.objects.items()
+        if any(
+            owner.get("controller") and owner["uid"] == uid for owner in obj["metadata"].get("ownerReferences") or ()
+        )
+        and not any(f"-{value}-" in f"-{name.name}-" for value in chosen)
+    }
+
+
 def list_pods(state: EndState) -> list[Object]:
     """Returns the pods that the run has written, and that are not being deleted."""
     written = (state.objects.get(name) for name in state.written if name.group_kind == POD)
@@ -193,27 +219,6 @@ def list_pods(state: EndState) -> list[Object]:
 def has_stuck_pod(state: EndState) -> bool:
     """Returns whether a pod does not start, in a state that is final."""
     return any(pod.get("status", {}).get("phase") == "Pending" for pod in list_pods(state))
-
-
-def find_failing_handler(state: EndState) -> str:
-    """Returns a sentence about a handler that kopf is going to retry; "" if there is none."""
-    for name in sorted(state.written & state.objects.keys()):
-        for handler, record in _read_progress(state.objects[name]):
-            is_delayed = isinstance(record, dict) and record.get("delayed") and record.get("retries")
-            if is_delayed and not (record.get("success") or record.get("failure")):
-                message = str(record.get("message")).partition("\n")[0]
-                return f"the handler {handler} keeps failing for {name}: {message}"
-    return ""
-
-
-def _read_progress(obj: Object) -> Iterator[tuple[str, Any]]:
-    """Yields what may be kopf's records of handlers, from both of its storages. The annotations can have any prefix."""
-    for key, text in (obj["metadata"].get("annotations") or {}).items():
-        if '"delayed"' in text:
-            with suppress(ValueError):
-                yield key.rpartition("/")[2], json.loads(text)
-    with suppress(LookupError, TypeError, AttributeError):
-        yield from obj["status"]["kopf"]["progress"].items()
 
 
 def is_warming_up(state: EndState) -> bool:

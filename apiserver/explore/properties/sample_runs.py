@@ -21,12 +21,13 @@ from apiserver.explore.differences import Difference, ObjectName
 from apiserver.explore.planning.tracker import is_write
 from apiserver.explore.properties.changes import REJECTIONS
 from apiserver.explore.properties.contacts import find_contact
-from apiserver.explore.properties.goals import compare_within_run, find_failing_handler, is_warming_up
+from apiserver.explore.properties.goals import compare_within_run, is_warming_up
 from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.properties.wording import format_steps
 from apiserver.explore.results import ExplorationError, Run, Verdict
 from apiserver.explore.running.checked_runs import LOOP_RATE
 from apiserver.explore.running.durations import QUIET_S, SLEEP_S, START_S
+from apiserver.explore.running.kopf_retries import find_failing_handler
 from apiserver.explore.running.runs import BaseRun, RejectedSampleError, Result, Subject
 from apiserver.explore.running.scenario import is_webhook_down
 from apiserver.explore.running.states import State
@@ -289,7 +290,10 @@ class Watching(NamedTuple):
 
 
 class WatchRun(SampleRun[Watching]):
-    """Checks convergence: after the create, the operator becomes idle, and stays so for SLEEP_S or the patience.
+    """Checks convergence: after the create, the operator becomes idle, and stays so for SLEEP_S.
+
+    Args:
+        is_reported: Whether convergence is among the checks. If it only serves others, a short patience shortens it.
 
     Attributes:
         is_suspect: Whether the run will probably fail.
@@ -297,10 +301,11 @@ class WatchRun(SampleRun[Watching]):
 
     role = "convergence"
 
-    def __init__(self, subject: Subject, sample: Sample, pause_s: float, masks: Masks) -> None:
+    def __init__(self, subject: Subject, sample: Sample, pause_s: float, masks: Masks, *, is_reported: bool) -> None:
         super().__init__(subject, sample, pause_s)
         self.is_suspect = False
         self._masks = masks
+        self._is_reported = is_reported
 
     async def _drive(self) -> Watching:
         sample, operator = self.sample, self._operator
@@ -309,7 +314,7 @@ class WatchRun(SampleRun[Watching]):
         await self._apply([sample.obj])
         has_settled = await self._settle()
         first, pauses_s = await self._record("idle"), list[float]()
-        hold_s = max(min(SLEEP_S, self.patience_s), self._timers.late_s)
+        hold_s = max(SLEEP_S if self._is_reported else min(SLEEP_S, self.patience_s), self._timers.late_s)
         while has_settled and operator.unchanged_s < hold_s:
             changes, unchanged_s = operator.changes, operator.unchanged_s
             await self._sample()

@@ -46,7 +46,7 @@ class Goal(Enum):
     INTACT = auto()
     """The same for the sample and its dependents, without that exception."""
     BESIDE = auto()
-    """The objects that the sample has added beside another are as if it were alone."""
+    """The objects that the sample has added beside another, or that it controls, are as if it were alone."""
     HANDLED = auto()
     """Any state. If the operator has written nothing, the check ends without a result."""
     BROKEN = auto()

@@ -48,6 +48,7 @@ class Study:
     Args:
         pause_s: The longest time for which the operator is known to pause before it goes on.
         may_learn: Whether to stop if it pauses for longer, so that the states that were recorded are not final.
+        reports_convergence: Whether convergence is among the checks.
 
     Attributes:
         scripts: All checks; None until the references have finished.
@@ -68,6 +69,7 @@ class Study:
         pause_s: float,
         *,
         may_learn: bool,
+        reports_convergence: bool,
     ) -> None:
         self.sample = sample
         self.survey = survey
@@ -82,6 +84,7 @@ class Study:
         self._subject = subject
         self._masks = masks
         self._may_learn = may_learn
+        self._reports_convergence = reports_convergence
         self._urgent: deque[_Job] = deque(self._refer(has_survey=not number) for number in range(REFERENCES))
         self._later: deque[_Job] = deque()
         self._running: dict[AnyRun, _Job] = {}
@@ -116,7 +119,9 @@ class Study:
     def watch(self) -> None:
         """Queues a run that checks convergence. It is needed for any check, since it shows whether a quiet state is final."""
         self._started_watches += 1
-        build = partial(WatchRun, self._subject, self.sample, self.pause_s, self._masks)
+        build = partial(
+            WatchRun, self._subject, self.sample, self.pause_s, self._masks, is_reported=self._reports_convergence
+        )
         self._urgent.append(_Job(build, self._on_watch))
 
     def drop_waiting(self) -> None:

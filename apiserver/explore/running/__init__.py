@@ -8,6 +8,7 @@ checked_runs      the runs that are compared with it: those with a fault, and th
 injections        injects the fault of a run, and ends it
 scenario          runs the user's function in a thread, and pauses it before each step
 supervisor        restarts the operator; it has the clock of a run, and the definition of idle
+kopf_retries      finds the handlers that kopf is going to retry
 pod/              its process, in the place of the pod of its Deployment
 faster_clock      speeds up its timers with libfaketime, and the cluster's in step
 variation         gives each run other resourceVersions, UIDs, generated names and addresses

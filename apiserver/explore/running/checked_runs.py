@@ -14,6 +14,7 @@ from apiserver.explore.planning.selection import REQUEST_ERRORS
 from apiserver.explore.results import PlannedFault, Run, Step, Verdict
 from apiserver.explore.running.baseline import Baseline
 from apiserver.explore.running.durations import BACKOFF_S, QUIET_S, SETTLED_S, SLEEP_S, START_S, SUSPECT_SHARE
+from apiserver.explore.running.kopf_retries import find_failing_handler
 from apiserver.explore.running.runs import POLL_S, BaseRun, Subject
 from apiserver.explore.running.states import Event, State
 from apiserver.explore.running.supervisor import POLLING_ROUNDS, Habits
@@ -339,14 +340,16 @@ class FaultRun(CheckedRun):
             outcome = await self._build_outcome("transient object", list(self._transient.values()))
         else:
             outcome = await self._build_outcome("recovered late" if self._is_late else "passed", [])
-        remark = miss or ""
+        state, remarks = self._states[next(reversed(self._states))], [miss] if miss else []
         if miss is None and self._spans and self._hurried_steps:
-            remark = f"the fault lasted until step {self._hurried_steps[-1]}"
+            remarks.append(f"the fault lasted until step {self._hurried_steps[-1]}")
+        if miss is None and self.state in VERDICTS and find_failing_handler(state):
+            remarks.append("kopf is still going to retry a handler, so a longer patience may let it recover")
         is_midway = self.state in VERDICTS and steps and (self._scenario.error or not self._scenario.has_ended)
         run = outcome.run._replace(
             step=steps[-1] if is_midway else None,
             hit=self._tracker.find_hit(self._operator.own_requests),
-            remark=self._states[next(reversed(self._states))].redact(remark),
+            remark=state.redact("; ".join(remarks)),
         )
         return outcome._replace(run=run)
 

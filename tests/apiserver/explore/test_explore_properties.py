@@ -293,6 +293,13 @@ def test_a_handler_that_succeeds_within_the_patience_converges(kube: LocalCluste
     assert run.verdict == "passed"
 
 
+@pytest.mark.slow
+def test_an_alarm_says_that_kopf_was_still_going_to_retry(kube: LocalCluster):
+    source = FAILING_HANDLER.replace('raise RuntimeError("no license")', "")
+    [alarm] = explore_source(kube, source, only="500:create:secrets:*").alarms
+    assert alarm.runs[0].remark == "kopf is still going to retry a handler, so a longer patience may let it recover"
+
+
 @pytest.mark.process
 def test_a_check_that_has_begun_within_the_budget_is_decided(kube: LocalCluster, tmp_path: Path, monkeypatch):
     """The budget ends when the operator sees the change, which it ignores."""
@@ -443,6 +450,35 @@ controller.run(reconcile)
         "deleting site/blog leaves configmap/routes",
         'configmap/routes: data.blog is "/blog", but should not be set',
     ]
+
+
+@pytest.mark.process
+def test_a_restart_may_write_its_time_into_a_status_but_not_into_a_dependent(kube: LocalCluster):
+    source = """
+import controller, datetime
+STARTED = datetime.datetime.now(datetime.UTC).isoformat()
+def reconcile(api, site):
+    config = api.ensure("configmaps", {"metadata": {"name": "blog"}})
+    api.update("configmaps", config | {"data": {"started": STARTED}})
+    api.set_phase(site, f"Ready since {STARTED}")
+controller.run(reconcile)
+"""
+    [alarm] = explore_source(kube, source, only="restart:*").alarms
+    assert [(str(one.name), one.path) for one in alarm.runs[0].differences] == [("configmap/blog", "data.started")]
+
+
+@pytest.mark.slow
+def test_a_short_patience_does_not_hide_a_timer_from_convergence(kube: LocalCluster):
+    source = """
+import controller, itertools, threading, time
+def tick(api):
+    for count in itertools.count():
+        time.sleep(6)
+        api.update("configmaps", api.ensure("configmaps", {"metadata": {"name": "blog"}}) | {"data": {"n": str(count)}})
+threading.Thread(target=tick, args=[controller.Api()], daemon=True).start()
+controller.run(lambda api, site: api.ensure("configmaps", {"metadata": {"name": "blog"}}))
+"""
+    assert [alarm.verdict for alarm in explore_source(kube, source, only="convergence:*").alarms] == ["never idle"]
 
 
 @pytest.mark.slow

@@ -70,8 +70,8 @@ class Tokenizer:
         # This pattern is compiled for each state, so it has only short names. A certificate is one token anyway.
         words = any_of([*self._known, *(text for text in self._own if ":" in text)])
         nodes = any_of(name.name for name in state.objects if name.group_kind == NODE)
-        self._names = re.compile(
-            rf"(?<![a-zA-Z0-9]){words}(?![a-zA-Z0-9])|(?<![\w-]){nodes}(?![\w-])|(?P<part>{names.random_parts})"
+        self._names = re.compile(  # a UID stays whole, since it may contain a random part by chance
+            rf"(?<![a-zA-Z0-9]){words}(?![a-zA-Z0-9])|(?<![\w-]){nodes}(?![\w-])|{UID}|(?P<part>{names.random_parts})"
         )
         self._known.update(self._own)
         existing = [(name, obj, is_terminating_pod(name, obj)) for name, obj in state.objects.items()]

@@ -203,6 +203,20 @@ def test_a_uid_stands_for_its_object(play: Play):
     ]
 
 
+def test_a_uid_is_recognized_although_it_contains_a_random_part_of_a_name(play: Play):
+    def note(owner: Object) -> Object:
+        return config_map(owner=owner["metadata"]["uid"])
+
+    def collide(owner: Object) -> Object:
+        labels = {"pod-template-hash": owner["metadata"]["uid"][-8:-2]}
+        return note(owner) | {"metadata": {"name": "c", "labels": labels}}
+
+    expected = ExpectedState([play(site(), note), play(site(), note)])
+    assert [one.path for one in expected.compare(play(site(), collide)).differences] == [
+        "metadata.labels.pod-template-hash"
+    ]
+
+
 def test_a_number_is_compared_although_it_was_a_resource_version(play: Play):
     reference = play(config_map(rate="20"))
     assert differences(ExpectedState([reference]), play(config_map(rate="10"))) == [

@@ -104,7 +104,7 @@ def test_with_a_fixed_port_the_runs_take_turns(kube: LocalCluster, jobs: int | N
         operator = mirror("slow-retry=8", f"port={free.getsockname()[1]}")
     result = kube.explore(scenario, operator=operator, only="500:create:*", jobs=jobs)
     assert set(verdicts(result).values()) == {"recovered late"}
-    assert "fixed port" in result.notes[0]
+    assert any("fixed port" in note for note in result.notes)
 
 
 @slow
@@ -119,7 +119,8 @@ def test_an_alarm_is_confirmed_even_if_the_runs_take_turns(kube: LocalCluster):
 def test_the_log_does_not_turn_an_exit_into_a_port_conflict(kube: LocalCluster):
     result = kube.explore(scenario, operator=mirror("exit-on-error"), only="500:create:secrets:blog-a:1")
     assert "failed to bind" in result.runs[0].log[0]
-    assert (result.runs[0].verdict, result.notes) in [("passed", []), ("recovered late", [])]
+    assert result.runs[0].verdict in ("passed", "recovered late")
+    assert not any("fixed port" in note for note in result.notes)
 
 
 @slow

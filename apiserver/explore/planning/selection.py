@@ -96,6 +96,10 @@ class Selection:
         is_matched = not self._only or any(_matches(check, wanted) for wanted in self._only)
         return check.id in self.exact_ids or (check.kind in self._properties and is_matched)
 
+    def will_execute(self, check: Check) -> bool:
+        """Returns whether `skip` and `shard` allow it too."""
+        return self._find_omission(check) is None
+
     def choose_checks(self, checks: Sequence[Check]) -> tuple[list[Check], list[LeftOut]]:
         """Returns the checks to execute, and the others. Raises ExplorationError if an entry of `only` names none."""
         self._used = {entry for entry in (*self._only, *self._skip) if any(_matches(check, entry) for check in checks)}
@@ -105,7 +109,7 @@ class Selection:
                 hint = f"; did you mean {similar[0]}?" if similar else ""
                 raise ExplorationError(f"these samples have no check with the id {wanted}{hint}")
         left_out = [LeftOut(check, reason) for check in checks if (reason := self._find_omission(check))]
-        chosen = [check for check in checks if not self._find_omission(check)]
+        chosen = [check for check in checks if self.will_execute(check)]
         self._has_chosen_checks = bool(chosen)
         return chosen, left_out
 

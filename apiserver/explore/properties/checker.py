@@ -61,7 +61,7 @@ class Checker:
             sample, self._names, self._selection.includes, all_fields=self._all_fields, deadline_s=self._deadline_s
         )
         arguments = (self._pool, self._subject, sample, self._masks, survey, pause_s)
-        is_selected = self._selection.includes(name_convergence(sample))
+        is_selected = self._selection.will_execute(name_convergence(sample))
         return Study(*arguments, may_learn=not pause_s, reports_convergence=is_selected)
 
     def plan(self, *, will_run: bool) -> None:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+import re
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from apiserver.client import Object, is_deleting
 from apiserver.explore.comparing.comparison import ExpectedState
@@ -12,8 +13,10 @@ from apiserver.explore.comparing.end_state import POD, EndState
 from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.differences import Difference, NotCompared, ObjectName
 from apiserver.explore.properties.history import CONSEQUENCE, MARK, find_excuse
-from apiserver.explore.properties.samples import Sample, walk_strings
+from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
+
+NAMED_BY_SPEC = "two objects share it, and its name may follow from a value that is in both of their specs"
 
 
 class Target(NamedTuple):
@@ -68,7 +71,8 @@ class Judge:
         self.excused: dict[NotCompared, None] = {}
         self._expected_empty = ExpectedState(empty, masks, self.expected.patterns)
         self._masks = masks
-        self._exclusive = _list_exclusive(sample, references[0])
+        self._controlled = _list_controlled(sample, references[0])
+        self._named_by_spec = _find_named_by_spec(sample, references[0], self._controlled)
 
     def learn_target(self, states: Sequence[EndState]) -> Target:
         """Returns the goal of a change. One state is enough for a pass, since the sample's references show what is random."""
@@ -98,12 +102,21 @@ class Judge:
             excuse = find_excuse(difference, self.own_resources, is_affected=overlaps(difference, effects))
             if excuse == MARK and goal is Goal.UNCHANGED and "template" in difference.path:
                 excuse = ""  # it replaces the pods
+            if goal is Goal.BESIDE and difference.name in self._named_by_spec & start.state.objects.keys():
+                excuse = NAMED_BY_SPEC
             # A Service that also selects the pods of a second object shows only in its endpoints.
             if not excuse or (excuse == CONSEQUENCE and goal is Goal.UNDISTURBED):
                 violations.append(difference)
             elif excuse != CONSEQUENCE:
                 self.excused[NotCompared(difference.name, difference.path, excuse)] = None
         return violations
+
+    def has_moved_others(self, state: EndState, start: Start) -> bool:
+        """Returns whether another object than the sample has changed during the check, in more than a time."""
+        return any(
+            one.name != self.sample.name and not find_excuse(one, self.own_resources, is_affected=False)
+            for one in compare_within_run(start.state, state, self._masks)
+        )
 
     def compare_changed(self, state: EndState, target: Target) -> list[Difference]:
         """Returns how the state after a change differs from that of the changed sample created directly."""
@@ -125,13 +138,11 @@ class Judge:
                     if one.kind == "surplus" or (one.kind == "field" and one.resource in self.own_resources)
                 ]
             case Goal.BESIDE:
-                shared = start.state.objects.keys() - self._exclusive
+                shared = start.state.objects.keys() - self._controlled
                 differences = self.expected.compare(state).differences
                 return [one for one in differences if one.kind != "surplus" and one.name not in shared]
             case Goal.UNCHANGED:
-                differences = compare_within_run(start.state, state, self._masks)
-                times = _compare_times(start.state, state, self._masks)
-                return [*differences, *(one for one in times if not overlaps(one, differences))]
+                return compare_with_times(start.state, state, self._masks)
             case Goal.UNDISTURBED | Goal.INTACT:
                 names = start.state.objects.keys() - start.empty.objects.keys()
                 differences = compare_within_run(_restrict(start.state, names), _restrict(state, names), self._masks)
@@ -157,14 +168,16 @@ def compare_within_run(before: EndState, after: EndState, masks: Masks) -> list[
     return [*comparison.differences, *comparison.recreated, *replaced]
 
 
-def _compare_times(before: EndState, after: EndState, masks: Masks) -> list[Difference]:
-    """Compares the desired states with their times as they are. A status and the metadata may record when it was checked."""
-    before, after = replace(before, periods=[]), replace(after, periods=[])
-    return [
+def compare_with_times(before: EndState, after: EndState, masks: Masks) -> list[Difference]:
+    """Like `compare_within_run`, but a new time counts too. Only a status and the metadata may record when it was checked."""
+    differences = compare_within_run(before, after, masks)
+    literal = ExpectedState([replace(before, periods=[])], masks).compare(replace(after, periods=[])).differences
+    times = [
         one
-        for one in ExpectedState([before], masks).compare(after).differences
+        for one in literal
         if one.kind == "field" and not one.path.startswith(("metadata", "status")) and not one.is_derived
     ]
+    return [*differences, *(one for one in times if not overlaps(one, differences))]
 
 
 def overlaps(difference: Difference, others: Iterable[Difference]) -> bool:
@@ -196,18 +209,48 @@ def _may_be_shared(difference: Difference, state: EndState) -> bool:
     return not difference.is_derived and not any(owner.get("controller") for owner in owners)
 
 
-def _list_exclusive(sample: Sample, state: EndState) -> set[ObjectName]:
-    """Returns the dependents that no second object may have: the sample controls them, and its spec does not name them."""
-    stored = state.objects.get(sample.name, {})
-    uid, chosen = stored.get("metadata", {}).get("uid"), set(walk_strings(stored.get("spec")))
+def _list_controlled(sample: Sample, state: EndState) -> set[ObjectName]:
+    """Returns the dependents whose controller is the sample. No second object may have them."""
+    uid = state.objects.get(sample.name, {}).get("metadata", {}).get("uid")
     return {
         name
         for name, obj in state.objects.items()
         if any(
             owner.get("controller") and owner["uid"] == uid for owner in obj["metadata"].get("ownerReferences") or ()
         )
-        and not any(f"-{value}-" in f"-{name.name}-" for value in chosen)
     }
+
+
+def _find_named_by_spec(sample: Sample, state: EndState, dependents: Iterable[ObjectName]) -> set[ObjectName]:
+    """Returns the dependents whose names contain a choice of the user, who would choose differently for a second object."""
+    stored = state.objects.get(sample.name, {})
+    desired = {key: value for key, value in stored.items() if key not in ("apiVersion", "kind", "metadata", "status")}
+    properties = sample.schema.get("properties", {})
+    choices = {
+        _as_words(choice) for key, value in desired.items() for choice in _walk_choices(value, properties.get(key, {}))
+    }
+    return {name for name in dependents if any(choice in _as_words(name.name) for choice in choices)}
+
+
+def _walk_choices(value: Any, schema: Object) -> Iterator[str]:
+    """Yields the strings and numbers in a value, and the keys that its schema does not declare."""
+    if isinstance(value, dict):
+        declared = schema.get("properties", {})
+        for key, member in value.items():
+            if key not in declared:
+                yield key
+            member_schema = declared.get(key, schema.get("additionalProperties"))
+            yield from _walk_choices(member, member_schema if isinstance(member_schema, dict) else {})
+    elif isinstance(value, list):
+        for item in value:
+            yield from _walk_choices(item, schema.get("items", {}))
+    elif not isinstance(value, bool):
+        yield str(value)
+
+
+def _as_words(text: str) -> str:
+    """Returns "-blog-example-com-" for "Blog.example.com", since operators turn values into valid names in that way."""
+    return "-{}-".format("-".join(re.findall(r"[a-z0-9]+", text.lower())))
 
 
 def list_pods(state: EndState) -> list[Object]:

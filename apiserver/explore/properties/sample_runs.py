@@ -17,11 +17,11 @@ from apiserver.errors import StatusError
 from apiserver.explore.cluster_copy import RESTART
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.masks import Masks
-from apiserver.explore.differences import Difference, ObjectName
+from apiserver.explore.differences import ObjectName
 from apiserver.explore.planning.tracker import is_write
 from apiserver.explore.properties.changes import REJECTIONS
 from apiserver.explore.properties.contacts import find_contact
-from apiserver.explore.properties.goals import compare_within_run, is_warming_up
+from apiserver.explore.properties.goals import compare_with_times, compare_within_run, is_warming_up
 from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.properties.wording import format_steps
 from apiserver.explore.results import ExplorationError, Run, Verdict
@@ -326,14 +326,14 @@ class WatchRun(SampleRun[Watching]):
         # A loop of reads or of failing writes changes nothing, and passes for polling in the other runs.
         is_looping = operator.is_looping(2 * LOOP_RATE)
         state = await self._record("end")
-        moved: Sequence[Difference] = compare_within_run(first, state, self._masks)
         steps = format_steps(sample, [], state)
         if has_settled and not is_looping and not operator.exit_codes:
             run = self._report(state, "passed")._replace(reproduction=steps)
-            return Watching(run, max(pauses_s) if moved and pauses_s else 0.0)
+            return Watching(run, max(pauses_s) if pauses_s and compare_within_run(first, state, self._masks) else 0.0)
         if operator.exit_codes:  # perhaps because of another run, and otherwise the references report it
             await self._fail_for_exit()
         error = f"after the create of {sample.label}, {self._describe_activity()}"
+        moved = compare_with_times(first, state, self._masks)
         run = self._report(state, "never idle", moved, error)._replace(reproduction=steps)
         is_own_fault = is_looping or operator.find_rejected_write() or self._is_hot  # no real pod would prevent these
         return Watching(run, 0.0, "" if is_own_fault else self._find_contact(state))

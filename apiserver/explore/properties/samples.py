@@ -138,7 +138,7 @@ def _complete(obj: Object, crd: Object) -> Object:
 def _find_named(obj: Object, candidates: Sequence[Object], seen: list[Object]) -> Iterator[Object]:
     """Yields the objects of other kinds that an object names, directly or not. Each follows those that it names."""
     metadata = obj["metadata"]
-    values = set(walk_strings([{**obj, "metadata": metadata.get("labels")}, metadata.get("annotations")]))
+    values = set(_walk_strings([{**obj, "metadata": metadata.get("labels")}, metadata.get("annotations")]))
     for other in candidates:
         if other["metadata"]["name"] in values and other["kind"] != obj["kind"] and other not in seen:
             seen.append(other)
@@ -146,12 +146,12 @@ def _find_named(obj: Object, candidates: Sequence[Object], seen: list[Object]) -
             yield other
 
 
-def walk_strings(value: Any) -> Iterator[str]:
+def _walk_strings(value: Any) -> Iterator[str]:
     """Yields the strings in a value, without the keys of its maps."""
     if isinstance(value, str):
         yield value
     for member in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
-        yield from walk_strings(member)
+        yield from _walk_strings(member)
 
 
 def _find_file(source: Any, is_whole: bool) -> str:

@@ -195,13 +195,12 @@ def _add_second(sample: Sample, main: Change | None) -> Iterator[Script]:
             Stage([deletion], Goal.INTACT, f"creating and deleting {subject} disturbs {{}}"),
         ]
         yield Script(Check("independence", sample.label, place, f"create and delete {subject}"), stages)
-    if main is not None:  # with the same spec, nothing that the operator carries over from the other object would show
-        stages = [
-            Stage([{"apply": renamed}], Goal.HANDLED),
-            Stage([{"apply": sample.obj}], Goal.BESIDE, f"an earlier {name.kind} with another spec changes {{}}"),
-        ]
-        check = Check("independence", sample.label, "order", f"create it after another {name.kind}")
-        yield Script(check, stages, needs_sample=False)
+    stages = [
+        Stage([{"apply": renamed}], Goal.HANDLED),
+        Stage([{"apply": sample.obj}], Goal.BESIDE, f"an earlier {name.kind} changes {{}}"),
+    ]
+    check = Check("independence", sample.label, "order", f"create it after another {name.kind}")
+    yield Script(check, stages, needs_sample=False)
 
 
 def _rename(value: Any, name: str) -> Any:

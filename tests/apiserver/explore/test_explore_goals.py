@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from datetime import datetime, timedelta
 
 import pytest
 
 from apiserver.client import Object
 from apiserver.explore.comparing.masks import Masks
-from apiserver.explore.properties.goals import Judge, Start
+from apiserver.explore.properties.goals import NAMED_BY_SPEC, Judge, Start
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
 from apiserver.explore.running.kopf_retries import find_failing_handler
@@ -42,24 +43,58 @@ def test_a_field_about_the_past_must_follow_the_change_on_which_it_depends(play:
     assert [violation.path for violation in violations] == ["status.lastImage"]
 
 
-@pytest.mark.parametrize(
-    ("spec", "is_controller", "is_violated"),
-    [({}, True, True), ({}, False, False), ({"prefix": "web"}, True, False)],
-    ids=["a fixed name", "a shared object", "a name from the spec"],
-)
-def test_a_dependent_must_not_belong_to_an_earlier_object(
-    play: Play, spec: Object, is_controller: bool, is_violated: bool
-):
+def judge_beside(play: Play, spec: Object, name: str, *, is_controller: bool = True) -> tuple[Judge, set[str]]:
+    """Creates the sample after another object that already has its ConfigMap. Returns the violated objects too."""
+
     def build_config(owner: Object) -> Object:
         names = {key: owner["metadata"][key] for key in ("name", "uid")}
         reference = {"apiVersion": "example.com/v1", "kind": "Site", "controller": is_controller, **names}
-        return manifest("v1", "ConfigMap", metadata={"name": "web-config", "ownerReferences": [reference]})
+        return manifest("v1", "ConfigMap", metadata={"name": name, "ownerReferences": [reference]})
 
     empty, sample, earlier = play(), site(spec=spec), site({"name": "other-blog"}, spec)
-    judge = Judge(SAMPLE, [empty], [play(sample, build_config) for _ in range(2)], {"sites", "configmaps"}, Masks())
+    references = [play(sample, build_config) for _ in range(2)]
+    schema = {"properties": {"spec": {"properties": {"config": {}}}}}
+    judge = Judge(SAMPLE._replace(schema=schema), [empty], references, {"sites", "configmaps"}, Masks())
     start = Start(empty, play(earlier, build_config))
     violations = judge.find_violations(Goal.BESIDE, play(earlier, build_config, sample), start)
-    assert {str(violation.name) for violation in violations} == ({"configmap/web-config"} if is_violated else set())
+    return judge, {str(violation.name) for violation in violations}
+
+
+def test_a_dependent_must_not_have_an_earlier_object_as_its_controller(play: Play):
+    assert judge_beside(play, {"config": "x"}, "web-config")[1] == {"configmap/web-config"}
+    assert judge_beside(play, {"config": "x"}, "web-config", is_controller=False)[1] == set()
+
+
+@pytest.mark.parametrize(
+    ("spec", "name"),
+    [
+        ({"prefix": "web"}, "web-config"),
+        ({"host": "Shop.example.com"}, "shop-example-com-tls"),
+        ({"databases": ["app_db"]}, "app-db"),
+        ({"users": {"alice": {}}}, "user-alice"),
+        ({"shard": 7}, "shard.7"),
+    ],
+)
+def test_a_shared_dependent_whose_name_may_follow_from_the_spec_is_reported_as_not_compared(
+    play: Play, spec: Object, name: str
+):
+    judge, violated = judge_beside(play, spec, name)
+    assert not violated
+    assert {(excuse.name.name, excuse.reason) for excuse in judge.excused} == {(name, NAMED_BY_SPEC)}
+
+
+def test_a_new_time_in_a_dependent_is_no_effect_to_recover_from(play: Play):
+    def build_config(delay_s: int, image: str = "web:1") -> Callable[[Object], Object]:
+        def build(owner: Object) -> Object:
+            written = datetime.fromisoformat(owner["metadata"]["creationTimestamp"]) + timedelta(seconds=delay_s)
+            return manifest("v1", "ConfigMap", data={"written": written.isoformat(), "image": image})
+
+        return build
+
+    empty, before = play(), play(site(), build_config(0))
+    judge, start = Judge(SAMPLE, [empty], [before], {"sites", "configmaps"}, Masks()), Start(empty, before)
+    assert not judge.has_moved_others(play(site(), build_config(1)), start)
+    assert judge.has_moved_others(play(site(), build_config(1, "missing:1")), start)
 
 
 def test_a_handler_that_kopf_will_retry_is_found_in_both_of_its_storages(play: Play):

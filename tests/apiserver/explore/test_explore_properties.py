@@ -485,13 +485,15 @@ controller.run(lambda api, site: api.ensure("configmaps", {"metadata": {"name": 
 def test_a_time_that_a_timer_rewrites_is_not_blamed_on_the_restart(kube: LocalCluster):
     source = """
 import controller, datetime, threading, time
+def write(api, site=None):
+    now = datetime.datetime.now(datetime.UTC).isoformat()
+    api.update("configmaps", api.ensure("configmaps", {"metadata": {"name": "blog"}}) | {"data": {"seen": now}})
 def tick(api):
     while True:
-        time.sleep(3)
-        now = datetime.datetime.now(datetime.UTC).isoformat()
-        api.update("configmaps", api.ensure("configmaps", {"metadata": {"name": "blog"}}) | {"data": {"seen": now}})
+        time.sleep(6)
+        write(api)
 threading.Thread(target=tick, args=[controller.Api()], daemon=True).start()
-controller.run(lambda api, site: api.ensure("configmaps", {"metadata": {"name": "blog"}}))
+controller.run(write)
 """
     result = explore_source(kube, source, only=["convergence:*", "restart:*"])
     assert [alarm.runs[0].check.kind for alarm in result.alarms] == ["convergence"]

@@ -14,13 +14,12 @@ import click
 
 from kvcluster.configuration.settings import Setting, build, settings_of
 from kvcluster.errors import ConfigError
+from kvcluster.process.fast_exit import INTERRUPTED
 from kvcluster.terminal import echo
 from kvcluster.version import build_version
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
-INTERRUPTED = 130
-"""The shell's exit code for Ctrl-C (SIGINT)."""
 PASS_ON_UNKNOWN = {"ignore_unknown_options": True, "allow_extra_args": True}
 """The context settings of a command that finds all other arguments in `context.args`."""
 

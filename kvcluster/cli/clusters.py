@@ -20,7 +20,7 @@ from typing import Any, Never
 
 import click
 
-from kvcluster.cli.click_flags import INTERRUPTED, PASS_ON_UNKNOWN, PATH, Group, option
+from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, PATH, Group, option
 from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.flags import env_var_name, parse_flags
 from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
@@ -40,6 +40,7 @@ from kvcluster.cluster import (
 )
 from kvcluster.configuration.config import parse_duration
 from kvcluster.errors import ConfigError, KvClusterError
+from kvcluster.process.fast_exit import INTERRUPTED
 from kvcluster.terminal import echo
 
 FOLLOW_POLL_S = 0.1

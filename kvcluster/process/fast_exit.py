@@ -8,13 +8,16 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+INTERRUPTED = 130
+"""The shell's exit code for Ctrl-C (SIGINT)."""
+
 
 @contextmanager
 def fast_exit() -> Iterator[None]:
     """Skips Python's object teardown at exit, so that the system frees the memory as a whole. Wrap `main` in it.
 
     Python itself would free every object one by one, which takes 4 s after 147,000 events. Functions registered with
-    atexit still run.
+    atexit still run. Ctrl-C, for example during the imports, exits with INTERRUPTED and without a traceback.
     """
     code = 1
 
@@ -27,6 +30,9 @@ def fast_exit() -> Iterator[None]:
     try:
         yield
         code = 0
+    except KeyboardInterrupt:
+        code = INTERRUPTED
+        sys.exit(code)
     except SystemExit as error:
         code = error.code if isinstance(error.code, int) else int(error.code is not None)
         raise

@@ -35,6 +35,7 @@ with fast_exit():
         ("sys.exit()", 0, ""),
         ("sys.exit(3)", 3, ""),
         ("sys.exit('no')", 1, "no"),
+        ("raise KeyboardInterrupt", 130, ""),
         ("1 / 0", 1, "ZeroDivisionError"),
     ],
 )
@@ -42,7 +43,7 @@ def test_a_fast_exit_keeps_exit_code_output_and_atexit_functions(end: str, code:
     command = [sys.executable, "-c", SCRIPT.format(end=end)]
     run = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S, check=False)
     assert (run.returncode, run.stdout) == (code, "printed registered\n")
-    assert error in run.stderr
+    assert error in run.stderr if error else not run.stderr
 
 
 @pytest.mark.process

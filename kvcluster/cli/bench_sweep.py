@@ -16,6 +16,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+import click
+
 from kvcluster.cli.bench import (
     OUTPUT,
     WORKLOADS,
@@ -81,6 +83,9 @@ def _add_command(workload: str, help_text: str, fields: dict[str, Flag]) -> None
     @sweep.command(workload, help=help_text)
     @with_options(*build_arguments(workload), groups, *options)
     def command(**values: Any) -> None:
+        has_rate = click.get_current_context().get_parameter_source("rate") is click.ParameterSource.COMMANDLINE
+        if has_rate and values["start"] and values["vary"] == "rate":
+            sys.exit(fail("--start and --rate both set the rate of the first step; use one of them", 2))
         sys.exit(run_sweeps(workload, values))
 
 

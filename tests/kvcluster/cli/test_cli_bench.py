@@ -152,6 +152,7 @@ async def test_kube_watch_takes_the_server_from_a_kubeconfig():
         (("txn", "--mode", "cas", "--rate", "5"), "mode cas cannot run at a fixed rate"),
         (("sweep", "watch", "--slo", "p99_ms > 100"), "expected an upper limit"),
         (("sweep", "put", "--vary", "watchers"), "the workload put has no watchers"),
+        (("sweep", "put", "--start", "50", "--rate", "500"), "--start and --rate both set"),
         (("put", "--endpoints", ","), "endpoints must name at least one server"),
         (("compare", "no.json", "no.json"), "no.json: No such file or directory"),
     ],

@@ -27,7 +27,7 @@ class _Process(NamedTuple):
 
 
 class _Host(NamedTuple):
-    """A clock, and the seconds that all CPUs together have been idle and have handled interrupts."""
+    """A clock, and the seconds that the CPUs of the test together have been idle and have handled interrupts."""
 
     now_s: float
     idle_s: float
@@ -46,6 +46,7 @@ class CpuUsage:
     def __init__(self, server_pids: Sequence[int], worker_pids: Collection[int]) -> None:
         self._server_pids = server_pids
         self._pids = {os.getpid(), *worker_pids, *server_pids, *find_servers(worker_pids)}
+        self._cpus = {cpu for pid in self._pids for cpu in _read_affinity(pid)}
         self.begin()
 
     def begin(self) -> None:
@@ -55,7 +56,7 @@ class CpuUsage:
 
     def sample(self) -> None:
         """Reads the counters. A process that has exited keeps those of its last sample."""
-        self._last_host = _read_host()
+        self._last_host = _read_host(self._cpus)
         self._last.update((pid, process) for pid in self._pids if (process := _read_process(pid)) is not None)
 
     def servers(self) -> list[dict[str, float]]:
@@ -70,6 +71,7 @@ class CpuUsage:
         """Returns the mean number of cores that were idle, and that other processes used. Empty if they are unknown.
 
         Other processes include those of other containers and, as stolen time, those of other virtual machines.
+        Only the CPUs count on which the server or the generator may run.
         """
         first, last = self._first_host, self._last_host
         if first is None or last is None or last.now_s == first.now_s:
@@ -79,7 +81,7 @@ class CpuUsage:
         rounding_s = (last.cpus + len(self._first)) / os.sysconf("SC_CLK_TCK")
         other_s = last.cpus * span_s - idle_s - interrupts_s - sum(map(self._cpu_s, self._first)) - rounding_s
         return {
-            "usable_cpus": len(os.sched_getaffinity(0)),  # type: ignore[attr-defined,unused-ignore]
+            "usable_cpus": last.cpus,
             "idle_cores": round(idle_s / span_s, 2),
             "other_cores": round(max(other_s, 0.0) / span_s, 2),
         }
@@ -96,12 +98,24 @@ def _read(path: Path) -> str:
         return ""
 
 
-def _read_host() -> _Host | None:
-    rows = [line.split() for line in _read(PROC / "stat").splitlines() if line.startswith("cpu")]
-    if not rows or not any(map(int, rows[0][1:])):  # sandboxes such as gVisor report zeros
+def _read_affinity(pid: int) -> Iterator[int]:
+    """Yields the numbers of the CPUs that taskset or a container leaves to a process."""
+    status = dict(line.partition(":")[::2] for line in _read(PROC / f"{pid}/status").splitlines())
+    for span in filter(None, status.get("Cpus_allowed_list", "").strip().split(",")):
+        first, _, last = span.partition("-")
+        yield from range(int(first), int(last or first) + 1)
+
+
+def _read_host(cpus: Collection[int]) -> _Host | None:
+    rows = [line.split() for line in _read(PROC / "stat").splitlines() if line.startswith("cpu")][1:]
+    if len(rows) > len(cpus):  # LXCFS shows only a container's CPUs, under other numbers
+        rows = [row for row in rows if int(row[0].removeprefix("cpu")) in cpus] or rows
+    if not any(int(ticks) for row in rows for ticks in row[1:]):  # sandboxes such as gVisor report zeros
         return None
-    idle, iowait, irq, softirq = (int(ticks) / os.sysconf("SC_CLK_TCK") for ticks in rows[0][4:8])
-    return _Host(time.monotonic(), idle + iowait, irq + softirq, cpus=len(rows) - 1)
+    idle, iowait, irq, softirq = (
+        sum(int(row[column]) for row in rows) / os.sysconf("SC_CLK_TCK") for column in range(4, 8)
+    )
+    return _Host(time.monotonic(), idle + iowait, irq + softirq, cpus=len(rows))
 
 
 def _read_process(pid: int) -> _Process | None:

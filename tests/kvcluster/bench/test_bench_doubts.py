@@ -82,7 +82,8 @@ def test_a_report_says_if_the_host_was_not_checked():
 def write_proc(proc: Path, *, idle_s: float, processes: dict[int, tuple[str, float]]) -> None:
     """Writes the /proc of a host with two CPUs. `processes` has the command line and the CPU seconds of each."""
     ticks = os.sysconf("SC_CLK_TCK")
-    (proc / "stat").write_text(f"cpu 1 0 0 {int(idle_s * ticks)} 0 0 0 0\ncpu0\ncpu1\n")
+    times = f"1 0 0 {int(idle_s * ticks)} 0 0 0 0"  # the second CPU is never idle
+    (proc / "stat").write_text(f"cpu {times}\ncpu0 {times}\ncpu1 1 0 0 0 0 0 0 0\n")
     for pid, (command, cpu_s) in processes.items():
         (proc / str(pid)).mkdir(exist_ok=True)
         (proc / f"{pid}/cmdline").write_text(command.replace(" ", "\0"))
@@ -106,6 +107,22 @@ def test_a_server_whose_sockets_are_hidden_is_known_by_its_name(
     write_proc(tmp_path, idle_s=10, processes={7: ("worker", 71), 8: (command, 170)})
     meter.sample()
     assert (meter.host()["idle_cores"], meter.host()["other_cores"]) == (0.1, other_cores)
+
+
+@on_linux
+@pytest.mark.parametrize(("allowed", "cpus", "other_cores"), [("0", 1, 0), ("0-1", 2, 1), ("4,6", 2, 1)])
+def test_the_load_of_a_cpu_that_the_test_cannot_use_does_not_count(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, allowed: str, cpus: int, other_cores: float
+):
+    clock: Any = type("Clock", (), {"monotonic": iter([0, 100]).__next__})
+    monkeypatch.setattr(usage, "PROC", tmp_path)
+    monkeypatch.setattr(usage, "time", clock)
+    write_proc(tmp_path, idle_s=0, processes={7: ("worker", 0)})
+    (tmp_path / "7/status").write_text(f"Name:\tworker\nCpus_allowed_list:\t{allowed}\n")
+    meter = usage.CpuUsage([], worker_pids=[7])
+    write_proc(tmp_path, idle_s=10, processes={7: ("worker", 90)})
+    meter.sample()
+    assert meter.host() == {"usable_cpus": cpus, "idle_cores": 0.1, "other_cores": other_cores}
 
 
 @on_linux

@@ -98,7 +98,7 @@ class StableNames:
 
     def __init__(self, state: EndState, patterns: NamePatterns) -> None:
         self.random_parts = any_of({part for name, obj in state.all_objects() for part in _random_parts(name, obj)})
-        self._parts = re.compile(self.random_parts)
+        self._parts = re.compile(f"(?P<uid>{UID})|{self.random_parts}")  # a UID may contain one by chance
         self._uids = {obj["metadata"].get("uid") for _, obj in state.all_objects()}
         self._periods = state.periods
         self._patterns = patterns
@@ -118,9 +118,8 @@ class StableNames:
         return plain and (self._patterns.find(kind, plain) or plain)
 
     def _apply_rules(self, name: str) -> str:
-        return _UID_OR_TIME.sub(
-            lambda match: "*" if self._is_incidental(match) else match[0], self._parts.sub("*", name)
-        )
+        plain = self._parts.sub(lambda match: match["uid"] or "*", name)
+        return _UID_OR_TIME.sub(lambda match: "*" if self._is_incidental(match) else match[0], plain)
 
     def _is_incidental(self, match: re.Match[str]) -> bool:
         if match["uid"]:

@@ -99,11 +99,12 @@ class Judge:
         effects = target.effects if target else ()
         violations = []
         for difference in self._compare(goal, state, start, target):
+            if goal is Goal.BESIDE and difference.name in self._named_by_spec & start.state.objects.keys():
+                self.excused[NotCompared(difference.name, "", NAMED_BY_SPEC)] = None
+                continue
             excuse = find_excuse(difference, self.own_resources, is_affected=overlaps(difference, effects))
             if excuse == MARK and goal is Goal.UNCHANGED and "template" in difference.path:
                 excuse = ""  # it replaces the pods
-            if goal is Goal.BESIDE and difference.name in self._named_by_spec & start.state.objects.keys():
-                excuse = NAMED_BY_SPEC
             # A Service that also selects the pods of a second object shows only in its endpoints.
             if not excuse or (excuse == CONSEQUENCE and goal is Goal.UNDISTURBED):
                 violations.append(difference)
@@ -233,14 +234,14 @@ def _find_named_by_spec(sample: Sample, state: EndState, dependents: Iterable[Ob
 
 
 def _walk_choices(value: Any, schema: Object) -> Iterator[str]:
-    """Yields the strings and numbers in a value, and the keys that its schema does not declare."""
+    """Yields the strings and numbers in a value, and the keys of its maps. Without a schema, a key may be a field."""
     if isinstance(value, dict):
-        declared = schema.get("properties", {})
+        members = schema.get("additionalProperties")
+        if isinstance(members, dict):
+            yield from value
         for key, member in value.items():
-            if key not in declared:
-                yield key
-            member_schema = declared.get(key, schema.get("additionalProperties"))
-            yield from _walk_choices(member, member_schema if isinstance(member_schema, dict) else {})
+            declared = members if isinstance(members, dict) else schema.get("properties", {}).get(key, {})
+            yield from _walk_choices(member, declared)
     elif isinstance(value, list):
         for item in value:
             yield from _walk_choices(item, schema.get("items", {}))

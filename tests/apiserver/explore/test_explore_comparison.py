@@ -205,11 +205,13 @@ def test_a_uid_stands_for_its_object(play: Play):
 
 def test_a_uid_is_recognized_although_it_contains_a_random_part_of_a_name(play: Play):
     def note(owner: Object) -> Object:
-        return config_map(owner=owner["metadata"]["uid"])
+        uid = owner["metadata"]["uid"]
+        return config_map(owner=uid) | {"metadata": {"name": f"c-{uid}"}}
 
     def collide(owner: Object) -> Object:
-        labels = {"pod-template-hash": owner["metadata"]["uid"][-8:-2]}
-        return note(owner) | {"metadata": {"name": "c", "labels": labels}}
+        config = note(owner)
+        config["metadata"]["labels"] = {"pod-template-hash": owner["metadata"]["uid"][-8:-2]}
+        return config
 
     expected = ExpectedState([play(site(), note), play(site(), note)])
     assert [one.path for one in expected.compare(play(site(), collide)).differences] == [

@@ -53,7 +53,7 @@ def judge_beside(play: Play, spec: Object, name: str, *, is_controller: bool = T
 
     empty, sample, earlier = play(), site(spec=spec), site({"name": "other-blog"}, spec)
     references = [play(sample, build_config) for _ in range(2)]
-    schema = {"properties": {"spec": {"properties": {"config": {}}}}}
+    schema = {"properties": {"spec": {"properties": {"users": {"additionalProperties": {}}}}}}
     judge = Judge(SAMPLE._replace(schema=schema), [empty], references, {"sites", "configmaps"}, Masks())
     start = Start(empty, play(earlier, build_config))
     violations = judge.find_violations(Goal.BESIDE, play(earlier, build_config, sample), start)
@@ -80,7 +80,7 @@ def test_a_shared_dependent_whose_name_may_follow_from_the_spec_is_reported_as_n
 ):
     judge, violated = judge_beside(play, spec, name)
     assert not violated
-    assert {(excuse.name.name, excuse.reason) for excuse in judge.excused} == {(name, NAMED_BY_SPEC)}
+    assert [(one.name.name, one.path, one.reason) for one in judge.excused] == [(name, "", NAMED_BY_SPEC)]
 
 
 def test_a_new_time_in_a_dependent_is_no_effect_to_recover_from(play: Play):

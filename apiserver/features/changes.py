@@ -16,7 +16,6 @@ CHANGES: dict[str, int] = {
     "NonStandardAddressesInvalid": 36,  # warnings say "invalid" instead of "invalid in a future release"
     "StatefulSetEventsCapitalized": 36,  # "Create Pod", not "create Pod"; seen in 1.36.2, and not known for 1.35
     "DecodingErrorsNameEmbedded": 35,  # the path in "cannot unmarshal" has the names of embedded Go structs
-    "AzureDiskUriCorrected": 36,  # the pattern of a blob's URI has "blob.core"; not known for 1.35
     "ResizePolicyErrorNamesPod": 37,  # "when pod `restartPolicy` is"; not known for 1.35 and 1.36
     "SelectorErrorsNameDevice": 37,  # the runtime error of a device selector names the device, and gives advice
     # Validation of built-in kinds. The changes are dated by the declarative validation that came with them.

@@ -11,7 +11,6 @@ import re
 from collections.abc import Callable, Mapping
 
 from apiserver.errors import Cause
-from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.persistent_volume_claim import validate_claim_spec
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
@@ -332,9 +331,7 @@ def _validate_azure_disk(source: Object, path: str) -> list[Cause]:
     causes += choice(kind, f"{path}.kind", _DISK_KINDS, nullable=True)
     is_managed = kind == "Managed"
     if kind is not None and not uri.startswith("/subscriptions/" if is_managed else "https://"):
-        pattern = _DISK_URIS[is_managed]
-        pattern = pattern if is_enabled("AzureDiskUriCorrected") else pattern.replace(".core", "")
-        causes.append(not_supported(f"{path}.diskURI", uri, (pattern,)))
+        causes.append(not_supported(f"{path}.diskURI", uri, (_DISK_URIS[is_managed],)))
     return causes
 
 

@@ -31,6 +31,7 @@ NEWER_OUTCOMES = {
     "*pods resize spec.resources": _NEWER,
     "terminated-pods resize spec.containers.resources": _NEWER,
     "horizontalpodautoscalers* * metadata.generation:removed": _NEWER,
+    "volumeattachments status status.*Error.errorCode:invalid": _NEWER,  # the recorded version drops the field
 }
 
 

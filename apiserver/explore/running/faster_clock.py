@@ -35,12 +35,12 @@ class FasterClock(NamedTuple):
     """The rate of a faster clock, and libfaketime as LD_PRELOAD names it."""
 
     rate: float
-    library: str
+    libfaketime: str
 
     def build_variables(self, env: Mapping[str, str], now_s: float) -> dict[str, str]:
         """Returns the variables that make a process start at the cluster's time, `now_s`, and continue at this rate."""
         return {
-            "LD_PRELOAD": ":".join(filter(None, (env.get("LD_PRELOAD"), self.library))),
+            "LD_PRELOAD": ":".join(filter(None, (env.get("LD_PRELOAD"), self.libfaketime))),
             "FAKETIME": f"{round(now_s - time.time()):+d} x{self.rate:g}",
             "FAKETIME_DONT_RESET": "1",  # children continue the clock of their parent
         }

@@ -223,8 +223,10 @@ class CheckRun(SampleRun[bool]):
         """Returns why the state after a stage says nothing about the property; "" if it does."""
         if stage.goal in (Goal.HANDLED, Goal.UNDISTURBED) and not any(map(is_write, self._step_requests)):
             return "the operator ignores the new object"
-        if stage.goal is Goal.BROKEN and not self._judge.has_moved_others(await self._recorder.read(), self._start):
-            return "the spec that cannot work has no effect on another object, so there is nothing to recover from"
+        if stage.goal is Goal.BROKEN:
+            state = await self._recorder.read()
+            if not self._judge.has_moved_others(state, self._start, self._noise):
+                return "the spec that cannot work has no effect on another object, so there is nothing to recover from"
         if stage.goal is Goal.BESIDE and violations:
             is_rejected = any(is_write(request) and request.status in (403, 422) for request in self._step_requests)
             if is_rejected or has_stuck_pod(await self._recorder.read()):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
@@ -112,10 +112,15 @@ class Judge:
                 self.excused[NotCompared(difference.name, difference.path, excuse)] = None
         return violations
 
-    def has_moved_others(self, state: EndState, start: Start) -> bool:
-        """Returns whether another object than the sample has changed during the check, in more than a time."""
+    def has_moved_others(self, state: EndState, start: Start, noise: Collection[Hashable] = ()) -> bool:
+        """Returns whether another object than the sample has changed during the check, in more than a time.
+
+        `noise` has the keys of the differences that occur by chance.
+        """
         return any(
-            one.name != self.sample.name and not find_excuse(one, self.own_resources, is_affected=False)
+            one.name != self.sample.name
+            and one.key not in noise
+            and not find_excuse(one, self.own_resources, is_affected=False)
             for one in compare_within_run(start.state, state, self._masks)
         )
 
@@ -245,7 +250,7 @@ def _walk_choices(value: Any, schema: Object) -> Iterator[str]:
     elif isinstance(value, list):
         for item in value:
             yield from _walk_choices(item, schema.get("items", {}))
-    elif not isinstance(value, bool):
+    elif value is not None and not isinstance(value, bool):
         yield str(value)
 
 

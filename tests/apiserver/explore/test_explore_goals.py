@@ -62,6 +62,7 @@ def judge_beside(play: Play, spec: Object, name: str, *, is_controller: bool = T
 
 def test_a_dependent_must_not_have_an_earlier_object_as_its_controller(play: Play):
     assert judge_beside(play, {"config": "x"}, "web-config")[1] == {"configmap/web-config"}
+    assert judge_beside(play, {"auth": [None]}, "auth-none")[1] == {"configmap/auth-none"}
     assert judge_beside(play, {"config": "x"}, "web-config", is_controller=False)[1] == set()
 
 
@@ -94,7 +95,10 @@ def test_a_new_time_in_a_dependent_is_no_effect_to_recover_from(play: Play):
     empty, before = play(), play(site(), build_config(0))
     judge, start = Judge(SAMPLE, [empty], [before], {"sites", "configmaps"}, Masks()), Start(empty, before)
     assert not judge.has_moved_others(play(site(), build_config(1)), start)
-    assert judge.has_moved_others(play(site(), build_config(1, "missing:1")), start)
+    broken = play(site(), build_config(1, "missing:1"))
+    assert judge.has_moved_others(broken, start)
+    noise = {difference.key for difference in judge.find_violations(Goal.SAMPLE, broken, start)}
+    assert not judge.has_moved_others(broken, start, noise)
 
 
 def test_a_handler_that_kopf_will_retry_is_found_in_both_of_its_storages(play: Play):

@@ -43,9 +43,13 @@ class Dashboard extends Component {
     if (key) this.setState({ open: key })
   }
 
-  step(count) {
+  pauseAt(position) {
     this.timeline.setSpeed('paused')
-    this.timeline.go(this.timeline.position + count)
+    this.timeline.go(position)
+  }
+
+  step(count) {
+    this.pauseAt(this.timeline.position + count)
   }
 
   // Arrow keys step as in a slide show. So do the keys of a presenter remote, unless they are needed for scrolling.
@@ -63,7 +67,7 @@ class Dashboard extends Component {
     return html`<div class="timeline" role="group" aria-label="time">
       ${Object.entries(SPEEDS).map(([choice, name]) => html`<button aria-pressed=${String(choice === speed && !timeline.outage)} onClick=${() => timeline.setSpeed(choice)}>${name}</button>`)}
       <button onClick=${() => this.step(-1)} disabled=${position === 0} aria-label="One change back">◀</button>
-      <input type="range" min="0" max=${changes.length} value=${position} aria-label="Change that is shown" onInput=${({ target }) => this.step(Number(target.value) - position)} />
+      <input type="range" min="0" max=${changes.length} value=${position} aria-label="Change that is shown" onInput=${({ target }) => this.pauseAt(Number(target.value))} />
       <button onClick=${() => this.step(1)} disabled=${!later} aria-label="One change forward">▶</button>
       <output>${timeline.outage ? 'no response' : later ? `${clock(changes[position].time)}, ${later} to come` : 'now'}</output>
     </div>`

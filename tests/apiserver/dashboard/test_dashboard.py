@@ -271,6 +271,21 @@ def test_changes_can_be_seen_again_one_by_one(page, kube):
     page.get_by_role("button", name="web 2/2").wait_for()
 
 
+def test_the_slider_selects_its_change_while_a_render_is_pending(tab, kube):
+    kube.apply(WEB)
+    kube.wait("deployment/web", "Available")
+    tab.goto(url_of(kube))
+    happened(tab, "Deployment controller counts deployment/web 2 ready pods").wait_for()
+    # The key moves the timeline, as a live change does. No render can come between two events of one task.
+    tab.get_by_role("slider").evaluate("""(slider) => {
+      document.body.dispatchEvent(new KeyboardEvent('keydown', { key: 'ArrowLeft', bubbles: true }))
+      slider.value = 2
+      slider.dispatchEvent(new Event('input'))
+    }""")
+    tab.get_by_text("to come").wait_for()
+    assert tab.get_by_role("region", name="what happens").get_by_role("listitem").count() == 2
+
+
 def test_a_dashboard_that_is_opened_late_shows_earlier_changes(tab, kube):
     kube.apply(WEB)
     kube.wait("deployment/web", "Available")

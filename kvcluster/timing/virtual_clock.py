@@ -25,6 +25,7 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+import math
 import selectors
 import time
 from collections.abc import Callable
@@ -260,7 +261,9 @@ class VirtualClock(_Timers):
     def push(self, heap: _Heap, delay_s: float, timer: _Timer) -> None:
         """Adds a timer to a heap, for `call_later`."""
         self._sequence += 1
-        due_s = self.monotonic_s() + max(delay_s, 0.0)
+        now_s = self.monotonic_s()
+        # A delay must not be rounded away: a caller that waits for the rest of a timeout would never see it end.
+        due_s = max(now_s + delay_s, math.nextafter(now_s, math.inf)) if delay_s > 0 else now_s
         heapq.heappush(heap, (due_s, self._sequence, timer))
         if self._follows_real_time and heap[0][2] is timer:
             self._set_alarm()

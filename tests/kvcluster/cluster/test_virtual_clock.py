@@ -64,3 +64,20 @@ def test_routine_runs_at_its_own_time_on_the_way_to_skipped_work():
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(main())
     assert 160 <= times_s[0] < 600
+
+
+def test_a_wait_for_a_rounding_error_lets_time_pass():
+    """Controllers wait for the rest of a timeout until none is left. On a frozen clock, they would loop forever."""
+    clock = VirtualClock("manual")
+
+    async def main() -> None:
+        await clock.advance(8153.616228380831)  # the timeout passes 2**13, where floats lose a bit
+        since_s = clock.monotonic_s()
+        await clock.advance(60)
+        remaining_s = 60 - (clock.monotonic_s() - since_s)
+        assert 0 < remaining_s < 1e-9
+        await clock.sleep(remaining_s)
+        assert clock.monotonic_s() - since_s >= 60
+
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(main())

@@ -13,6 +13,8 @@ from typing import Any
 
 from apiserver import AsyncLocalCluster
 from apiserver.client import Object, find_condition, is_ready
+from apiserver.controllers.node_lifecycle import LEASES
+from apiserver.objects.meta.times import parse_time
 
 STEP_S = 1.0
 LIMIT_S = 1800.0
@@ -31,10 +33,15 @@ spec:
 
 
 class World:
-    """A cluster at its baseline, and its clock."""
+    """A cluster at its baseline, and its clock.
+
+    Attributes:
+        head_start_s: The part of a timeout that had passed when the scenario began to wait for it.
+    """
 
     def __init__(self, cluster: AsyncLocalCluster) -> None:
         self.cluster = cluster
+        self.head_start_s = 0.0
         self._began_s = cluster.clock.monotonic_s()
 
     @property
@@ -57,6 +64,12 @@ class World:
         while not adding.done():  # its requests may have to wait
             await self.cluster.clock.advance(STEP_S)
         adding.result()
+
+    async def fail_node(self, name: str) -> None:
+        """The grace period counts from the node's last heartbeat, which a delay of the scenario can move."""
+        lease = await self.cluster.client(user_agent="test/kvcluster").get(LEASES, name, "kube-node-lease")
+        self.head_start_s += self.cluster.clock.now_s() - parse_time(lease["spec"]["renewTime"])
+        self.cluster.fleet.node(name).fail()
 
     async def apply(self, manifest: str, namespace: str = "default") -> None:
         await self.cluster.objects.apply(dedent(manifest), namespace=namespace)
@@ -222,8 +235,8 @@ async def custom_resource(world: World) -> None:
 
 async def lost_node(world: World) -> None:
     await world.apply(DEPLOYMENT)
-    await world.until("pods", running(3))
-    world.cluster.fleet.node("node-1").fail()
+    await world.until("deployment/web", lambda web: status(web, "readyReplicas") == 3)
+    await world.fail_node("node-1")
     await world.until("deployment/web", lambda web: status(web, "readyReplicas") != 3)
     await world.until("deployment/web", lambda web: status(web, "readyReplicas") == 3)
     world.cluster.fleet.node("node-1").recover()

@@ -134,7 +134,7 @@ async def run(cluster: AsyncLocalCluster, scenario: Scenario, *fault: Any) -> Ou
     async with StateRecorder(cluster) as recorder:
         async with broken(cluster.fault_injector.faults, *fault) if fault else nullcontext():
             await scenario(world)
-            time_s = world.passed_s
+            time_s = world.passed_s + world.head_start_s
             await cluster.clock.advance(REPAIR_S)  # its requests are points too
         return Outcome(time_s, await recorder.read())
 
@@ -226,8 +226,7 @@ def cluster(runner: asyncio.Runner) -> Iterator[AsyncLocalCluster]:
 
 
 CLOCK = VirtualClock("manual", start_s=1_800_000_056)
-"""A fixed start puts each scenario between two heartbeats of the nodes. At a heartbeat, rounding would decide whether a
-lost node is noticed ten seconds later, with or without a fault."""
+"""A fixed start puts each scenario between two heartbeats of the nodes, so that its runs are equal up to the fault."""
 SLOW = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
 

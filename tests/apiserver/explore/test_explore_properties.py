@@ -525,3 +525,31 @@ def reconcile(api, site):
 controller.run(reconcile)
 """
     assert [run.verdict for run in explore_source(kube, source, only=CHANGE).runs] == ["passed"]
+
+
+@pytest.mark.slow
+def test_without_convergence_the_other_checks_do_not_wait_for_timers(kube: LocalCluster, monkeypatch):
+    monkeypatch.setattr(sample_runs, "SLEEP_S", float("inf"))  # the check of convergence would never end
+    options = {"properties": ["convergence", "restart"], "skip": "convergence:*", "faults": [], "patience_s": 1}
+    result = kube.explore(samples=SAMPLE, operator=OPERATOR, **options)
+    assert [(run.check.kind, run.verdict) for run in result.runs] == [("restart", "passed")]
+
+
+@pytest.mark.slow
+def test_the_order_is_checked_for_a_sample_that_cannot_be_changed(kube: LocalCluster):
+    source = """
+import controller
+def reconcile(api, site):
+    port = 8000 + len(controller.cache["sites"])
+    api.ensure("configmaps", {"metadata": {"name": site["metadata"]["name"]}, "data": {"port": str(port)}})
+controller.run(reconcile)
+"""
+    operation = {"op": "replace", "path": "/spec/versions/0/schema/openAPIV3Schema", "value": {"type": "object"}}
+    kube.patch("crd/sites.example.com", [operation])
+    sample = INVALID_SAMPLE | {"metadata": {"name": "blog"}}
+    result = explore_source(kube, source, samples=sample, only=["path-independence:*", "independence:*:order"])
+    assert {run.check.kind: run.verdict for run in result.runs} == {
+        "path-independence": "not checked",
+        "independence": "wrong state",
+    }
+    assert result.alarms[0].symptoms[0] == "an earlier Site changes configmap/blog"

@@ -82,14 +82,18 @@ class Outcome(NamedTuple):
     state: EndState
 
 
-def list_points(cluster: AsyncLocalCluster) -> list[Point]:
-    """Returns the requests of the components in the last run, by their numbers: these runs are deterministic."""
+def list_points(cluster: AsyncLocalCluster, retry_s: float) -> list[Point]:
+    """Returns the requests of the components in the last run, by their numbers: these runs are deterministic.
+
+    Those in the last `retry_s` seconds are left out, because the run would end before their retry.
+    """
+    last_s = cluster.clock.now_s() - retry_s
     requests = cluster.fault_injector.requests.filter(user_agent=OWN)
     generalize = generalize_names([requests])
     names: defaultdict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     points = []
     for request in requests:
-        if request.resource not in ("", *ROUTINE_RESOURCES):
+        if request.resource not in ("", *ROUTINE_RESOURCES) and request.time_s <= last_s:
             so_far, pattern = names[request.verb, request.resource_path], generalize(request.name)
             so_far[request.name] += 1
             occurrence = sum(count for name, count in so_far.items() if fnmatchcase(name, pattern))
@@ -237,7 +241,7 @@ def test_one_fault_changes_neither_the_final_state_nor_the_time(
 ):
     async def compare() -> list[str]:
         usual = await run(cluster, scenario)
-        cases = [(fault, point) for point in list_points(cluster) for fault in FAULTS]
+        cases = [(fault, point) for point in list_points(cluster, RETRY_S.get(scenario, 0)) for fault in FAULTS]
         chosen = cases if count is None else Random(scenario.__name__).sample(cases, count)
         return [
             f"{fault}: {point}: {difference}"

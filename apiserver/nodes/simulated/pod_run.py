@@ -303,9 +303,10 @@ class PodRun:
                 tracker = machine.trackers[container.name]
                 will_restart = should_restart(tracker.spec, exit_code, tracker.restart_policy)
                 yield Due(at_s, is_routine=container.id not in self._stops and (will_restart or at_s - now_s >= LONG_S))
-        if now_s < self._restart_not_before_s:
+        if now_s < self._restart_not_before_s:  # the state machine waits until then, even if the pod's deadline passes
             yield Due(self._restart_not_before_s)
-        elif machine.due_s is not None:
+            return
+        if machine.due_s is not None:
             yield Due(machine.due_s, is_routine=not machine.is_terminating and machine.due_s - now_s > SHORT_S)
         active_deadline_s = machine.pod["spec"].get("activeDeadlineSeconds")
         if active_deadline_s is not None and not machine.is_terminating:

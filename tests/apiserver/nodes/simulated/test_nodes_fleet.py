@@ -7,6 +7,7 @@ from collections import Counter
 
 import pytest
 
+from apiserver import LocalCluster
 from apiserver.client import is_ready
 from apiserver.errors import StatusError, service_unavailable, unauthorized
 from apiserver.nodes.simulated import Fleet
@@ -327,3 +328,11 @@ async def test_nodes_report_their_status_regularly(fleet, api, clock, settle):
         clock.advance(10.0)
         await settle()
     assert api.one("nodes", "node-0", "")["status"]["conditions"][0]["lastHeartbeatTime"] > first
+
+
+def test_a_deadline_that_passes_as_a_container_exits_does_not_stop_a_manual_clock():
+    spec = {"activeDeadlineSeconds": 5, "containers": [{"name": "c", "image": "i", "command": ["sleep", "5"]}]}
+    with LocalCluster(time="manual") as kube:
+        kube.apply({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": spec})
+        kube.advance(6)
+        assert kube.get("pod/p")["status"]["reason"] == "DeadlineExceeded"

@@ -3,6 +3,7 @@
     objects   the initial view model, by key; it replaces the client's previous state
     changes   the changes since then, oldest first:
                 time       seconds since the epoch
+                revision   the store revision, which identifies the change after a reconnect
                 objects    the updated view model items, by key; null for a removed item
                 actor, verb, object, detail, key, path
                            the activity line (activity.py), the key of its object, and the change's path through
@@ -93,7 +94,7 @@ def _apply_changes(model: ViewModel, changes: Iterable[ObjectChange]) -> list[Me
         objects = model.apply(change)
         line = {} if change.kind == "Event" or is_mirror(change.object) else _describe(change)
         if objects or line:
-            messages.append({"time": change.time_s, "objects": objects, **line})
+            messages.append({"time": change.time_s, "revision": change.revision, "objects": objects, **line})
     return messages
 
 

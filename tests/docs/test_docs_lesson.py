@@ -22,6 +22,8 @@ CHROMIUM = shutil.which("chromium")
 VARIANTS = ("Real nodes", "Simulated nodes")
 WAITING_S = 120
 """The time for which the lesson waits for controllers, in addition to the time that its commands take."""
+MAX_LINES = 200
+"""The dashboard lists only so many changes (main.js)."""
 
 
 @pytest.mark.process
@@ -95,6 +97,7 @@ def follow(url: str, lesson: str) -> None:
         happened = page.get_by_role("region", name="what happens").get_by_role("listitem")
         happened.first.wait_for()
         lines = [line.split(maxsplit=1)[1].strip() for line in reversed(happened.all_text_contents())]
+        assert len(lines) < MAX_LINES, "the first lines are missing, so an index is not a position of the slider"
         begin = 0
         for section in lesson.split("\n## ")[1:]:
             places = find_lines(section, lines, begin)

@@ -76,14 +76,17 @@ export class Timeline {
     else show()
   }
 
+  // A replay keeps its place across a reconnect, although the server may send another part of the history.
   begin(objects, changes) {
+    const isReplay = this.isKnown && this.speed !== 'live'
+    const shownRevision = this.changes[this.position - 1]?.revision ?? 0
     this.kinds = new Map()
     this.lists = new Map()
     this.show(objects)
     this.changes = []
     this.position = 0
     this.add(changes)
-    this.go(this.changes.length, false)
+    this.go(isReplay ? this.changes.findLastIndex(({ revision }) => revision <= shownRevision) + 1 : this.changes.length, false)
     if (this.isKnown) return
     this.isKnown = true
     this.setSpeed('live')

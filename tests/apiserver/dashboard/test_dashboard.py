@@ -206,6 +206,24 @@ def test_a_paused_server_is_not_live(tab, kube):
         sync_api.expect(live).to_have_attribute("aria-pressed", "true")
 
 
+def test_a_replay_stays_at_its_change_after_a_reconnect(tab, kube):
+    tab.clock.install()
+    with served("--kubeconfig", str(kube.kubeconfig_path)) as (process, url):
+        open_live(tab, url)
+        kube.apply(WEB)
+        happened(tab, "counts deployment/web 2 ready pods").wait_for()
+        slider = tab.get_by_role("slider")
+        slider.fill("2")
+        process.send_signal(signal.SIGSTOP)
+        tab.clock.fast_forward("00:10")
+        tab.get_by_text("The dashboard server does not respond.").wait_for()
+        known = slider.get_attribute("max")
+        kube.apply(SERVICE)
+        process.send_signal(signal.SIGCONT)
+        sync_api.expect(slider).not_to_have_attribute("max", known)
+        assert slider.input_value() == "2"
+
+
 def test_another_member_leads_after_the_leader_is_killed(page, kube):
     leader = page.locator(".member.leader button")
     name = leader.inner_text()

@@ -241,7 +241,8 @@ def test_one_fault_changes_neither_the_final_state_nor_the_time(
 ):
     async def compare() -> list[str]:
         usual = await run(cluster, scenario)
-        cases = [(fault, point) for point in list_points(cluster, RETRY_S.get(scenario, 0)) for fault in FAULTS]
+        points = list_points(cluster, RETRY_S[scenario] if scenario is autoscaling else 0)  # its requests never end
+        cases = [(fault, point) for point in points for fault in FAULTS]
         chosen = cases if count is None else Random(scenario.__name__).sample(cases, count)
         return [
             f"{fault}: {point}: {difference}"

@@ -549,6 +549,9 @@ class _Call:
     def __init__(self) -> None:
         self.response: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
+    def has_room(self, is_large: bool) -> bool:
+        return True
+
     def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         self.response.add_done_callback(lambda response: callback() if response.cancelled() else None)
 

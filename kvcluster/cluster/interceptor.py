@@ -109,7 +109,7 @@ class Interceptor:
         if path.startswith(b"/grpc.") or name not in REQUEST_TYPES:
             return method
         if method.kind != UNARY:
-            return RpcMethod(method.kind, partial(_Stream, self, member, driver, name, method.handler))
+            return RpcMethod(method.kind, partial(_Stream, self, member, driver, name, method.handler), method.is_bulk)
         log, serve, record = self.log, method.handler, self.log.arrivals.append
         max_bytes = -1 if name in LEASE_METHODS else MAX_ARRIVAL_BYTES
 

@@ -10,6 +10,9 @@ Work is counted in bytes and keys, never in time. The next client served is the 
 request (fair queuing), so a small request overtakes the large ones of all other clients. Every AGING_TURNS turns, the
 client that has waited longest is served first, so that new clients with small requests cannot starve it. A request is never
 split, so a turn can exceed its budget by the cost of one request.
+
+Backpressure: work starts only if `call.has_room`. Otherwise its queue leaves the order until the transport reports room. Each
+client has a second queue for small requests, which have room for longer.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from heapq import heapify, heappop, heappush
 from operator import itemgetter
 from typing import Final
@@ -41,6 +45,8 @@ KEY_COST: Final = 64
 
 So a turn reads at most 8,192 keys, even for requests that return none of them.
 """
+SMALL_COST: Final = 16 * KEY_COST
+"""The cost of a read of a few keys, such as those of a lock. It does not wait for the large reads of its client."""
 MAX_IDLE_CLIENTS: Final = 1000
 """The maximum number of idle clients whose cost is tracked. Beyond it, irrelevant entries are evicted.
 
@@ -78,16 +84,17 @@ class FairQueue:
         """Calls work() now or in a later turn. Fails the call if its client has too many queued requests."""
         if not call.is_active:
             return
-        if self.left > 0 and not self._waiting:
+        if self.left > 0 and not self._order and call.has_room(True):
             work()
             return
-        client = call.peer
+        estimate = cost()
+        client = call.peer if estimate > SMALL_COST else f"{call.peer} small"
         waiting = self._waiting.get(client)
         if waiting is None:
-            waiting = self._waiting[client] = deque([(call, work, cost())])
-            self._queue(client, max(self._spent.get(client, 0), self._start))
+            self._waiting[client] = deque([(call, work, estimate)])
+            self._join(client)
         elif len(waiting) < self._limit:
-            waiting.append((call, work, cost()))
+            waiting.append((call, work, estimate))
         else:
             call.fail(*status_of(TooManyRequestsError()))
 
@@ -115,6 +122,11 @@ class FairQueue:
 
         return queued_handler
 
+    def _join(self, client: str) -> None:
+        """Adds a client to the order, because it is new or may have room again."""
+        self._queue(client, max(self._spent.get(client, 0), self._start))
+        self._schedule_step()
+
     def _queue(self, client: str, spent: int) -> None:
         self._number += 1
         self._spent[client] = spent
@@ -132,16 +144,23 @@ class FairQueue:
             heapify(self._order)
         while self._order and self.left > 0:
             client = heappop(self._order)[2]
-            spent = self._spent[client]
+            spent = self._spent.get(client, self._start)
             self._start = max(self._start, spent)
             waiting = self._waiting[client]
             before = self.left
+            has_room = True
             while waiting and self.left == before:  # work without cost needs no turn of its own
-                call, work, _ = waiting.popleft()
+                call, work, estimate = waiting[0]
+                has_room = call.has_room(estimate > SMALL_COST)
+                if not has_room:
+                    break
+                waiting.popleft()
                 if call.is_active:
                     run_queued(call, work)
             self._spent[client] = spent = spent + before - self.left
-            if waiting:
+            if not has_room:
+                call.wait_for_room(partial(self._join, client))
+            elif waiting:
                 self._queue(client, spent)
             else:
                 del self._waiting[client]

@@ -159,16 +159,18 @@ class RpcServices:
         }
         for path, check in _GUARDS.items():
             handlers[path] = authorizer.guard(check, handlers[path])
-        streams = {
+        bulk_streams = {
             b"/etcdserverpb.KV/RangeStream": lambda call: RangeStream(call, member, authorizer, fair_queue),
             b"/etcdserverpb.Maintenance/Snapshot": lambda call: SnapshotStream(call, member, authorizer),
-            b"/v3electionpb.Election/Observe": lambda call: ObserveStream(call, election, self._recipes),
         }
         self.methods: dict[bytes, RpcMethod] = {
             **HEALTH_METHODS,
             **REFLECTION_METHODS,
             **{path: RpcMethod(UNARY, handler) for path, handler in handlers.items()},
-            **{path: RpcMethod(SERVER_STREAM, handler) for path, handler in streams.items()},
+            **{path: RpcMethod(SERVER_STREAM, handler, is_bulk=True) for path, handler in bulk_streams.items()},
+            b"/v3electionpb.Election/Observe": RpcMethod(
+                SERVER_STREAM, lambda call: ObserveStream(call, election, self._recipes)
+            ),
             b"/etcdserverpb.Watch/Watch": RpcMethod(BIDI, self.watch.watch),
             b"/etcdserverpb.Lease/LeaseKeepAlive": RpcMethod(BIDI, lease.keep_alive),
         }

@@ -6,8 +6,8 @@
 
 While the socket's buffer is full, nothing is written. Messages wait in the queues of their streams, so the watch
 service sees the backlog and stops sending. All other frames wait in the output buffer of kvcluster.wire, which is
-limited too (WireLimits). Above MAX_UNREAD_BYTES on all connections together, the server closes the connections whose
-clients read nothing.
+limited too (WireLimits). Reads wait while too many responses are unsent (wire/backlog.py). If all connections
+together stay at the server's limit, it drops the connections and streams whose clients read nothing.
 
 To close a connection, the server half-closes it and waits until the client closes its side. If it closed the socket
 while bytes from the client are unread, the kernel would discard responses that the client has not read yet.
@@ -20,14 +20,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterator
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import cast
 
 from kvcluster.process.free_memory import MemoryTrimmer
 from kvcluster.security.tls import extract_common_name
 from kvcluster.server.driver import Driver, log_bug
 from kvcluster.server.http1 import Http1
-from kvcluster.wire import PREFACE, CallCounts, Methods, ServerConnection, WireLimits
+from kvcluster.wire import PREFACE, CallCounts, Methods, ServerBacklog, ServerConnection, WireLimits
 
 log = logging.getLogger(__name__)
 
@@ -38,16 +38,13 @@ SHARED_BYTES = 4096
 
 It is the size from which the store and the outbox share values (mvcc/records.py, wire/outbox.py).
 """
-MAX_UNREAD_BYTES = 512 * 1024 * 1024
-"""Limit on the total size of all buffered responses.
+STALLED_S = 5.0
+"""For how long a client may read nothing while the server's backlog is full.
 
-Above it, the connections of clients that have read nothing for STALLED_S are closed, largest backlog first. It is eight
-times the limit of one connection (WireLimits.max_queued_bytes).
+Less would drop clients that only pause. With more, the large reads of all other clients would wait for longer.
 """
-STALLED_S = 2.0
-"""Two checks (CHECK_S). Less would close clients that only pause; more lets the backlog grow for longer."""
 CHECK_S = 1.0
-"""Interval between checks of MAX_UNREAD_BYTES. With 10,000 connections a check takes 6 ms."""
+"""Interval between checks of the backlog. With 10,000 connections a check takes 6 ms."""
 SNIFF_S = 30.0
 """Timeout for the first bytes, which identify the protocol.
 
@@ -73,10 +70,10 @@ class ClientPort:
         self.sent_bytes = 0
         self.calls = CallCounts()
         self.is_empty = asyncio.Event()
-        self.max_unread_bytes = MAX_UNREAD_BYTES
+        self.backlog = ServerBacklog()
         self.sniff_s = SNIFF_S
         self._read_bytes: dict[ClientProtocol | asyncio.Transport, int] = {}
-        """The bytes that each client had read at `_read_at_s`. It is empty below `max_unread_bytes`."""
+        """The bytes that each client had read at `_read_at_s`. It is empty below the backlog's limit."""
         self._read_at_s = 0.0
         self._checked_s = -CHECK_S
         self._trimmer = MemoryTrimmer()
@@ -93,13 +90,17 @@ class ClientPort:
         self._checked_s = now_s
         unread_bytes = sum(unread_bytes for _, unread_bytes, _ in self.clients())
         self._trimmer.observe(unread_bytes)  # the heap would otherwise stay as large as the largest backlog
-        if unread_bytes <= self.max_unread_bytes:
+        if unread_bytes < self.backlog.limit_bytes:
             self._read_bytes.clear()
         elif not self._read_bytes:
             self._read_at_s = now_s
             self._read_bytes = {connection: read_bytes for connection, _, read_bytes in self.clients()}
+            for connection in self.connections:
+                if connection.wire is not None:
+                    connection.wire.begin_stall_check()
         elif now_s >= self._read_at_s + STALLED_S:
-            self._close_stalled(unread_bytes - self.max_unread_bytes)
+            # Down to half of the limit, or the next response would fill the backlog again.
+            self._close_stalled(unread_bytes - self.backlog.limit_bytes // 2)
 
     def clients(self) -> Iterator[tuple[ClientProtocol | asyncio.Transport, int, int]]:
         """Yields (connection, buffered bytes, a counter that grows when the client reads), including HTTP/1.1."""
@@ -110,7 +111,7 @@ class ClientPort:
             yield transport, unread_bytes, -unread_bytes
 
     def _close_stalled(self, excess_bytes: int) -> None:
-        """Closes connections that have read nothing since `_read_at_s`, until excess_bytes are free."""
+        """Drops connections, then single streams, that were not read since `_read_at_s`, until excess_bytes are free."""
         before, self._read_bytes = self._read_bytes, {}
         stalled = [
             (unread_bytes, connection)
@@ -127,6 +128,10 @@ class ClientPort:
             closed += 1
         if closed:
             log.warning("closed %d connections of clients that do not read their responses", closed)
+        for protocol in sorted(self.connections, key=attrgetter("unread_bytes"), reverse=True):
+            if excess_bytes <= 0:
+                break
+            excess_bytes -= protocol.reset_stalled_streams()
 
 
 class ClientProtocol(asyncio.Protocol):
@@ -147,7 +152,6 @@ class ClientProtocol(asyncio.Protocol):
         self._is_dirty = False
         self.is_paused = False
         self._is_closing = False
-        self._written_bytes = 0
         self._timer: asyncio.TimerHandle | None = None
         """Timer that aborts the connection if the client sends no preface or request, or stays open after `close`."""
 
@@ -206,6 +210,7 @@ class ClientProtocol(asyncio.Protocol):
                 on_output=self._mark_dirty,
                 on_bug=log_bug,
                 counts=self._port.calls,
+                server_backlog=self._port.backlog,
             )
             self.data_received(first)
             return
@@ -241,7 +246,6 @@ class ClientProtocol(asyncio.Protocol):
                 data = b"".join(output)
                 size = len(data)
                 transport.write(data)
-            self._written_bytes += size
             self._port.sent_bytes += size
         if wire.is_closed:
             self._half_close()
@@ -251,13 +255,23 @@ class ClientProtocol(asyncio.Protocol):
         """The bytes buffered for the client, excluding the kernel's socket buffer."""
         if self.wire is None:
             return 0
-        queued = self.wire.http2.outbox.queued_bytes
+        queued = self.wire.unread_bytes
         return queued + self.transport.get_write_buffer_size() if self.is_paused and self.transport else queued
 
     @property
     def read_bytes(self) -> int:
-        """The number of bytes that the kernel has accepted so far. It stalls while the client does not read."""
-        return self._written_bytes - (0 if self.transport is None else self.transport.get_write_buffer_size())
+        """A count that changes while the client reads messages. Control frames, such as pings, do not count."""
+        if self.wire is None or self.transport is None:
+            return 0
+        return self.wire.http2.sent_data_bytes - self.transport.get_write_buffer_size()
+
+    def reset_stalled_streams(self) -> int:
+        """Resets the streams that the client does not read, although it reads others. Returns the bytes freed."""
+        if self.wire is None or self.transport is None or self.transport.is_closing():
+            return 0
+        before_bytes = self.wire.unread_bytes
+        self.wire.reset_stalled()
+        return before_bytes - self.wire.unread_bytes
 
     def expire(self, now_s: float) -> None:
         if self.wire is not None:

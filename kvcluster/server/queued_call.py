@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from kvcluster.wire import HIGH_WATER_BYTES, LOW_WATER_BYTES, Metadata, ServerStreamHandler, codes
+from kvcluster.wire import HIGH_WATER_BYTES, LOW_WATER_BYTES, Backlog, Metadata, ServerStreamHandler, codes
 
 
 class QueuedCall:
@@ -27,6 +27,8 @@ class QueuedCall:
         self.common_name = common_name
         self.is_active = True
         self.buffered_bytes = 0
+        self.backlog: Backlog | None = None
+        """The backlog for which a unary call waits, if its transport keeps one."""
         self.status: tuple[int, str] = (codes.OK, "")
         self.responses: asyncio.Queue[tuple[bytes, ...] | None] = asyncio.Queue()
         self._is_slow = False
@@ -40,6 +42,13 @@ class QueuedCall:
         """Closes the connection of a call that has one of its own."""
         if self._transport is not None:
             self._transport.abort()
+
+    def has_room(self, is_large: bool) -> bool:
+        return self.backlog is None or not self.is_active or self.backlog.has_room(is_large)
+
+    def wait_for_room(self, callback: Callable[[], object]) -> None:
+        assert self.backlog is not None, "a call without a backlog always has room"
+        self.backlog.wait_for_room(callback)
 
     def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         self._on_cancel = callback

@@ -5,6 +5,7 @@ server         ServerConnection: receives requests, calls handlers, sends respon
 client         ClientConnection: sends requests, receives responses
 http2          parses received frames, for clients and servers (RFC 9113)
 outbox         sends frames, with flow control
+backlog        backpressure for unary calls
 stream         the state of one stream
 frames         frame constants and encoding
 blocks         HPACK header blocks
@@ -20,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from kvcluster.lazy import lazy_getattr
 from kvcluster.wire import codes
+from kvcluster.wire.backlog import Backlog, ServerBacklog
 from kvcluster.wire.call_counts import CallCounts
 from kvcluster.wire.frames import PREFACE
 from kvcluster.wire.metadata import Metadata, parse_timeout

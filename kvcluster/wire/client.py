@@ -92,7 +92,8 @@ class ClientStream(Http2Stream):
         if self.id:
             outbox.message(self, chunks)
         else:
-            outbox.enqueue(self, b"".join((b"\x00", sum(map(len, chunks)).to_bytes(4, "big"), *chunks)))
+            size = sum(map(len, chunks))
+            outbox.enqueue(self, (size.to_bytes(5, "big"), *chunks), size + 5)
 
     def half_close(self) -> None:
         """Half-closes the stream. Responses can still arrive."""

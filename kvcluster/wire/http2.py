@@ -79,6 +79,9 @@ class Http2Handler:
 
     def on_drain(self, stream: Any) -> None: ...
 
+    def on_queue_closed(self, stream: Any) -> None:
+        """Handles the end of a stream that had a queue, whose data is now sent or dropped. It must not send."""
+
     def on_goaway(self, last_stream_id: int, code: int, details: str) -> None: ...
 
 
@@ -95,12 +98,7 @@ class Http2:
         self.error: Http2ConnectionError | None = None
         self.max_peer_streams = 2**31
         """The peer's limit of streams that we may open."""
-        self.outbox = outbox = Outbox(
-            on_output=on_output,
-            on_ended=self._end_local,
-            on_drain=handler.on_drain,
-            max_queued_bytes=limits.max_queued_bytes,
-        )
+        self.outbox = outbox = Outbox(on_output=on_output, on_ended=self._end_local, on_drain=handler.on_drain)
         self.take_output = outbox.take
         self._handler = handler
         self._is_client = is_client
@@ -112,6 +110,8 @@ class Http2:
         self._is_between_blocks = False
         """Whether any frame type may follow: the peer's SETTINGS have arrived, and no header block is incomplete."""
         self._receive_window = limits.connection_window_bytes
+        self._is_held = False
+        """Whether the peer has to wait when the connection's window is used up (`set_held`)."""
         self.initial_receive_window = max(limits.stream_window_bytes, DEFAULT_WINDOW)
         """Receive window of new streams. The peer uses the default until it has acknowledged our SETTINGS (§6.9.2)."""
         self._partial_headers: tuple[int, bytearray, int] | None = None
@@ -230,10 +230,8 @@ class Http2:
         self._receive_window -= length
         if self._receive_window < 0:
             raise Http2ConnectionError(FLOW_CONTROL_ERROR, "more data than the connection's window")
-        window = self._limits.connection_window_bytes
-        if self._receive_window < window // 2:
-            self.outbox.put(frames.window_update(0, window - self._receive_window))
-            self._receive_window = window
+        if self._receive_window < self._limits.connection_window_bytes // 2:
+            self._replenish_connection_window()
         if flags & PADDED:
             payload = _unpad(payload)
         stream: Http2Stream | None = self.streams.get(stream_id)
@@ -252,6 +250,12 @@ class Http2:
                 self.count_overhead()
             self._replenish_window(stream)
         self._handler.on_data(stream, payload, end_stream)
+
+    def _replenish_connection_window(self) -> None:
+        window = self._limits.connection_window_bytes
+        if not self._is_held and self._receive_window < window // 2:
+            self.outbox.put(frames.window_update(0, window - self._receive_window))
+            self._receive_window = window
 
     def _replenish_window(self, stream: Http2Stream) -> None:
         window = self._limits.stream_window_bytes
@@ -368,7 +372,7 @@ class Http2:
         if len(payload) != 8:
             raise Http2ConnectionError(FRAME_SIZE_ERROR, "malformed PING")
         if not flags & ACK:
-            sent = self._granted - self.outbox.window
+            sent = self.sent_data_bytes
             if sent == self._sent_at_ping:  # gRPC clients send a PING with each burst of data to measure the connection
                 self.count_overhead()
             self._sent_at_ping = sent
@@ -484,6 +488,7 @@ class Http2:
         """Removes a closed stream and drops its queued data."""
         if self.streams.pop(stream.id, None) is not None and stream.queue is not None:
             self.outbox.forget(stream)
+            self._handler.on_queue_closed(stream)
 
     def hold(self, stream: Http2Stream) -> None:
         """Stops replenishing the stream's window: the peer may use up the rest, then has to wait."""
@@ -493,6 +498,16 @@ class Http2:
         stream.is_paused = False
         if not stream.remote_ended and stream.id in self.streams:
             self._replenish_window(stream)
+
+    def set_held(self, is_held: bool) -> None:
+        """Does for the connection's window what `hold` and `release` do for the window of a stream."""
+        self._is_held = is_held
+        self._replenish_connection_window()
+
+    @property
+    def sent_data_bytes(self) -> int:
+        """The number of bytes that were sent in DATA frames so far."""
+        return DEFAULT_WINDOW + self._granted - self.outbox.window
 
     def ping(self, payload: bytes) -> None:
         """Sends a PING frame with a payload of eight bytes."""

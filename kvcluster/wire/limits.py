@@ -18,9 +18,9 @@ class WireLimits:
         connection_window_bytes: The receive window of the connection: what the peer may send before a WINDOW_UPDATE.
         stream_window_bytes: The receive window of each stream.
         max_concurrent_streams: The number of open streams. Further streams are rejected, and the client may retry them.
-        max_queued_bytes: The total size of the responses that flow control blocks. Above it, new streams are rejected,
-            and these calls fail with RESOURCE_EXHAUSTED: unary ones whose response would have to wait, and streams with
-            many unread responses whose client sends a further request.
+        max_queued_bytes: The total size of the responses that flow control blocks. Above it, large reads wait
+            (backlog.py), and a stream with many unread responses gets no window for further requests.
+        max_bulk_streams: The number of bulk streams, such as RangeStream, that run at a time. Further ones wait.
         max_header_list_bytes: The size of the largest header block. A larger one closes the connection.
         max_overhead_frames: The number of frames that cost work but transfer no data: SETTINGS, PRIORITY, a frame of
             unknown type, empty DATA or CONTINUATION, a PING without DATA since the previous PING, the cancellation of a
@@ -42,6 +42,8 @@ class WireLimits:
     max_concurrent_streams: int = 1_000_000
     # 32 responses of the largest request size.
     max_queued_bytes: int = 64 * 1024 * 1024
+    # Each holds up to 1 MiB while it is not read, so together they cost as much as the unary responses.
+    max_bulk_streams: int = 128
     # Far above real headers, whose largest part is a token.
     max_header_list_bytes: int = 64 * 1024
     # It allows a client to cancel a thousand calls at once.

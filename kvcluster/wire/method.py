@@ -73,6 +73,18 @@ class ServiceCall(Protocol):
     def buffered_bytes(self) -> int:
         """Bytes that were sent but not yet written to the socket."""
 
+    def has_room(self, is_large: bool) -> bool:
+        """Returns whether a read for this call may start, or too many responses are unsent (backlog.py).
+
+        `is_large` is False for a read of a few keys. A streaming call always has room: it checks `buffered_bytes`.
+        """
+
+    def wait_for_room(self, callback: Callable[[], object]) -> None:
+        """Calls `callback` once, when the connection may have room again, even if this call is cancelled before.
+
+        Use it only after `has_room` has returned False. The callback must only schedule work.
+        """
+
     def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         """Registers a callback for a unary call that is cancelled before its response. Streams use `on_cancel`."""
 
@@ -87,10 +99,14 @@ class ServiceCall(Protocol):
 
 @dataclass(frozen=True)
 class RpcMethod:
-    """A gRPC method. `kind` is UNARY, SERVER_STREAM or BIDI."""
+    """A gRPC method. `kind` is UNARY, SERVER_STREAM or BIDI.
+
+    `is_bulk` marks a SERVER_STREAM that sends as fast as its client reads, and then ends (WireLimits.max_bulk_streams).
+    """
 
     kind: int
     handler: Callable[..., Any]
+    is_bulk: bool = False
 
 
 Methods = Mapping[bytes, RpcMethod]

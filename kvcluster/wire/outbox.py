@@ -77,7 +77,6 @@ class Outbox:
         on_output: Called when output becomes available.
         on_ended: Called with a stream whose END_STREAM flag was sent.
         on_drain: Called with a stream whose queue has fallen below LOW_WATER_BYTES after being above HIGH_WATER_BYTES.
-        max_queued_bytes: The total queue size above which `respond` queues no more responses.
     """
 
     __slots__ = (
@@ -89,8 +88,7 @@ class Outbox:
         "is_writable",
         "queued_bytes",
         "needs_table_size_update",
-        "_max_queued_bytes",
-        "_waiting",
+        "waiting",
         "_open",
         "_on_output",
         "_on_ended",
@@ -104,7 +102,6 @@ class Outbox:
         on_output: Callable[[], object],
         on_ended: Callable[[Any], object],
         on_drain: Callable[[Any], object],
-        max_queued_bytes: int,
     ) -> None:
         self.output: list[bytes | memoryview] = []
         self.window = DEFAULT_WINDOW
@@ -117,8 +114,8 @@ class Outbox:
         self.queued_bytes = 0
         self.needs_table_size_update = False
         """Whether the peer has reduced the size of our dynamic table, which the next header block must confirm."""
-        self._max_queued_bytes = max_queued_bytes
-        self._waiting: dict[int, Http2Stream] = {}
+        self.waiting: dict[int, Http2Stream] = {}
+        """The streams with queued data, in the order in which they are served."""
         self._open: list[Http2Stream] = []
         """Streams with a DATA frame that can still grow."""
         self._on_output = on_output
@@ -151,7 +148,7 @@ class Outbox:
             self._close_frames()
         output, self.output = self.output, []
         self.capacity = MAX_OUTPUT_BYTES
-        if self._waiting:
+        if self.waiting:
             self.pump()
         return output
 
@@ -218,17 +215,10 @@ class Outbox:
             return
         if end_stream:
             stream.end = b""
-        small = [_MESSAGE_PREFIX(0, size)]
-        for chunk in chunks:
-            if len(chunk) <= MAX_SHARED_BYTES:
-                small.append(chunk)
-                continue
-            if any(small):
-                self.enqueue(stream, b"".join(small))
-                small = []
-            self.enqueue(stream, chunk)  # not copied: streams that wait for the same events share it
-        if any(small):
-            self.enqueue(stream, b"".join(small))
+        if size <= MAX_SHARED_BYTES:
+            self.enqueue(stream, (b"".join((_MESSAGE_PREFIX(0, size), *chunks)),), length)
+        else:  # not copied: the message may be huge, and streams that wait for the same events share them
+            self.enqueue(stream, (_MESSAGE_PREFIX(0, size), *chunks), length)
         self.pump_stream(stream)
         if stream.queued_bytes > HIGH_WATER_BYTES:
             stream.is_slow = True
@@ -258,18 +248,18 @@ class Outbox:
         for stream in streams:
             self._close_frame(stream)
 
-    def enqueue(self, stream: Http2Stream, data: bytes) -> None:
-        """Adds data to the stream's queue."""
+    def enqueue(self, stream: Http2Stream, chunks: Sequence[bytes], size_bytes: int) -> None:
+        """Adds chunks with a total size of `size_bytes` to the stream's queue."""
         if stream.queue is None:
             stream.queue = deque()
-        stream.queue.append(data)
-        stream.queued_bytes += len(data)
-        self.queued_bytes += len(data)
+        stream.queue.extend(filter(None, chunks))  # an empty chunk at the end would wait for a window
+        stream.queued_bytes += size_bytes
+        self.queued_bytes += size_bytes
 
     def respond(self, stream: Http2Stream, response: ResponseFrames, chunks: Sequence[bytes]) -> bool:
-        """Sends a whole unary response (HEADERS, one message and trailers), at once if the windows allow it.
+        """Sends a whole unary response at once, as three frames: HEADERS, one message and trailers.
 
-        Returns False, and sends nothing, if the response would be queued and the queues are over their limit.
+        Returns False, and sends nothing, if the message does not fit into one frame or would have to wait.
         """
         size = 0
         for chunk in chunks:
@@ -283,12 +273,7 @@ class Outbox:
             or not self.is_writable
             or self.needs_table_size_update
         ):
-            if self.queued_bytes > self._max_queued_bytes:
-                return False
-            self.headers(stream, response.headers)
-            self.message(stream, chunks)
-            self.end(stream, response.trailers)
-            return True
+            return False
         self.window -= length
         self.capacity -= length
         output = self.output
@@ -324,7 +309,7 @@ class Outbox:
 
     def forget(self, stream: Http2Stream) -> None:
         """Drops the queued data of a closed stream."""
-        self._waiting.pop(stream.id, None)
+        self.waiting.pop(stream.id, None)
         self.queued_bytes -= stream.queued_bytes
         stream.queue = None
         stream.queued_bytes = 0
@@ -333,10 +318,12 @@ class Outbox:
         """Sends queued data as far as the windows allow, one frame per stream in turn."""
         drained: list[Http2Stream] = []
         progress = True
-        while progress and self._waiting and self.can_send:
+        while progress and self.waiting and self.can_send:
             progress = False
-            for stream in list(self._waiting.values()):
+            for stream in list(self.waiting.values()):
                 if stream.send_window > 0 and self.can_send:
+                    # It moves to the end, or the first streams would use up every small WINDOW_UPDATE.
+                    self.waiting[stream.id] = self.waiting.pop(stream.id)
                     self._pump_frame(stream, drained)
                     progress = True
         for stream in drained:
@@ -346,7 +333,7 @@ class Outbox:
         """Sends queued data of one stream, after its window has grown or data was queued."""
         if not stream.queue:
             return
-        self._waiting[stream.id] = stream
+        self.waiting[stream.id] = stream
         drained: list[Http2Stream] = []
         while stream.queue and stream.send_window > 0 and self.can_send:
             self._pump_frame(stream, drained)
@@ -374,6 +361,7 @@ class Outbox:
         stream.send_window -= taken
         self.window -= taken
         self.capacity -= taken
+        stream.is_stalled = False
         stream.queued_bytes -= taken
         self.queued_bytes -= taken
         ends_here = not queue and stream.end == b""
@@ -383,7 +371,7 @@ class Outbox:
             stream.is_slow = False
             drained.append(stream)
         if not queue:
-            del self._waiting[stream.id]
+            del self.waiting[stream.id]
             if ends_here:
                 self._on_ended(stream)
             elif stream.end is not None:

@@ -10,16 +10,22 @@ A call completes when it has its response, when the client resets it, when its d
 when the connection is lost. `is_active` is then False, and further responses are ignored. If a handler raises, its call fails
 with INTERNAL and `on_bug` is called; other calls of the connection are not affected.
 
+Backpressure: a complete request is *deferred* while too many responses are unsent (backlog.py) or too many bulk streams run.
+`take_output` starts it when there is room. If the deferred requests grow large, the client gets no window for more.
+
 Upstream: grpc-go's internal/transport/http2_server.go and server.go.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import OrderedDict, deque
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from kvcluster.wire import codes, frames
+from kvcluster.wire.backlog import Backlog, ServerBacklog
 from kvcluster.wire.blocks import encode_block
 from kvcluster.wire.call_counts import CallCount, CallCounts
 from kvcluster.wire.http2 import Http2, Http2Handler
@@ -32,10 +38,8 @@ from kvcluster.wire.stream import CompressedMessage, Http2Stream, MessageTooLarg
 _RESPONSE_HEADER_FIELDS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
 _RESPONSE_HEADERS: Final = encode_block(_RESPONSE_HEADER_FIELDS)
 _OK: Final = ResponseFrames(_RESPONSE_HEADERS, encode_block([(b"grpc-status", b"0")]))
-_UNREAD: Final = "the client does not read its responses"
-_QUEUE_FULL: Final = encode_block(
-    [*_RESPONSE_HEADER_FIELDS, (b"grpc-status", b"%d" % codes.RESOURCE_EXHAUSTED), (b"grpc-message", _UNREAD.encode())]
-)
+MAX_STARTS: Final = 500
+"""The number of deferred calls that one `take_output` starts: as many as a member receives from a connection in a turn."""
 MAX_STATUS_MESSAGE_BYTES: Final = 8 * 1024
 """The size limit of a status message. Longer ones are truncated, because clients reject much larger trailers.
 
@@ -95,6 +99,7 @@ class ServerCall(Http2Stream):
         self.queue = None
         self.queued_bytes = 0
         self.is_slow = False
+        self.is_stalled = False
         self.end = None
         self.local_ended = False
         self.remote_ended = False
@@ -128,21 +133,33 @@ class ServerCall(Http2Stream):
     def buffered_bytes(self) -> int:
         return self.queued_bytes
 
+    def has_room(self, is_large: bool) -> bool:
+        if self._connection is None or self._method is None or self._method.kind != UNARY:
+            return True
+        return self._connection.backlog.has_room(is_large)
+
+    def wait_for_room(self, callback: Callable[[], object]) -> None:
+        assert self._connection is not None, "a completed call needs no room"
+        self._connection.backlog.wait_for_room(callback)
+
     def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         self._handler = _UnaryCancelHandler(callback)
 
     def respond(self, *chunks: bytes) -> None:
         """Sends the response of a unary call."""
         connection = self._connection
-        if connection is not None:
-            self._connection = None
-            if self._calls is not None:
-                self._calls.handled[codes.OK] += 1
-            if self.timeout_s is not None:
-                connection.clear_deadline(self)
-            outbox = connection.http2.outbox
-            if not outbox.respond(self, _OK, chunks):
-                outbox.headers(self, _QUEUE_FULL, end_stream=True)
+        if connection is None:
+            return
+        if not connection.http2.outbox.respond(self, _OK, chunks):
+            if connection.backlog.is_overrun:
+                self.finish(codes.RESOURCE_EXHAUSTED, "the client does not read its responses")
+                return
+            connection.queue_response(self, chunks)
+        self._connection = None
+        if self._calls is not None:
+            self._calls.handled[codes.OK] += 1
+        if self.timeout_s is not None:
+            connection.clear_deadline(self)
 
     def fail(self, code: int, details: str) -> None:
         self.finish(code, details)
@@ -206,7 +223,7 @@ class _UnaryCancelHandler:
 class ServerConnection(Http2Handler):
     """A gRPC server connection. Pass received bytes to `receive`, and write what `take_output` returns."""
 
-    __deletable__ = ("receive", "take_output")  # required by mypyc
+    __deletable__ = ("receive", "_on_output")  # required by mypyc
 
     def __init__(
         self,
@@ -222,6 +239,8 @@ class ServerConnection(Http2Handler):
         on_bug: Callable[[Exception], object] = lambda error: None,
         # The call counters, which several connections may share.
         counts: CallCounts | None = None,
+        # The unsent responses of all connections of the server.
+        server_backlog: ServerBacklog | None = None,
     ) -> None:
         self.peer = peer
         self.common_name = common_name
@@ -233,7 +252,22 @@ class ServerConnection(Http2Handler):
         self._timed: dict[int, ServerCall] = {}
         self.http2 = Http2(self, is_client=False, limits=limits, on_output=on_output)
         self.receive = self.http2.receive
-        self.take_output = self.http2.take_output
+        self._on_output = on_output
+        self.backlog = Backlog(server_backlog or ServerBacklog(), limits.max_queued_bytes)
+        self._response_bytes: dict[int, int] = {}
+        """Stream id → the size with which its response was added to the backlog."""
+        self._bulk_streams: dict[int, None] = {}
+        """The ids of the bulk streams that have started, until their last byte is sent."""
+        self._deferred_unary: OrderedDict[ServerCall, bytes] = OrderedDict()
+        self._deferred_bulk: OrderedDict[ServerCall, bytes] = OrderedDict()
+        self._deferred_bytes = 0
+        """The total size of the requests of the deferred calls."""
+
+    def take_output(self) -> list[bytes | memoryview]:
+        """Returns the pending output, in order. If more remains, `on_output` has been called."""
+        if self._deferred_unary or self._deferred_bulk:
+            self._start_deferred()
+        return self.http2.take_output()
 
     @property
     def is_closed(self) -> bool:
@@ -281,7 +315,76 @@ class ServerConnection(Http2Handler):
     def break_cycles(self) -> None:
         """Breaks the reference cycles of a lost connection, so that its memory is freed at once."""
         self.http2.break_cycles()
-        del self.receive, self.take_output
+        del self.receive, self._on_output
+
+    # ---- backpressure ----
+
+    def queue_response(self, call: ServerCall, chunks: Sequence[bytes]) -> None:
+        """Sends a unary response as far as flow control allows, and adds the rest to the backlog."""
+        outbox = self.http2.outbox
+        outbox.headers(call, _OK.headers)
+        outbox.message(call, chunks)
+        outbox.end(call, _OK.trailers)
+        if call.queued_bytes:
+            self._response_bytes[call.id] = call.queued_bytes
+            self.backlog.add(call.queued_bytes)
+
+    def _start_or_defer(self, call: ServerCall, method: RpcMethod, payload: bytes) -> None:
+        """Starts a call whose only request is complete, unless it has to wait for room."""
+        if method.kind == UNARY and (self._deferred_unary or not self.backlog.accepts_calls):
+            self._deferred_unary[call] = payload
+        elif method.is_bulk and (self._deferred_bulk or len(self._bulk_streams) >= self._limits.max_bulk_streams):
+            self._deferred_bulk[call] = payload
+        else:
+            self._start_call(call, payload)
+            return
+        call.add_cancel_callback(partial(self._remove_deferred, call))
+        self._count_deferred(len(payload))
+
+    def _remove_deferred(self, call: ServerCall) -> bytes:
+        """Removes a deferred call, because it starts or was cancelled. Returns its request."""
+        deferred = self._deferred_unary if call in self._deferred_unary else self._deferred_bulk
+        payload = deferred.pop(call)
+        call._handler = None
+        self._count_deferred(-len(payload))
+        return payload
+
+    def _count_deferred(self, change_bytes: int) -> None:
+        self._deferred_bytes += change_bytes
+        self.http2.set_held(self._deferred_bytes > self._limits.connection_window_bytes)
+
+    def _start_deferred(self) -> None:
+        """Starts the deferred calls for which there is room, oldest first."""
+        for _ in range(MAX_STARTS):
+            if self._deferred_bulk and len(self._bulk_streams) < self._limits.max_bulk_streams:
+                call = next(iter(self._deferred_bulk))
+            elif self._deferred_unary and self.backlog.accepts_calls:
+                call = next(iter(self._deferred_unary))
+            else:
+                return
+            self._start_call(call, self._remove_deferred(call))
+            self._on_output()  # the owner must give the service a turn, and come back for the remaining calls
+
+    @property
+    def unread_bytes(self) -> int:
+        """The connection's part of the server's backlog, and the queued messages of its streaming calls."""
+        unread_bytes = self.backlog.server_bytes
+        for stream in self.http2.outbox.waiting.values():
+            if stream.id not in self._response_bytes:
+                unread_bytes += stream.queued_bytes
+        return unread_bytes
+
+    def begin_stall_check(self) -> None:
+        """Marks the streams that the client blocks with their own window. Sending any of their data removes the mark."""
+        for stream in self.http2.outbox.waiting.values():
+            stream.is_stalled = stream.send_window <= 0
+
+    def reset_stalled(self) -> None:
+        """Resets the streams that the client has not read since `begin_stall_check`. It sees RESOURCE_EXHAUSTED."""
+        for call in list(self.http2.streams.values()):
+            if call.is_stalled and call.send_window <= 0:
+                self.http2.reset(call, frames.ENHANCE_YOUR_CALM)
+                self._cancel(call)
 
     # ---- Http2Handler ----
 
@@ -317,11 +420,7 @@ class ServerConnection(Http2Handler):
         call = ServerCall(stream_id, http2.outbox.stream_window, http2.initial_receive_window, self, headers, method)
         call.remote_ended = end_stream
         http2.streams[stream_id] = call
-        if (
-            self._is_draining
-            or len(http2.streams) > self._limits.max_concurrent_streams
-            or http2.outbox.queued_bytes > self._limits.max_queued_bytes
-        ):
+        if self._is_draining or len(http2.streams) > self._limits.max_concurrent_streams:
             call._connection = None
             http2.reset(call, frames.REFUSED_STREAM)
         elif method is None:
@@ -378,6 +477,8 @@ class ServerConnection(Http2Handler):
             and stream._payload is None
             and data[:5] == size.to_bytes(5, "big")  # one message, complete and not compressed
             and size <= self._limits.max_message_bytes
+            and self.backlog.accepts_calls
+            and not self._deferred_unary
         ):
             try:
                 method.handler(stream, data[5:])
@@ -397,8 +498,7 @@ class ServerConnection(Http2Handler):
                 self._receive_request(stream, method, messages, end_stream)
                 return
             if messages and stream.is_slow and self.http2.outbox.queued_bytes > self._limits.max_queued_bytes:
-                self._reject(stream, codes.RESOURCE_EXHAUSTED, _UNREAD)
-                return
+                self.http2.hold(stream)  # each request may add a response; `on_drain` releases the stream
             self.http2.handled_count += len(messages)
             for message in messages:
                 if stream._handler is not None:
@@ -420,14 +520,27 @@ class ServerConnection(Http2Handler):
             payload, call._payload = call._payload, None
             if payload is None or call.partial is not None:
                 call.fail(codes.INTERNAL, "the request has a missing or incomplete message")
-            elif method.kind == UNARY:
-                method.handler(call, payload)
             else:
-                self._start_stream(call, method)
-                if call._handler is not None:
-                    call._handler.on_message(payload)
-                if call._handler is not None:
-                    call._handler.on_half_close()
+                self._start_or_defer(call, method, payload)
+
+    def _start_call(self, call: ServerCall, payload: bytes) -> None:
+        """Passes the only request of a call to its service."""
+        method = call._method
+        assert method is not None
+        try:
+            if method.kind == UNARY:
+                method.handler(call, payload)
+                return
+            if method.is_bulk:
+                self._bulk_streams[call.id] = None
+                call.queue = deque()  # so that `on_queue_closed` reports its end, even if nothing has to wait
+            self._start_stream(call, method)
+            if call._handler is not None:
+                call._handler.on_message(payload)
+            if call._handler is not None:
+                call._handler.on_half_close()
+        except Exception as error:  # a bug in the service
+            self._report_bug(call, error)
 
     def _half_close(self, call: ServerCall) -> None:
         if call._handler is None:
@@ -467,7 +580,16 @@ class ServerConnection(Http2Handler):
             except Exception as error:  # a bug in the service
                 self._on_bug(error)
 
+    def on_queue_closed(self, stream: ServerCall) -> None:
+        self._bulk_streams.pop(stream.id, None)
+        if stream.id in self._response_bytes:
+            self.backlog.remove(self._response_bytes.pop(stream.id))
+        if self._deferred_unary or self._deferred_bulk:
+            self._on_output()  # `take_output` starts them
+
     def on_drain(self, stream: ServerCall) -> None:
+        if stream.is_paused:
+            self.http2.release(stream)
         if stream._handler is not None:
             try:
                 stream._handler.on_drain()

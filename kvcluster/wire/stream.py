@@ -43,6 +43,7 @@ class Http2Stream:
         "queue",
         "queued_bytes",
         "is_slow",
+        "is_stalled",
         "end",
         "local_ended",
         "remote_ended",
@@ -60,6 +61,8 @@ class Http2Stream:
         self.queue: deque[bytes | memoryview] | None = None
         self.queued_bytes = 0
         self.is_slow = False
+        self.is_stalled = False
+        """Whether none of its queued data was sent since ServerConnection.begin_stall_check."""
         self.end: bytes | None = None
         """The encoded trailers to send after the queue: b"" to half-close without trailers, None if still open."""
         self.local_ended = False

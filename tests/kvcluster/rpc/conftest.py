@@ -27,6 +27,9 @@ class FakeCall:
         self.status: tuple[int, str] | None = None
         self._on_cancel: Callable[[], object] = lambda: None
 
+    def has_room(self, is_large: bool) -> bool:
+        return True
+
     def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         self._on_cancel = callback
 

@@ -160,36 +160,6 @@ async def test_watchers_that_do_not_read_cost_nothing_after_their_first_buffers(
         watcher.writer.transport.abort()
 
 
-async def test_clients_that_read_nothing_are_closed_if_too_much_waits_for_all_together(server: Server):
-    port = server.client_port
-    port.max_unread_bytes = 20_000_000
-    writer = await open_caller(server)
-    assert (await writer.call("/etcdserverpb.KV/Put", pb.PutRequest(key=b"big", value=bytes(1_000_000)))).ok
-    request = pb.RangeRequest(key=b"big", serializable=True).SerializeToString()
-    callers = [await open_caller(server) for _ in range(2)]
-    outcomes: list[Outcome] = []
-    for caller in callers:
-        for _ in range(20):
-            caller.wire.call_unary("/etcdserverpb.KV/Range", request, outcomes.append)
-        caller.flush()
-    idle, reading = callers
-    await server.driver.until(lambda: sum(connection.unread_bytes for connection in port.connections) > 25_000_000)
-    now_s = asyncio.get_running_loop().time()
-    while len(port.connections) == 3:
-        port.expire(now_s)
-        now_s += connections.STALLED_S
-        received = len(outcomes)
-        while len(outcomes) == received:
-            await reading.read()
-    while len(outcomes) < 20:
-        assert await reading.read()
-    with suppress(ConnectionResetError):
-        while await idle.read():
-            pass
-    reading.writer.close()
-    writer.writer.close()
-
-
 async def test_the_memory_of_a_backlog_is_returned_to_the_system(server: Server, monkeypatch: pytest.MonkeyPatch):
     """The size of the process cannot show it: by chance, glibc sometimes returns the memory by itself."""
     trims = []
@@ -211,7 +181,7 @@ async def test_the_memory_of_a_backlog_is_returned_to_the_system(server: Server,
 
 async def test_unread_responses_of_the_gateway_count_towards_the_same_limit(server: Server):
     port = server.client_port
-    port.max_unread_bytes = 500_000
+    port.backlog.limit_bytes = 500_000
     writer = await open_caller(server)
     assert (await writer.call("/etcdserverpb.KV/Put", pb.PutRequest(key=b"big", value=bytes(1_500_000)))).ok
     reader, idle = await dial(server)

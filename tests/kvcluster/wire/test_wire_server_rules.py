@@ -247,35 +247,60 @@ def test_streams_over_the_limit_are_rejected(new_client: NewClient):
     assert client.send(headers_frame(7), message(7, b"x"))[1].kind == DATA
 
 
-def test_new_streams_are_rejected_while_too_much_is_queued(new_client: NewClient):
-    client = new_client(max_queued_bytes=1000).start({frames.INITIAL_WINDOW_SIZE: 0})
-    assert [response.kind for response in client.send(headers_frame(1), message(1, bytes(2000)))] == [HEADERS]
-    assert code_of(client.send(headers_frame(3))[0]) == REFUSED_STREAM
-    client.send(frames.window_update(1, 5000))
-    assert client.send(headers_frame(5), message(5, b"x"))[0].kind == HEADERS
+def fill_backlog(client: RawClient) -> None:
+    """Leaves four responses unread, on the streams 1 to 7. Each counts for half of a limit of 1000 bytes."""
+    client.start({frames.INITIAL_WINDOW_SIZE: 0})
+    for number in (1, 3, 5, 7):
+        client.send(headers_frame(number), message(number, bytes(2000)))
 
 
-def test_calls_fail_if_too_many_responses_are_queued(new_client: NewClient, toy: Toy):
-    """The calls began before the limit was reached, so their streams were not rejected."""
+def test_new_calls_wait_while_too_much_is_queued(new_client: NewClient, toy: Toy):
+    client = new_client(max_queued_bytes=1000)
+    fill_backlog(client)
+    assert client.send(headers_frame(9), message(9, b"cancelled"), headers_frame(11), message(11, b"x")) == []
+    client.send(frames.rst_stream(9, CANCEL), frames.window_update(1, 5000))
+    assert toy.seen[4:] == [("echo", 1)]
+
+
+def test_client_gets_no_window_while_many_of_its_requests_wait(new_client: NewClient):
+    client = new_client(max_queued_bytes=1000, connection_window_bytes=100_000)
+    fill_backlog(client)
+    window, number = 100_000 - 4 * 2005, 9
+    while window >= 10_005:
+        updates = client.send(headers_frame(number, "/toy/Never"), message(number, bytes(10_000)))
+        window += sum(map(code_of, updates)) - 10_005
+        number += 2
+        assert number < 60
+    assert [response.kind for response in client.send(frames.rst_stream(1, CANCEL))] == [WINDOW_UPDATE]
+
+
+def test_responses_of_started_calls_are_dropped_only_far_above_the_limit(new_client: NewClient, toy: Toy):
     client = new_client(max_queued_bytes=1000).start({frames.INITIAL_WINDOW_SIZE: 0})
-    for number in (1, 3, 5):
+    for number in range(1, 80, 2):
         client.send(headers_frame(number, "/toy/Never"), message(number))
-    first, second, third = toy.calls
-    first.respond(bytes(2000))
-    second.respond(bytes(2000))
-    third.respond(b"")
-    assert client.server.http2.outbox.queued_bytes < 3000
-    rejections = [response for response in client.take() if b"does not read" in response.payload]
-    assert [rejection.stream_id for rejection in rejections] == [3, 5]
+    for call in toy.calls:
+        call.respond(bytes(495))
+    assert client.server.http2.outbox.queued_bytes == 16_000
+    assert sum(b"does not read" in response.payload for response in client.take()) == 8
 
 
-def test_stream_ends_if_its_client_sends_on_without_reading(new_client: NewClient, toy: Toy):
+def test_stream_gets_no_window_while_its_client_sends_on_without_reading(new_client: NewClient, toy: Toy):
     client = new_client(max_queued_bytes=HIGH_WATER_BYTES).start({frames.INITIAL_WINDOW_SIZE: 0})
     client.send(headers_frame(1, "/toy/Chat"))
     for _ in range(100):
-        client.send(message(1, bytes(10_000), 0))
-    assert client.server.http2.outbox.queued_bytes < 2 * HIGH_WATER_BYTES
-    assert toy.seen[-1] == "cancelled"
+        assert WINDOW_UPDATE not in [response.kind for response in client.send(message(1, bytes(10_000), 0))]
+    responses = client.send(frames.window_update(0, 2_000_000), frames.window_update(1, 2_000_000))
+    assert WINDOW_UPDATE in [response.kind for response in responses]
+    assert toy.calls[0].is_active
+
+
+def test_streams_take_turns_with_a_small_window(new_client: NewClient, toy: Toy):
+    client = new_client().start({frames.INITIAL_WINDOW_SIZE: 10_000_000})
+    client.send(headers_frame(1, "/toy/Chat"), headers_frame(3, "/toy/Chat"))
+    for call in toy.calls:
+        call.send(bytes(1_000_000))
+    client.take()
+    assert [client.send(frames.window_update(0, 1000))[0].stream_id for _ in range(4)] == [1, 3, 1, 3]
 
 
 def test_changed_methods_apply_to_open_connections(toy: Toy):
@@ -480,7 +505,7 @@ def test_low_rate_of_cancelled_calls_is_no_flood(new_client: NewClient):
 
 @pytest.mark.parametrize("kind", ["pings", "requests"])
 def test_client_that_sends_but_never_reads_is_disconnected(new_client: NewClient, kind: str):
-    client = new_client(max_unsent_frames=100, max_queued_bytes=100).start()
+    client = new_client(max_unsent_frames=100).start()
     client.server.http2.set_writable(False)
     for number in range(1, 400, 2):
         ping, request = frame(PING, 0, 0, bytes(8)), headers_frame(number) + message(number, b"x")

@@ -1,0 +1,189 @@
+"""Limits on unsent responses make work wait. They fail only clients that read nothing."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from kvcluster import pb
+from kvcluster.server import Server, connections
+from kvcluster.wire import ClientConnection, ClientStream, Outcome, WireLimits, codes
+
+from .conftest import StartServer
+
+LIMIT_BYTES = 400_000
+LIST_BYTES = 200_000
+LIST = pb.RangeRequest(key=b"k", range_end=b"l")
+
+
+class Client(asyncio.Transport):
+    """A client with small windows, and the server's transport to it. It reads only in `exchange`."""
+
+    def __init__(self, server: Server) -> None:
+        super().__init__()
+        self.wire = ClientConnection(limits=WireLimits(max_message_bytes=2**30, stream_window_bytes=65_535))
+        self.outcomes: list[Outcome] = []
+        self.is_aborted = False
+        self._unread = bytearray()
+        self.protocol = server.client_port()
+        self.protocol.connection_made(self)
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None: ...
+
+    def get_write_buffer_size(self) -> int:
+        return 0
+
+    def write(self, data: Any) -> None:
+        self._unread += data
+
+    def is_closing(self) -> bool:
+        return self.is_aborted
+
+    def abort(self) -> None:
+        self.is_aborted = True
+        self.protocol.connection_lost(None)
+
+    def start(self, method: str, request: Any) -> ClientStream:
+        stream = self.wire.open_stream(f"/etcdserverpb.{method}", lambda payload: None, self.outcomes.append)
+        stream.send(request.SerializeToString())
+        stream.half_close()
+        return stream
+
+    async def send(self) -> None:
+        """Sends the requests, and gives the server more turns than it needs for them."""
+        self.protocol.data_received(b"".join(self.wire.take_output()))
+        for _ in range(100):
+            await asyncio.sleep(0)
+
+    async def exchange(self) -> list[int]:
+        """Sends and reads until the server is silent. Returns the codes of the calls that have completed."""
+        await self.send()
+        while self._unread:
+            self.wire.receive(bytes(self._unread))
+            self._unread.clear()
+            await self.send()
+        completed = [outcome.code for outcome in self.outcomes]
+        self.outcomes.clear()
+        return completed
+
+
+@pytest.fixture
+async def server(start: StartServer) -> AsyncIterator[Server]:
+    """A server with small limits, and with 100 keys that LIST reads."""
+    server = await start()
+    port = server.client_port
+    port.limits = replace(port.limits, max_queued_bytes=LIMIT_BYTES, max_bulk_streams=2)
+    port.backlog.limit_bytes = 4 * LIMIT_BYTES
+    client = Client(server)
+    for number in range(100):
+        client.start("KV/Put", pb.PutRequest(key=b"k%d" % number, value=bytes(LIST_BYTES // 100)))
+    client.start("KV/Put", pb.PutRequest(key=b"big", value=bytes(LIST_BYTES)))
+    await client.exchange()
+    yield server
+    for connection in list(port.connections):
+        connection.abort()
+    assert port.backlog.size_bytes == 0 and not port.backlog.waiting
+
+
+def pass_time(server: Server, checks: int) -> None:
+    server.client_port.expire(asyncio.get_running_loop().time() + checks * connections.STALLED_S)
+
+
+READS = {
+    "range": ("KV/Range", LIST),
+    "get": ("KV/Range", pb.RangeRequest(key=b"big")),
+    "txn": ("KV/Txn", pb.TxnRequest(success=[{"request_range": LIST}])),
+    "stream": ("KV/RangeStream", LIST),
+}
+WRITES = {
+    "put": ("KV/Put", pb.PutRequest(key=b"big", ignore_value=True, prev_kv=True)),
+    "txn": ("KV/Txn", pb.TxnRequest(success=[{"request_range": LIST}, {"request_put": {"key": b"a"}}])),
+}
+
+
+@pytest.mark.parametrize("name", READS)
+async def test_reads_wait_until_their_client_reads(server: Server, name: str):
+    client = Client(server)
+    for _ in range(30):
+        client.start(*READS[name])
+    await client.send()
+    assert 0 < client.protocol.unread_bytes < 3 * LIMIT_BYTES
+    assert await client.exchange() == [codes.OK] * 30
+
+
+@pytest.mark.parametrize("name", WRITES)
+async def test_writes_with_large_responses_wait_until_their_client_reads(server: Server, name: str):
+    client = Client(server)
+    for _ in range(30):
+        client.start(*WRITES[name])
+        await client.send()
+    assert 0 < client.protocol.unread_bytes < 3 * LIMIT_BYTES
+    assert await client.exchange() == [codes.OK] * 30
+
+
+async def test_one_huge_response_that_is_not_read_delays_no_other_call(server: Server):
+    client = Client(server)
+    unread = client.start("KV/Txn", pb.TxnRequest(success=[{"request_range": LIST}] * 10))
+    unread.hold()
+    for check in (1, 2, 3):
+        client.start("KV/Range", LIST)
+        assert await client.exchange() == [codes.OK]
+        pass_time(server, check)
+    unread.release()
+    assert await client.exchange() == [codes.OK]
+
+
+async def test_watches_that_are_not_read_delay_no_other_call(server: Server):
+    client = Client(server)
+    for _ in range(8):
+        client.start("Watch/Watch", pb.WatchRequest(create_request={"key": b"big", "start_revision": 1})).hold()
+    await client.exchange()
+    assert client.protocol.unread_bytes > 2 * LIMIT_BYTES
+    client.start("KV/Range", LIST)
+    client.start("KV/RangeStream", LIST)
+    assert await client.exchange() == [codes.OK] * 2
+
+
+async def test_small_calls_overtake_the_reads_that_wait(server: Server):
+    client = Client(server)
+    for _ in range(10):
+        client.start("KV/Range", LIST).hold()
+    await client.exchange()
+    client.start("KV/Put", pb.PutRequest(key=b"a"))
+    client.start("KV/Range", pb.RangeRequest(key=b"a"))
+    client.start("KV/Range", pb.RangeRequest(key=b"a", range_end=b"b"))
+    assert await client.exchange() == [codes.OK] * 3
+
+
+async def test_clients_that_read_nothing_are_closed_if_others_wait_for_them(server: Server):
+    *idle, healthy = clients = [Client(server) for _ in range(12)]
+    for client in clients:
+        client.start("KV/Range", LIST)
+        client.start("KV/Range", LIST)
+        await client.send()
+    backlog = server.client_port.backlog
+    assert backlog.limit_bytes <= backlog.size_bytes < backlog.limit_bytes + LIST_BYTES
+    assert await healthy.exchange() == []
+    pass_time(server, 1)
+    pass_time(server, 2)
+    assert any(client.is_aborted for client in idle)
+    assert await healthy.exchange() == [codes.OK] * 2
+
+
+async def test_unread_streams_of_a_busy_client_are_reset_at_the_limit_of_the_server(server: Server):
+    client = Client(server)
+    watch = pb.WatchRequest(create_request={"key": b"big", "start_revision": 1})
+    healthy = client.start("Watch/Watch", watch)
+    unread = [client.start("Watch/Watch", watch) for _ in range(15)]
+    for stream in unread:
+        stream.hold()
+    for check in (1, 2):
+        client.start("KV/Range", LIST)
+        assert await client.exchange() == [codes.OK]
+        pass_time(server, check)
+    assert await client.exchange() == [codes.RESOURCE_EXHAUSTED] * 15
+    assert healthy.is_open

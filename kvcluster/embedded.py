@@ -3,6 +3,9 @@
 Frequent calls (get, range, put, delete, put_if, delete_if, simple transactions that write, grant, watch) go straight to the
 member. The rest go through the method table that also serves the sockets, so that the same code validates them.
 
+`get`, `put` and `put_if` do without protobuf only for plain arguments: exactly bytes, bool, and int within 64 bits. Any
+other argument takes the path of the remote client (UnaryCalls), where protobuf converts or rejects it.
+
 For every call the client gets its member from `find`: a fixed one, or the current leader (kvcluster.cluster decides). `find`
 returns a MemberHost: the member and the driver that runs it (server.Driver).
 
@@ -50,7 +53,7 @@ from kvcluster.client import (
     is_retryable,
 )
 from kvcluster.client.interface import Watch
-from kvcluster.configuration.argument_types import check_types, checked
+from kvcluster.configuration.argument_types import checked
 from kvcluster.encoding.packed import Packed
 from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, LeaseNotFoundError, StoppedError, WrongLoopError
 from kvcluster.member import (
@@ -93,6 +96,9 @@ PROGRESS_INTERVAL_S = 600.0
 
 _SUCCEEDED = b"\x10\x01"
 """The first bytes of a successful TxnResponse's body (kvcluster.apply.wire)."""
+
+_MIN_INT64 = -(2**63)
+_MAX_INT64 = 2**63 - 1
 
 _new_tuple = tuple.__new__
 
@@ -187,9 +193,10 @@ class EmbeddedClient(UnaryCalls, Watch):
 
     @checked
     async def keep_alive_once(self, id: int) -> LeaseInfo:
+        request = pb.LeaseKeepAliveRequest(ID=id)  # rejects an ID beyond 64 bits, which a follower could not forward
         host = self._host()
         future: asyncio.Future[LeaseResponse | EtcdError] = asyncio.get_running_loop().create_future()
-        host.member.leader_requests.renew(id, partial(_settle, future))
+        host.member.leader_requests.renew(request.ID, partial(_settle, future))
         host.wake()
         response = await future
         if isinstance(response, EtcdError):
@@ -248,11 +255,10 @@ class EmbeddedClient(UnaryCalls, Watch):
         return 0 if kv is None else kv.mod_revision
 
     async def get(self, key: bytes, *, revision: int = 0, serializable: bool = False) -> GetResult:
+        if not (type(key) is bytes and _is_int64(revision) and type(serializable) is bool):
+            return await super().get(key, revision=revision, serializable=serializable)
         if not key:
             raise EmptyKeyError
-        # Hot paths do without `checked`, and call its check only if a type is unusual.
-        if not (type(key) is bytes and type(revision) is int and type(serializable) is bool):
-            check_types(EmbeddedClient.get, (self, key), {"revision": revision, "serializable": serializable})
         store = (await self._wait_readable(serializable)).store
         if revision > 0:
             kvs = store.range(key, revision=revision).kvs
@@ -274,7 +280,8 @@ class EmbeddedClient(UnaryCalls, Watch):
     def _propose(self, op: int, payload: bytes, request: Any) -> asyncio.Future[Applied]:
         """Proposes a change and returns a future for the result.
 
-        `request` is the decoded `payload`, to save parsing it.
+        This member applies `request`, to save parsing, while the other members parse `payload`. So `request` must be
+        what parsing `payload` gives, and must contain nothing that the caller can change. Otherwise the replicas diverge.
         """
         if self._closed:
             raise ClientClosedError
@@ -290,10 +297,10 @@ class EmbeddedClient(UnaryCalls, Watch):
         return future
 
     async def put(self, key: bytes, value: bytes, *, lease: int = 0, prev_kv: bool = False) -> PutResult:
+        if not (type(key) is type(value) is bytes and _is_int64(lease) and type(prev_kv) is bool):
+            return await super().put(key, value, lease=lease, prev_kv=prev_kv)
         if not key:
             raise EmptyKeyError
-        if not (type(key) is type(value) is bytes and type(lease) is int and type(prev_kv) is bool):
-            check_types(EmbeddedClient.put, (self, key, value), {"lease": lease, "prev_kv": prev_kv})
         # hot path: tuple.__new__ is faster than the NamedTuple constructor
         fields = _new_tuple(PutFields, (key, value, lease, prev_kv, False, False))
         applied = await self._propose(ops.PUT, encode_put(fields), fields)
@@ -302,26 +309,23 @@ class EmbeddedClient(UnaryCalls, Watch):
         return codec.decode_put(pb.PutResponse.FromString(applied.body), applied.revision)
 
     async def delete(self, key: bytes, range_end: bytes = b"", *, prev_kv: bool = False) -> DeleteResult:
-        if not key:
-            raise EmptyKeyError
         request = pb.DeleteRangeRequest(key=key, range_end=range_end, prev_kv=prev_kv)
+        if not request.key:
+            raise EmptyKeyError
         applied = await self._propose(ops.DELETE_RANGE, request.SerializeToString(), request)
         return codec.decode_delete(pb.DeleteRangeResponse.FromString(applied.body), applied.revision)
 
     async def put_if(self, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0) -> PutIfResult:
+        if not (type(key) is type(value) is bytes and _is_int64(mod_revision) and _is_int64(lease)):
+            return await super().put_if(key, value, mod_revision=mod_revision, lease=lease)
         if not key:
             raise EmptyKeyError
-        if not (type(key) is type(value) is bytes and type(mod_revision) is type(lease) is int):
-            check_types(EmbeddedClient.put_if, (self, key, value), {"mod_revision": mod_revision, "lease": lease})
         fields = _new_tuple(PutFields, (key, value, lease, False, False, False))
         payload = encode_put_if(fields, mod_revision)
         applied = await self._propose(ops.TXN, payload, plan_put_if(fields, mod_revision))
         if applied.body.startswith(_SUCCEEDED):
             return _new_tuple(PutIfResult, (True, applied.revision, None))
         return codec.decode_put_if(pb.TxnResponse.FromString(applied.body), applied.revision)
-
-    async def delete_if(self, key: bytes, *, mod_revision: int) -> PutIfResult:
-        return await self._compare_and_swap(key, codec.build_delete_if(key, mod_revision))
 
     async def _txn(self, request: pb.TxnRequest) -> pb.TxnResponse:
         payload = request.SerializeToString()
@@ -337,16 +341,12 @@ class EmbeddedClient(UnaryCalls, Watch):
         return response
 
     async def grant(self, ttl_s: int, *, id: int = 0) -> LeaseInfo:
-        request = pb.LeaseGrantRequest(TTL=ttl_s, ID=id or self._host().member.new_lease_id())
+        request = pb.LeaseGrantRequest(TTL=ttl_s, ID=id)
+        if not request.ID:
+            request.ID = self._host().member.new_lease_id()
         applied = await self._propose(ops.LEASE_GRANT, request.SerializeToString(), request)
         response = pb.LeaseGrantResponse.FromString(applied.body)
         return LeaseInfo(response.ID, response.TTL, response.TTL)
-
-    async def _compare_and_swap(self, key: bytes, request: pb.TxnRequest) -> PutIfResult:
-        if not key:
-            raise EmptyKeyError
-        applied = await self._propose(ops.TXN, request.SerializeToString(), request)
-        return codec.decode_put_if(pb.TxnResponse.FromString(applied.body), applied.revision)
 
     # -- watches ----------------------------------------------------------------------------------------------------
 
@@ -360,7 +360,9 @@ class EmbeddedClient(UnaryCalls, Watch):
         prev_kv: bool = False,
         progress_notify: bool = False,
     ) -> Watcher:
-        watcher = EmbeddedWatcher(self._unregister, key or b"\x00", range_end, start_revision, prev_kv)
+        # The message rejects a revision beyond 64 bits, as in the remote client.
+        request = pb.WatchCreateRequest(key=key or b"\x00", range_end=range_end, start_revision=start_revision)
+        watcher = EmbeddedWatcher(self._unregister, request.key, request.range_end, request.start_revision, prev_kv)
         watcher.attach(self._host())
         self._watchers[watcher] = None
         if progress_notify:
@@ -561,6 +563,11 @@ class _Call:
     def fail(self, code: int, details: str) -> None:
         if not self.response.done():
             self.response.set_exception(error_of(code, details))
+
+
+def _is_int64(number: object) -> bool:
+    """Returns whether an argument is a plain int that protobuf's int64 can hold."""
+    return type(number) is int and _MIN_INT64 <= number <= _MAX_INT64
 
 
 def _settle(future: asyncio.Future[Any], result: Any) -> None:

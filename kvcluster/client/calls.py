@@ -39,6 +39,7 @@ class UnaryCalls(AuthCalls, MaintenanceCalls, MemberCalls, KV, Lease):
 
     # -- KV ---------------------------------------------------------------------------------------------------------
 
+    @checked
     async def get(self, key: bytes, *, revision: int = 0, serializable: bool = False) -> GetResult:
         result = await self.range(key, revision=revision, serializable=serializable)
         return GetResult(result.kvs[0] if result.kvs else None, result.revision)
@@ -67,6 +68,7 @@ class UnaryCalls(AuthCalls, MaintenanceCalls, MemberCalls, KV, Lease):
         response = await self._txn(codec.build_txn(compare, success, failure))
         return codec.decode_txn(response, response.header.revision)
 
+    @checked
     async def put_if(self, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0) -> PutIfResult:
         response = await self._txn(codec.build_put_if(key, value, mod_revision, lease))
         return codec.decode_put_if(response, response.header.revision)
@@ -89,6 +91,7 @@ class UnaryCalls(AuthCalls, MaintenanceCalls, MemberCalls, KV, Lease):
     async def revoke(self, id: int) -> None:
         await self._send("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=id))
 
+    @checked
     async def keep_alive_once(self, id: int) -> LeaseInfo:
         # A stream with one request and one response has the same bytes as a unary call. Renewal is idempotent.
         response = await self._read("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, pb.LeaseKeepAliveRequest(ID=id))

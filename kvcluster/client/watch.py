@@ -72,6 +72,7 @@ class RemoteWatcher(Watcher):
     ) -> None:
         self._session = session
         self._request = pb.WatchCreateRequest(key=key, range_end=range_end, prev_kv=prev_kv, progress_notify=notify)
+        self._request.start_revision = start_revision  # raises beyond 64 bits: here, and not in the shared stream
         self.next_revision = start_revision
         self.wants_progress = False
         self.watch_id: int | None = None  # its ID on the current stream, while it is live

@@ -17,6 +17,7 @@ Upstream: server/etcdserver/api/v3rpc/watch.go.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
 from typing import Final
 
@@ -47,6 +48,9 @@ MAX_UNREAD_RESPONSES: Final = 100_000
 
 It is high, because a correct client may create all of its watchers before it reads a response.
 """
+
+MAX_RELEASES_PER_TURN: Final = 1000
+"""The watchers of closed streams that leave the hub in one turn of the event loop, in about 10 ms. The others wait."""
 
 _FRAGMENT: Final = b"\x38\x01"
 
@@ -84,6 +88,12 @@ class StreamWatcher:
         self.id_bytes = _id_bytes(watch_id)
         self.subscription = subscription
 
+    def end(self, hub: WatchHub) -> None:
+        """Cancels the subscription, unless a compaction has done so."""
+        if self.subscription is not None:
+            hub.cancel(self.subscription)
+            self.subscription = None  # breaks the reference cycle with its tag
+
 
 class WatchService:
     """All watch streams of a member. `tick` sends progress notifications."""
@@ -97,6 +107,9 @@ class WatchService:
         self._progress_ticks = progress_ticks
         self._auth_revision = member.auth.revision
         self._streams: dict[ServerWatchStream, None] = {}
+        self._closed_watchers: list[StreamWatcher] = []
+        """Watchers of closed streams that are still in the hub."""
+        self._releases_in_turn = 0
 
     @property
     def stream_count(self) -> int:
@@ -114,8 +127,30 @@ class WatchService:
             self._streams[stream] = None
         return stream
 
-    def unregister(self, stream: ServerWatchStream) -> None:
+    def unregister(self, stream: ServerWatchStream, watchers: Iterable[StreamWatcher]) -> None:
+        """Forgets a closed stream, and releases its watchers in steps.
+
+        All streams share the limit of a turn, because a lost connection closes many streams at once.
+        """
         self._streams.pop(stream, None)
+        self._closed_watchers.extend(watchers)
+        self._release_within_limit()
+
+    def release_closed_watcher(self) -> None:
+        """Removes one watcher of a closed stream from the hub, if there is one."""
+        if self._closed_watchers:
+            self._closed_watchers.pop().end(self.member.hub)
+
+    def _release_within_limit(self) -> None:
+        while self._closed_watchers and self._releases_in_turn < MAX_RELEASES_PER_TURN:
+            if self._releases_in_turn == 0:
+                self.member.deferred_calls.append(self._begin_turn)
+            self._releases_in_turn += 1
+            self.release_closed_watcher()
+
+    def _begin_turn(self) -> None:
+        self._releases_in_turn = 0
+        self._release_within_limit()
 
     def close_without_leader(self) -> None:
         """Closes the streams whose clients require a leader. Called when the leader is lost."""
@@ -147,6 +182,7 @@ class ServerWatchStream:
         self._full: list[Subscription] = []
         """Subscriptions whose events were rejected because the buffer was full."""
         self._unread_responses = 0
+        self._is_closed = False
         self.requires_leader = call.metadata.get("hasleader") == "true"
 
     @property
@@ -188,6 +224,8 @@ class ServerWatchStream:
                 self._reject(_format_go_error(rejection))
                 return
             user = auth_info.user
+        # Without this, a client could open and close watchers faster than the steps release them.
+        self._service.release_closed_watcher()
         watcher = StreamWatcher(request, user)
         try:
             subscription = self._hub.subscribe(
@@ -228,9 +266,7 @@ class ServerWatchStream:
 
     def _drop(self, watcher: StreamWatcher) -> None:
         del self._watchers[watcher.id]
-        if watcher.subscription is not None:  # otherwise it was compacted, and its id becomes free now
-            self._hub.cancel(watcher.subscription)
-            watcher.subscription = None  # breaks the reference cycle with its tag
+        watcher.end(self._hub)
 
     def _respond(self, response: pb.WatchResponse) -> None:
         """Responds to a create or cancel request. These responses bypass backpressure, so their number is limited."""
@@ -274,6 +310,8 @@ class ServerWatchStream:
     # ---- the hub's EventReceiver ----
 
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
+        if self._is_closed:
+            return False  # the watcher is never resumed, so it costs nothing more until it is released
         call = self._call
         if call.buffered_bytes > HIGH_WATER_BYTES:
             self._full.append(subscription)
@@ -302,6 +340,8 @@ class ServerWatchStream:
         """Cancels a watcher whose revision was compacted. Its ID stays reserved until the client cancels it."""
         watcher: StreamWatcher = subscription.tag
         watcher.subscription = None
+        if self._is_closed:
+            return
         canceled = pb.WatchResponse(watch_id=watcher.id, canceled=True, compact_revision=compact_revision)
         self._call.send(self._member.header(0), canceled.SerializeToString())
 
@@ -324,10 +364,7 @@ class ServerWatchStream:
         self._call.finish(*status_of(error))
 
     def _release(self) -> None:
-        self._service.unregister(self)
-        for watcher in self._watchers.values():
-            if watcher.subscription is not None:
-                self._hub.cancel(watcher.subscription)
-                watcher.subscription = None
+        self._is_closed = True
+        self._service.unregister(self, self._watchers.values())
         self._watchers.clear()
         self._full.clear()

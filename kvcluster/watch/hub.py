@@ -42,9 +42,7 @@ from kvcluster.mvcc import DELETE, FIRST_REVISION, FROM_KEY, Event, Store
 from kvcluster.watch.catchup import collect_batches
 from kvcluster.watch.limits import CatchUpLimits
 from kvcluster.watch.ranges import GroupTable
-from kvcluster.watch.subscription import EventReceiver, Subscription, WatcherGroup, WatcherState
-
-GroupKey = tuple[bytes, bytes, bool, bool, bool, bool]
+from kvcluster.watch.subscription import EventReceiver, GroupKey, Subscription, WatcherGroup, WatcherState
 
 
 class WatchHub:
@@ -116,9 +114,7 @@ class WatchHub:
         group.size -= 1
         if not group.size:
             self._table.remove(group)
-            del self._groups[
-                (group.key, group.range_end, group.prev_kv, group.no_put, group.no_delete, group.as_records)
-            ]
+            del self._groups[group.identity]
 
     def resume(self, subscription: Subscription) -> None:
         """Resumes a subscription whose receiver returned False and can accept events again.
@@ -278,7 +274,8 @@ class WatchHub:
     def _get_or_create_group(self, key: GroupKey) -> WatcherGroup:
         group = self._groups.get(key)
         if group is None:
-            group = self._groups[key] = WatcherGroup(*key)
+            group = WatcherGroup(*key)
+            self._groups[group.identity] = group
             self._table.add(group)
         return group
 

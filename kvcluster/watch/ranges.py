@@ -1,57 +1,179 @@
-"""Finds the watcher groups that match a key: single keys in a dict, ranges in a table of segments.
+"""Finds the watcher groups that match a key: single keys in a dict, ranges in an interval tree.
 
-The ends of all watched ranges divide the key space into segments; all keys of a segment match the same groups. So a
-look-up is one binary search, whatever the number of ranges. Three ranges and their table:
+The tree is a B+ tree, sorted by the start of the ranges. Each entry of a node has an interval: in a leaf the range of a
+group, and above it the smallest range that contains everything in the child. A look-up descends into the entries whose
+interval contains the key. Adding or removing a range changes one node on each level, however the ranges overlap.
 
-    a-------------f          bounds   b"a"   b"c"     b"f"   b"k"
-        c-----------------   cover    (1,)   (1, 2)   (2,)   (2, 3)
+Events are far more frequent than changes, so a node remembers its results. The ends of its intervals divide the key space
+into segments, and all keys of a segment match the same entries. Three intervals and their segments:
+
+    a-------------f          bounds         b"a"   b"c"     b"f"   b"k"
+        c-----------------   matches   ()   (1,)   (1, 2)   (2,)   (2, 3)
                       k---
 
-Adding or removing a range changes the segments that it covers: one or two for typical prefixes, all of them for a range over all
-keys. Groups change far more rarely than events happen; etcd's interval tree makes the opposite trade-off.
+So a look-up costs one binary search for each node that it visits. A binary interval tree, such as etcd's, would take a step
+of Python for each comparison.
 
-Invariants (`check_invariants`): bounds are sorted and distinct; each is the end of at least one range; cover[i] contains the
-groups that include [bounds[i], bounds[i + 1]), in order of creation.
+Nodes are removed when they are empty, and never merged. The height is still logarithmic in the number of insertions
+(Sen and Tarjan, "Deletion without rebalancing in multiway search trees").
 
 Upstream: server/storage/mvcc/watcher_group.go.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
+from operator import itemgetter
+from typing import Any, Final
 
 from kvcluster.mvcc import FROM_KEY
-from kvcluster.watch.subscription import WatcherGroup
+from kvcluster.watch.subscription import GroupKey, WatcherGroup
+
+MAX_NODE_ENTRIES: Final = 128
+"""A larger node is split. A kube-apiserver watches one prefix for each resource, about 70, and these fit into one node."""
+
+_start = itemgetter(0)
+
+
+class _Node:
+    """A node of the tree. Its entries are sorted, and stored in three parallel lists.
+
+    Attributes:
+        children: WatcherGroups in a leaf, otherwise nodes.
+        firsts: The identity of the first group in each child. It begins with the start of the child's interval.
+        ends: The end of each child's interval, or FROM_KEY if it has none.
+    """
+
+    __slots__ = ("children", "firsts", "ends", "_bounds", "_matches")
+
+    def __init__(self) -> None:
+        self.children: list[Any] = []
+        self.firsts: list[GroupKey] = []
+        self.ends: list[bytes] = []
+        self._bounds: list[bytes] | None = None  # None from a change until the next look-up
+        self._matches: dict[int, tuple[Any, ...]] = {}  # by segment; there are at most two segments per entry
+
+    def match(self, key: bytes) -> tuple[Any, ...]:
+        """Returns the children whose interval contains `key`."""
+        if self._bounds is None:
+            self._bounds = list(map(_start, self.firsts))
+            for end in self.ends:
+                if end != FROM_KEY:
+                    self._bounds.append(end)
+            self._bounds.sort()
+        segment = bisect_right(self._bounds, key)
+        matches = self._matches.get(segment)
+        if matches is None:
+            matches = self._matches[segment] = self._scan(key, segment)
+        return matches
+
+    def _scan(self, key: bytes, segment: int) -> tuple[Any, ...]:
+        # Each bound up to the key begins or ends an interval. So the number of matches is known, and the scan can stop
+        # when it has them all: for ranges that do not overlap, after one step.
+        begun = bisect_right(self.firsts, key, key=_start)
+        ended = segment - begun
+        matches: list[Any] = []
+        position = begun
+        while len(matches) < begun - ended:
+            position -= 1
+            end = self.ends[position]
+            if key < end or end == FROM_KEY:
+                matches.append(self.children[position])
+        return tuple(reversed(matches))
+
+    def find_end(self) -> bytes:
+        """Returns the end of the smallest range that contains all intervals."""
+        return FROM_KEY if FROM_KEY in self.ends else max(self.ends)
+
+    def insert(self, position: int, child: Any, first: GroupKey, end: bytes) -> None:
+        self.children.insert(position, child)
+        self.firsts.insert(position, first)
+        self.ends.insert(position, end)
+        self._forget_matches()
+
+    def insert_node(self, position: int, child: _Node) -> None:
+        self.insert(position, child, child.firsts[0], child.find_end())
+
+    def set_interval(self, position: int, first: GroupKey, end: bytes) -> None:
+        if first != self.firsts[position] or end != self.ends[position]:
+            self.firsts[position] = first
+            self.ends[position] = end
+            self._forget_matches()
+
+    def delete(self, position: int) -> None:
+        del self.children[position], self.firsts[position], self.ends[position]
+        self._forget_matches()
+
+    def split(self) -> _Node:
+        """Moves the upper half of the entries to a new node, and returns that node."""
+        half = len(self.children) // 2
+        upper = _Node()
+        upper.children = self.children[half:]
+        upper.firsts = self.firsts[half:]
+        upper.ends = self.ends[half:]
+        del self.children[half:], self.firsts[half:], self.ends[half:]
+        self._forget_matches()
+        return upper
+
+    def _forget_matches(self) -> None:
+        self._bounds = None
+        self._matches.clear()
 
 
 class GroupTable:
-    """The watcher groups by key and range. A group's `range_end` is above its `key`, or is FROM_KEY."""
+    """The watcher groups by key and range. A group's `range_end` is empty, above its `key`, or FROM_KEY."""
 
-    __slots__ = ("_exact", "_bounds", "_cover", "_ref_counts")
+    __slots__ = ("_exact", "_root", "_height", "_max_node_entries")
 
-    def __init__(self) -> None:
-        self._exact: dict[bytes, tuple[WatcherGroup, ...]] = {}
-        self._bounds: list[bytes] = []
-        self._cover: list[tuple[WatcherGroup, ...]] = []
-        self._ref_counts: dict[bytes, int] = {}  # bound -> number of ranges that begin or end there
+    def __init__(self, max_node_entries: int = MAX_NODE_ENTRIES) -> None:
+        self._exact: dict[bytes, tuple[WatcherGroup, ...]] = {}  # a key has one group for each combination of options
+        self._root = _Node()
+        self._height = 0  # the number of levels above the leaves
+        self._max_node_entries = max_node_entries
 
     def find(self, key: bytes) -> tuple[WatcherGroup, ...]:
-        """Returns the groups that match `key`: single-key groups first, then ranges, each in order of creation."""
+        """Returns the groups that match `key`: single-key groups in order of creation, then ranges by their identity."""
         exact = self._exact.get(key, ())
-        segment = bisect_right(self._bounds, key)
-        return exact + self._cover[segment - 1] if segment else exact
+        if not self._root.children:
+            return exact
+        matches = self._root.match(key)
+        height = self._height
+        while height:
+            children: list[Any] = []
+            for node in matches:
+                children += node.match(key)
+            matches = tuple(children)
+            height -= 1
+        return exact + matches
 
     def add(self, group: WatcherGroup) -> None:
-        """Adds a group, which must be newer than all groups in the table."""
+        """Adds a group. No group in the table may have the same identity."""
         if not group.range_end:
             self._exact[group.key] = (*self._exact.get(group.key, ()), group)
             return
-        for bound in _range_bounds(group):
-            self._retain_bound(bound)
-        for segment in self._segments(group):
-            self._cover[segment] = (*self._cover[segment], group)
+        node, ancestors = self._find_leaf(group)
+        node.insert(bisect_right(node.firsts, group.identity), group, group.identity, group.range_end)
+        # On the way up, split the nodes that are too large, and widen the intervals.
+        for parent, position in reversed(ancestors):
+            end = parent.ends[position]
+            if len(node.children) > self._max_node_entries:
+                parent.insert_node(position + 1, node.split())
+                end = node.find_end()
+            elif FROM_KEY in (end, group.range_end):
+                end = FROM_KEY
+            else:
+                end = max(end, group.range_end)
+            parent.set_interval(position, node.firsts[0], end)
+            node = parent
+        if len(node.children) > self._max_node_entries:
+            upper = node.split()
+            self._root = _Node()
+            self._root.insert_node(0, node)
+            self._root.insert_node(1, upper)
+            self._height += 1
 
     def remove(self, group: WatcherGroup) -> None:
+        """Removes a group, which must be in the table."""
         if not group.range_end:
             remaining = tuple(other for other in self._exact[group.key] if other is not group)
             if remaining:
@@ -59,43 +181,47 @@ class GroupTable:
             else:
                 del self._exact[group.key]
             return
-        for segment in self._segments(group):
-            self._cover[segment] = tuple(other for other in self._cover[segment] if other is not group)
-        for bound in _range_bounds(group):
-            self._release_bound(bound)
+        node, ancestors = self._find_leaf(group)
+        node.delete(node.children.index(group))
+        # On the way up, remove the empty nodes, and narrow the intervals.
+        for parent, position in reversed(ancestors):
+            if node.children:
+                end = parent.ends[position]
+                if end == group.range_end:
+                    end = node.find_end()
+                parent.set_interval(position, node.firsts[0], end)
+            else:
+                parent.delete(position)
+            node = parent
+        while self._height and len(self._root.children) == 1:
+            self._root = self._root.children[0]
+            self._height -= 1
 
-    def _segments(self, group: WatcherGroup) -> range:
-        stop = len(self._bounds)
-        if group.range_end != FROM_KEY:
-            stop = bisect_left(self._bounds, group.range_end)
-        return range(bisect_left(self._bounds, group.key), stop)
-
-    def _retain_bound(self, bound: bytes) -> None:
-        ref_count = self._ref_counts.get(bound, 0)
-        self._ref_counts[bound] = ref_count + 1
-        if not ref_count:
-            position = bisect_left(self._bounds, bound)
-            self._bounds.insert(position, bound)
-            self._cover.insert(position, self._cover[position - 1] if position else ())
-
-    def _release_bound(self, bound: bytes) -> None:
-        self._ref_counts[bound] -= 1
-        if not self._ref_counts[bound]:
-            del self._ref_counts[bound]
-            position = bisect_left(self._bounds, bound)
-            del self._bounds[position], self._cover[position]
+    def _find_leaf(self, group: WatcherGroup) -> tuple[_Node, list[tuple[_Node, int]]]:
+        """Returns the leaf to which a group belongs, and the path from the root: each node and the position taken in it."""
+        node = self._root
+        ancestors = []
+        for _ in range(self._height):
+            # The search skips the first entry, which also takes the groups that sort before all others.
+            position = bisect_right(node.firsts, group.identity, 1) - 1
+            ancestors.append((node, position))
+            node = node.children[position]
+        return node, ancestors
 
     def check_invariants(self, groups: list[WatcherGroup]) -> None:
         """Raises AssertionError if the table does not match `groups`, given in order of creation. For tests."""
-        ranges = [group for group in groups if group.range_end]
-        assert self._bounds == sorted({bound for group in ranges for bound in _range_bounds(group)})
-        assert sorted(self._ref_counts) == self._bounds
-        for bound, cover in zip(self._bounds, self._cover, strict=True):
-            inside = (g for g in ranges if g.key <= bound and (g.range_end == FROM_KEY or bound < g.range_end))
-            assert cover == tuple(inside)
+        level: list[Any] = [self._root]
+        for height in range(self._height, -1, -1):
+            below = []
+            for node in level:
+                assert len(node.children) <= self._max_node_entries
+                for child, first, end in zip(node.children, node.firsts, node.ends, strict=True):
+                    if height:
+                        assert (first, end) == (child.firsts[0], child.find_end())
+                    else:
+                        assert (first, end) == (child.identity, child.range_end)
+                    below.append(child)
+            level = below
+        assert [group.identity for group in level] == sorted(group.identity for group in groups if group.range_end)
         for key in self._exact:
             assert self._exact[key] == tuple(g for g in groups if g.key == key and not g.range_end)
-
-
-def _range_bounds(group: WatcherGroup) -> tuple[bytes, ...]:
-    return (group.key,) if group.range_end == FROM_KEY else (group.key, group.range_end)

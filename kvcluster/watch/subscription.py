@@ -13,6 +13,9 @@ from enum import Enum
 from operator import attrgetter
 from typing import Any, Protocol
 
+GroupKey = tuple[bytes, bytes, bool, bool, bool, bool]
+"""The identity of a WatcherGroup: the arguments that it was created with."""
+
 _order = attrgetter("order")
 
 
@@ -78,12 +81,14 @@ class WatcherGroup:
     """Subscriptions that receive the same events in the same form: bytes, or the store's Events with `as_records`."""
 
     __slots__ = (
-        "key", "range_end", "prev_kv", "no_put", "no_delete", "as_records", "synced", "size", "pending", "pending_revision",
+        "key", "range_end", "prev_kv", "no_put", "no_delete", "as_records", "synced", "size", "pending",
+        "pending_revision", "identity",
     )  # fmt: skip
 
     def __init__(
         self, key: bytes, range_end: bytes, prev_kv: bool, no_put: bool, no_delete: bool, as_records: bool = False
     ) -> None:
+        self.identity: GroupKey = (key, range_end, prev_kv, no_put, no_delete, as_records)
         self.key = key
         self.range_end = range_end
         self.prev_kv = prev_kv

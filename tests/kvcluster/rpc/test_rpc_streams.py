@@ -10,6 +10,7 @@ import pytest
 from kvcluster import pb
 from kvcluster.member import LeaseResponse
 from kvcluster.member.leader_requests import LeaderRequests
+from kvcluster.rpc.watch import MAX_RELEASES_PER_TURN
 from kvcluster.wire import HIGH_WATER_BYTES
 
 from .conftest import Bench
@@ -29,6 +30,21 @@ def delete(bench: Bench, key: bytes) -> None:
 
 def compact(bench: Bench, revision: int) -> None:
     bench.call("KV/Compact", pb.CompactionRequest(revision=revision, physical=True))
+
+
+def test_closed_streams_release_a_limited_number_of_watchers_per_turn(bench: Bench) -> None:
+    streams = [bench.watch() for _ in range(5)]
+    for stream in streams:
+        for _ in range(MAX_RELEASES_PER_TURN // 2):
+            stream.create(b"a")
+    for stream in streams:
+        stream.handler.on_cancel()
+    assert len(bench.member.hub) == 1.5 * MAX_RELEASES_PER_TURN
+    assert bench.member.background()
+    assert len(bench.member.hub) == 0.5 * MAX_RELEASES_PER_TURN
+    bench.put(b"a")  # is applied before the last step
+    assert len(bench.member.hub) == 0
+    assert not any(stream.responses() for stream in streams)
 
 
 # ---- creating ----

@@ -62,6 +62,14 @@ def test_watchers_of_other_keys_cost_nothing():
     assert len(calls_of(lambda: hub.publish(2, [event]))) <= 4
 
 
+def test_opening_and_closing_a_watcher_does_not_visit_the_ranges_that_it_overlaps():
+    store = Store()
+    hub = WatchHub(store)
+    for number in range(300):
+        hub.subscribe(b"%04d" % number, b"%04d" % (number + 300), receiver=CountingReceiver())
+    assert len(calls_of(lambda: hub.cancel(hub.subscribe(b"0", b"1", receiver=CountingReceiver())))) < 40
+
+
 def test_an_event_is_encoded_once_for_watchers_with_different_options():
     """Sixty watchers want the event with prev_kv, without deletes, or as it is."""
     store = Store()

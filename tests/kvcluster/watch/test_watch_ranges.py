@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from random import Random
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -20,21 +22,25 @@ def _wants(group: WatcherGroup, key: bytes) -> bool:
     return key >= group.key and (group.range_end == b"\x00" or key < group.range_end)
 
 
-@given(st.lists(st.tuples(RANGES, st.booleans()), max_size=14), st.lists(KEYS, max_size=8))
-def test_find_returns_all_groups_that_want_the_key(steps: list[tuple[tuple[bytes, bytes], bool]], keys: list[bytes]):
-    """Each step adds a group, and may remove the one in the middle of the list."""
-    table, groups = GroupTable(), []
-    for (key, range_end), remove in steps:
-        group = WatcherGroup(key, range_end, False, False, False)
-        table.add(group)
-        groups.append(group)
-        if remove:
-            table.remove(groups.pop(len(groups) // 2))
+@given(st.lists(RANGES, min_size=20, max_size=50, unique=True), st.lists(KEYS, max_size=8), st.randoms())
+def test_find_returns_all_groups_that_want_the_key(
+    ranges: list[tuple[bytes, bytes]], keys: list[bytes], random: Random
+):
+    """The tree grows to several levels, while some groups are removed, and then shrinks to nothing."""
+    table, groups = GroupTable(max_node_entries=3), []
+    while ranges or groups:
+        if ranges and (not groups or random.random() < 0.8):
+            group = WatcherGroup(*ranges.pop(), False, False, False)
+            table.add(group)
+            groups.append(group)
+        else:
+            group = groups.pop(random.randrange(len(groups)))
+            table.remove(group)
         table.check_invariants(groups)
-        for probe in [*keys, key, range_end, key + b"\x00"]:
+        for probe in [*keys, group.key, group.range_end, group.key + b"\x00"]:
             exact = [g for g in groups if _wants(g, probe) and not g.range_end]
-            ranges = [g for g in groups if _wants(g, probe) and g.range_end]
-            assert list(table.find(probe)) == exact + ranges
+            covering = [g for g in groups if _wants(g, probe) and g.range_end]
+            assert list(table.find(probe)) == exact + sorted(covering, key=lambda g: g.identity)
 
 
 def test_the_example_in_the_docstring_of_ranges_py():

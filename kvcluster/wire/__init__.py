@@ -9,6 +9,7 @@ backlog        backpressure for unary calls
 stream         the state of one stream
 frames         frame constants and encoding
 blocks         HPACK header blocks
+compression    gzip for requests
 metadata       gRPC metadata and timeouts
 codes          gRPC status codes
 limits         the limits of a connection

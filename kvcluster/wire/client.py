@@ -23,7 +23,7 @@ from kvcluster.wire.blocks import encode_block
 from kvcluster.wire.http2 import Http2, Http2Handler
 from kvcluster.wire.limits import WireLimits
 from kvcluster.wire.metadata import Metadata, decode_metadata, encode_metadata, encode_timeout
-from kvcluster.wire.stream import CompressedMessage, Http2Stream, MessageTooLarge
+from kvcluster.wire.stream import Http2Stream, InvalidMessage
 
 # The message size is that of etcd's client, because a range can be far larger than any request. The windows are four times
 # the server's, since most data flows to the client.
@@ -327,9 +327,8 @@ class ClientConnection(Http2Handler):
     def on_data(self, stream: ClientStream, data: bytes, end_stream: bool) -> None:
         try:
             messages = stream.receive_data(data, self.limits.max_message_bytes) if data else ()
-        except (MessageTooLarge, CompressedMessage) as error:
-            code = codes.RESOURCE_EXHAUSTED if isinstance(error, MessageTooLarge) else codes.INTERNAL
-            self._end(stream, Outcome(code, str(error)))
+        except InvalidMessage as error:
+            self._end(stream, Outcome(error.code, str(error)))
             return
         on_message = stream._on_message
         if on_message is None:

@@ -14,7 +14,7 @@ class WireLimits:
 
     Attributes:
         max_message_bytes: The size of the largest gRPC message (etcd: 1.5 MiB + 512 KiB). A larger one fails its call
-            with RESOURCE_EXHAUSTED.
+            with RESOURCE_EXHAUSTED. It applies both before and after decompression.
         connection_window_bytes: The receive window of the connection: what the peer may send before a WINDOW_UPDATE.
         stream_window_bytes: The receive window of each stream.
         max_concurrent_streams: The number of open streams. Further streams are rejected, and the client may retry them.

@@ -28,18 +28,22 @@ from kvcluster.wire import codes, frames
 from kvcluster.wire.backlog import Backlog, ServerBacklog
 from kvcluster.wire.blocks import encode_block
 from kvcluster.wire.call_counts import CallCount, CallCounts
+from kvcluster.wire.compression import decompress_message
 from kvcluster.wire.http2 import Http2, Http2Handler
 from kvcluster.wire.limits import WireLimits
 from kvcluster.wire.metadata import Metadata, decode_metadata, parse_timeout
 from kvcluster.wire.method import BIDI, UNARY, Methods, RpcMethod, ServerStreamHandler
 from kvcluster.wire.outbox import ResponseFrames
-from kvcluster.wire.stream import CompressedMessage, Http2Stream, MessageTooLarge
+from kvcluster.wire.stream import Http2Stream, InvalidMessage
 
 _RESPONSE_HEADER_FIELDS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
 _RESPONSE_HEADERS: Final = encode_block(_RESPONSE_HEADER_FIELDS)
 _OK: Final = ResponseFrames(_RESPONSE_HEADERS, encode_block([(b"grpc-status", b"0")]))
-MAX_STARTS: Final = 500
-"""The number of deferred calls that one `take_output` starts: as many as a member receives from a connection in a turn."""
+DECOMPRESSED_FRAME_BYTES: Final = 4096
+"""This much decompressed data counts as one frame towards WireLimits.max_frames_per_receive: both take some microseconds.
+
+Without it, one packet could expand to hundreds of megabytes in a turn.
+"""
 MAX_STATUS_MESSAGE_BYTES: Final = 8 * 1024
 """The size limit of a status message. Longer ones are truncated, because clients reject much larger trailers.
 
@@ -65,6 +69,7 @@ class RequestHeaders:
     http_status: bytes = b""
     is_malformed: bool = False
     calls: CallCount | None = None
+    is_gzip: bool = False
 
 
 class ServerCall(Http2Stream):
@@ -81,6 +86,7 @@ class ServerCall(Http2Stream):
         "_has_responded",
         "_payload",
         "_calls",
+        "_is_gzip",
     )
 
     def __init__(
@@ -116,6 +122,7 @@ class ServerCall(Http2Stream):
         self._has_responded = False
         self._payload: bytes | None = None
         self._calls = headers.calls
+        self._is_gzip = headers.is_gzip
 
     @property
     def is_active(self) -> bool:
@@ -355,7 +362,9 @@ class ServerConnection(Http2Handler):
 
     def _start_deferred(self) -> None:
         """Starts the deferred calls for which there is room, oldest first."""
-        for _ in range(MAX_STARTS):
+        self.http2.handled_count = 0
+        while self.http2.handled_count < self._limits.max_frames_per_receive:
+            self.http2.handled_count += 2  # as when the call's HEADERS and DATA are received
             if self._deferred_bulk and len(self._bulk_streams) < self._limits.max_bulk_streams:
                 call = next(iter(self._deferred_bulk))
             elif self._deferred_unary and self.backlog.accepts_calls:
@@ -411,8 +420,12 @@ class ServerConnection(Http2Handler):
             return RequestHeaders(
                 b"", metadata, rejection=(codes.UNIMPLEMENTED, _unknown_method_message(path, self._methods))
             )
+        encoding = fields.get(b"grpc-encoding", b"").decode("latin-1")
+        if encoding not in ("", "identity", "gzip"):
+            details = f'grpc: Decompressor is not installed for grpc-encoding "{encoding}"'
+            return RequestHeaders(b"", metadata, rejection=(codes.UNIMPLEMENTED, details))
         calls = self._counts.find(path, str(metadata.get("client-api-version", "unknown")))
-        return RequestHeaders(path, metadata, timeout_s, calls=calls)
+        return RequestHeaders(path, metadata, timeout_s, calls=calls, is_gzip=encoding == "gzip")
 
     def on_open(self, stream_id: int, headers: RequestHeaders, end_stream: bool) -> None:
         http2 = self.http2
@@ -486,14 +499,7 @@ class ServerConnection(Http2Handler):
                 self._report_bug(stream, error)
             return
         try:
-            messages = stream.receive_data(data, self._limits.max_message_bytes) if data else ()
-        except MessageTooLarge as excess:
-            self._reject(stream, codes.RESOURCE_EXHAUSTED, str(excess))
-            return
-        except CompressedMessage as compressed:
-            self._reject(stream, codes.UNIMPLEMENTED, str(compressed))
-            return
-        try:
+            messages = stream.receive_data(data, self._limits.max_message_bytes, stream._is_gzip) if data else ()
             if method.kind != BIDI:
                 self._receive_request(stream, method, messages, end_stream)
                 return
@@ -502,11 +508,24 @@ class ServerConnection(Http2Handler):
             self.http2.handled_count += len(messages)
             for message in messages:
                 if stream._handler is not None:
-                    stream._handler.on_message(message)
+                    stream._handler.on_message(self._decompress(message) if stream._is_gzip else message)
             if end_stream:
                 self._half_close(stream)
+        except InvalidMessage as invalid:
+            self._reject(stream, invalid.code, str(invalid))
         except Exception as error:  # a bug in the service
             self._report_bug(stream, error)
+
+    def _decompress(self, prefixed: bytes) -> bytes:
+        """Returns the content of a message of a call with gzip, and counts the work. Raises InvalidMessage."""
+        max_bytes = self._limits.max_message_bytes
+        try:
+            content = decompress_message(prefixed, max_bytes)
+        except InvalidMessage:
+            self.http2.handled_count += max_bytes // DECOMPRESSED_FRAME_BYTES
+            raise
+        self.http2.handled_count += len(content) // DECOMPRESSED_FRAME_BYTES
+        return content
 
     def _receive_request(
         self, call: ServerCall, method: RpcMethod, messages: list[bytes] | tuple[()], end_stream: bool
@@ -528,6 +547,8 @@ class ServerConnection(Http2Handler):
         method = call._method
         assert method is not None
         try:
+            if call._is_gzip:  # only now, so that a deferred request holds no more memory than was sent
+                payload = self._decompress(payload)
             if method.kind == UNARY:
                 method.handler(call, payload)
                 return
@@ -539,6 +560,8 @@ class ServerConnection(Http2Handler):
                 call._handler.on_message(payload)
             if call._handler is not None:
                 call._handler.on_half_close()
+        except InvalidMessage as invalid:
+            self._reject(call, invalid.code, str(invalid))
         except Exception as error:  # a bug in the service
             self._report_bug(call, error)
 

@@ -14,23 +14,18 @@ import struct
 from collections import deque
 from typing import Final
 
+from kvcluster.wire import codes
 from kvcluster.wire.frames import DEFAULT_WINDOW
 
 _PREFIX: Final = struct.Struct(">BI").unpack_from
 
 
-class MessageTooLarge(Exception):
-    """A received message exceeds the size limit."""
+class InvalidMessage(Exception):
+    """A received message that is too large or wrongly compressed. Its call fails with the gRPC status `code`."""
 
-    def __init__(self, size: int, limit: int) -> None:
-        super().__init__(f"grpc: received message larger than max ({size} vs. {limit})")
-
-
-class CompressedMessage(Exception):
-    """A message with the compressed flag, although no compression was agreed on."""
-
-    def __init__(self) -> None:
-        super().__init__("grpc: compressed flag set, but no decompressor is installed")
+    def __init__(self, code: int, details: str) -> None:
+        super().__init__(details)
+        self.code = code
 
 
 class Http2Stream:
@@ -79,38 +74,45 @@ class Http2Stream:
         self.frame_bytes = 0
         self.frame_at = 0
 
-    def receive_data(self, data: bytes, max_bytes: int) -> list[bytes]:
-        """Adds received data and returns the complete messages. Raises MessageTooLarge, CompressedMessage."""
+    def receive_data(self, data: bytes, max_bytes: int, is_encoded: bool = False) -> list[bytes]:
+        """Adds received data and returns the complete messages. Raises InvalidMessage.
+
+        With `is_encoded`, messages may be compressed, and keep their prefix for compression.decompress_message.
+        """
         partial = self.partial
         if partial is None:
             size = len(data)
             if size >= 5 and int.from_bytes(data[1:5], "big") == size - 5 <= max_bytes and not data[0]:
-                return [data[5:]]
-            messages, at = _split(data, max_bytes)
+                return [data if is_encoded else data[5:]]
+            messages, at = _split(data, max_bytes, is_encoded)
             if at < size:
                 self.partial = bytearray(data[at:])
             return messages
         partial += data
-        messages, at = _split(partial, max_bytes)
+        messages, at = _split(partial, max_bytes, is_encoded)
         del partial[:at]
         if not partial:
             self.partial = None
         return messages
 
 
-def _split(data: bytes | bytearray, max_bytes: int) -> tuple[list[bytes], int]:
+def _split(data: bytes | bytearray, max_bytes: int, is_encoded: bool) -> tuple[list[bytes], int]:
     """Returns the complete messages at the beginning, and the position after them."""
     messages: list[bytes] = []
     at, end = 0, len(data)
     while end - at >= 5:
         compressed, size = _PREFIX(data, at)
-        if compressed:
-            raise CompressedMessage
+        if compressed > 1:
+            raise InvalidMessage(codes.INTERNAL, f"grpc: received unexpected payload format {compressed}")
+        if compressed and not is_encoded:
+            raise InvalidMessage(codes.INTERNAL, "grpc: compressed flag set with identity or empty encoding")
         if size > max_bytes:
-            raise MessageTooLarge(size, max_bytes)
+            details = f"grpc: received message larger than max ({size} vs. {max_bytes})"
+            raise InvalidMessage(codes.RESOURCE_EXHAUSTED, details)
         at += 5
         if end - at < size:
             return messages, at - 5
-        messages.append(bytes(data[at : at + size]))
+        start = at - 5 if is_encoded else at
+        messages.append(bytes(data[start : at + size]))
         at += size
     return messages, at

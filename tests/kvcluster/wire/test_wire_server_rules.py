@@ -171,7 +171,7 @@ def test_too_large_or_compressed_message_fails_only_its_call(new_client: NewClie
     assert headers_of(response)[b"grpc-status"] == b"8"
     assert headers_of(response)[b"grpc-message"] == b"grpc: received message larger than max (101 vs. 100)"
     response = client.send(headers_frame(3, "/toy/Chat"), frame(DATA, 0, 3, b"\x01\x00\x00\x00\x01x"))[0]
-    assert headers_of(response)[b"grpc-status"] == b"12"
+    assert headers_of(response)[b"grpc-status"] == b"13"
     assert client.send(headers_frame(5), message(5, bytes(100)))[1].kind == DATA
 
 

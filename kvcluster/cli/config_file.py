@@ -34,7 +34,13 @@ from kvcluster.process.user_files import read_text_file
 _COMMON_TLS_KEYS = (
     "cert-file", "key-file", "client-cert-file", "client-key-file", "trusted-ca-file", "client-cert-auth", "auto-tls",
 )  # fmt: skip
-_DURATIONS = ("watch-progress-notify-interval", "warning-apply-duration")
+_DURATIONS = (
+    "watch-progress-notify-interval",
+    "warning-apply-duration",
+    "grpc-keepalive-min-time",
+    "grpc-keepalive-interval",
+    "grpc-keepalive-timeout",
+)
 """Keys whose numbers are nanoseconds, as in etcd's files."""
 _SECTIONS = {
     "client-transport-security": {

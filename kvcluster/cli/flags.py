@@ -77,8 +77,7 @@ _IGNORED_VALUES = """
     backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes compaction-batch-limit
     compaction-sleep-interval compact-hash-check-time corrupt-check-time downgrade-check-time health-check-interval
     health-check-timeout health-check-apply-lag health-check-failure-threshold health-check-success-threshold
-    warning-unary-request-duration log-rotation-config-json metrics grpc-keepalive-min-time
-    grpc-keepalive-interval grpc-keepalive-timeout raft-read-timeout raft-write-timeout client-cert-file
+    warning-unary-request-duration log-rotation-config-json metrics raft-read-timeout raft-write-timeout client-cert-file
     client-key-file self-signed-cert-validity v2-deprecation feature-gates discovery-cacert discovery-cert
     discovery-dial-timeout discovery-fallback discovery-keepalive-time discovery-keepalive-timeout discovery-key
     discovery-password discovery-proxy discovery-request-timeout discovery-srv-name discovery-user

@@ -311,4 +311,7 @@ class Channel(asyncio.Protocol):
             return
         if self._silent_intervals == SILENT_INTERVALS_TO_PING:
             self.connection.http2.ping(b"kvclient")
+            # A server forgives a ping that follows a response. So no --grpc-keepalive-min-time disconnects this client.
+            if self.connection.call_count < self.connection.http2.max_peer_streams:
+                self.connection.call_unary(HEALTH_CHECK, b"", lambda outcome: None)
         self._keepalive_timer = self._loop.call_later(KEEPALIVE_S, self._keepalive)

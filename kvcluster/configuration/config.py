@@ -163,6 +163,20 @@ class ServerConfig:
     max_concurrent_streams: Annotated[
         int, Flag("Maximum number of concurrent streams per connection; 0 means the default limit.")
     ] = 0
+    grpc_keepalive_min_time_s: Annotated[
+        float,
+        Flag(
+            "Minimum time between the pings of a client. One that pings more often is disconnected.",
+            DURATION,
+            name="grpc-keepalive-min-time",
+        ),
+    ] = 5.0
+    grpc_keepalive_interval_s: Annotated[
+        float, Flag("Time after which a silent client is pinged.", DURATION, name="grpc-keepalive-interval")
+    ] = 7200.0
+    grpc_keepalive_timeout_s: Annotated[
+        float, Flag("Time that a client has to respond to a ping.", DURATION, name="grpc-keepalive-timeout")
+    ] = 20.0
     transport: Annotated[str, Flag("Implementation of gRPC: native or grpcio.")] = "native"
     warning_apply_duration_s: Annotated[
         float,

@@ -31,6 +31,11 @@ the kernel has data while the event loop is busy.
 """
 _UNSENT_LIMIT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", 25 if sys.platform == "linux" else None)
 """TCP_NOTSENT_LOWAT, which conda-forge's Python does not define."""
+_KEEPALIVE_OPTIONS = {"TCP_KEEPIDLE": 30, "TCP_KEEPALIVE": 30, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
+"""TCP keepalive: the first probe after 30 s of silence, as in etcd, and nine probes 15 s apart, which are Go's defaults.
+
+So the connection of a host that has vanished closes after 165 s. TCP_KEEPALIVE is the name of TCP_KEEPIDLE on macOS.
+"""
 
 
 def listen_tcp(host: str, port: int, *, reuse_port: bool = False) -> socket.socket:
@@ -45,6 +50,7 @@ def listen_tcp(host: str, port: int, *, reuse_port: bool = False) -> socket.sock
             listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         if _UNSENT_LIMIT is not None:
             listening.setsockopt(socket.IPPROTO_TCP, _UNSENT_LIMIT, UNSENT_BYTES)  # connections inherit it
+        _enable_keepalive(listening)
         listening.bind((host, port))
         listening.listen(BACKLOG)
         listening.setblocking(False)
@@ -52,6 +58,15 @@ def listen_tcp(host: str, port: int, *, reuse_port: bool = False) -> socket.sock
         listening.close()
         raise
     return listening
+
+
+def _enable_keepalive(listening: socket.socket) -> None:
+    """Turns on TCP keepalive, which accepted connections inherit. A system without an option keeps its own timing."""
+    listening.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in _KEEPALIVE_OPTIONS.items():
+        if hasattr(socket, name):
+            with suppress(OSError):
+                listening.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 async def serve_tcp(

@@ -5,6 +5,7 @@ driver                              runs the member, once per event loop iterati
 event_log, peer_monitor             log elections, membership changes and lost peers
 data_dir, disk_writer, restoring    the WAL on disk; restores a snapshot into a data directory
 listener, connections               the client port, and its gRPC connections
+keepalive                           drops dead clients, and those that ping too often
 http1, gateway, health, metrics     HTTP/1.1 on the client port
 origin_check                        protection against CSRF and DNS rebinding
 grpcio_transport                    the same gRPC methods served by grpc.aio, for comparison

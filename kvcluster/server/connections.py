@@ -27,6 +27,7 @@ from kvcluster.process.free_memory import MemoryTrimmer
 from kvcluster.security.tls import extract_common_name
 from kvcluster.server.driver import Driver, log_bug
 from kvcluster.server.http1 import Http1
+from kvcluster.server.keepalive import Keepalive, KeepaliveAction, KeepalivePolicy, RunningClock
 from kvcluster.wire import PREFACE, CallCounts, Methods, ServerBacklog, ServerConnection, WireLimits
 
 log = logging.getLogger(__name__)
@@ -60,11 +61,15 @@ A client that reads needs only a round trip. Then the connection is aborted, and
 class ClientPort:
     """State shared by all connections of a member's client port."""
 
-    def __init__(self, driver: Driver, methods: Methods, http1: Http1, limits: WireLimits) -> None:
+    def __init__(
+        self, driver: Driver, methods: Methods, http1: Http1, limits: WireLimits, keepalive: KeepalivePolicy
+    ) -> None:
         self.driver = driver
         self.methods = methods
         self.http1 = http1
         self.limits = limits
+        self.keepalive = keepalive
+        self.clock = RunningClock(driver.loop.time, driver.tick_s)
         self.connections: dict[ClientProtocol, None] = {}
         self.received_bytes = 0
         self.sent_bytes = 0
@@ -82,7 +87,8 @@ class ClientPort:
         return ClientProtocol(self)
 
     def expire(self, now_s: float) -> None:
-        """Fails calls whose deadline has passed, and closes stalled connections if too much output is buffered."""
+        """Fails calls whose deadline has passed, drops dead clients, and drops stalled ones if the backlog is full."""
+        self.clock.tick()
         for connection in list(self.connections):
             connection.expire(now_s)
         if now_s < self._checked_s + CHECK_S:
@@ -152,6 +158,9 @@ class ClientProtocol(asyncio.Protocol):
         self._is_dirty = False
         self.is_paused = False
         self._is_closing = False
+        self._keepalive = Keepalive(port.keepalive, port.clock)
+        self._was_active = False
+        """Whether the client has shown since the last tick that it is alive."""
         self._timer: asyncio.TimerHandle | None = None
         """Timer that aborts the connection if the client sends no preface or request, or stays open after `close`."""
 
@@ -171,6 +180,7 @@ class ClientProtocol(asyncio.Protocol):
             self._sniff(data)
             return
         self._port.received_bytes += len(data)
+        self._was_active = True
         wire.receive(data)
         if wire.http2.has_more:
             self._continue_later()
@@ -202,6 +212,7 @@ class ClientProtocol(asyncio.Protocol):
             self._first = b""
             self._stop_timer()
             address = transport.get_extra_info("peername")
+            limits_pings = self._port.keepalive.limits_tls_pings or transport.get_extra_info("ssl_object") is None
             self.wire = ServerConnection(
                 self._port.methods,
                 peer=f"{address[0]}:{address[1]}" if isinstance(address, tuple) else f"unix:{id(self)}",
@@ -211,6 +222,7 @@ class ClientProtocol(asyncio.Protocol):
                 on_bug=log_bug,
                 counts=self._port.calls,
                 server_backlog=self._port.backlog,
+                allow_ping=self._keepalive.allow_ping if limits_pings else None,
             )
             self.data_received(first)
             return
@@ -274,8 +286,19 @@ class ClientProtocol(asyncio.Protocol):
         return before_bytes - self.wire.unread_bytes
 
     def expire(self, now_s: float) -> None:
-        if self.wire is not None:
-            self.wire.expire(now_s)
+        """Fails the calls whose deadline has passed, and pings or drops a silent client."""
+        if self.wire is None:
+            return
+        self.wire.expire(now_s)
+        if self._was_active:
+            self._was_active = False
+            self._keepalive.on_activity()
+        elif self._port.clock.running_s >= self._keepalive.due_s:
+            if self._keepalive.on_silence() is KeepaliveAction.PING:
+                self.wire.http2.ping(bytes(8))
+            else:
+                log.info("closing the connection of %s, which did not respond to a ping", self.wire.peer)
+                self.abort()
 
     def pause_writing(self) -> None:
         self.is_paused = True
@@ -283,6 +306,7 @@ class ClientProtocol(asyncio.Protocol):
             self.wire.http2.set_writable(False)
 
     def resume_writing(self) -> None:
+        self._was_active = True  # a ping may wait behind the output that a slow client is reading
         self.is_paused = False
         if self.wire is not None:
             self.wire.http2.set_writable(True)

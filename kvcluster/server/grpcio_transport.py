@@ -12,6 +12,7 @@ from typing import Any
 import grpc
 
 from kvcluster.server.driver import Driver
+from kvcluster.server.keepalive import MAX_STRIKES, KeepalivePolicy
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.wire import BIDI, UNARY, Methods, RpcMethod, ServerStreamHandler, codes
 
@@ -19,12 +20,14 @@ _STATUS = {code.value[0]: code for code in grpc.StatusCode}
 _OPTIONS = [
     ("grpc.max_send_message_length", -1),
     ("grpc.so_reuseport", 0),
-    # etcd allows clients to ping every 5 s; grpcio's default would close idle watches.
-    ("grpc.http2.min_ping_interval_without_data_ms", 5000),
-    ("grpc.http2.min_recv_ping_interval_without_data_ms", 5000),
-    ("grpc.http2.max_ping_strikes", 0),
-    ("grpc.keepalive_permit_without_calls", 1),
+    ("grpc.http2.max_ping_strikes", MAX_STRIKES),
+    ("grpc.http2.max_pings_without_data", 0),
 ]
+
+
+def _to_ms(duration_s: float) -> int:
+    """Converts a duration to the value of an option, which is a C int."""
+    return min(round(duration_s * 1000), 2**31 - 1)
 
 
 def _build_call(context: Any) -> QueuedCall:
@@ -36,10 +39,17 @@ def _build_call(context: Any) -> QueuedCall:
 class GrpcioTransport:
     """Serves `methods` on a port with grpc.aio. `max_message_bytes` limits the size of a request."""
 
-    def __init__(self, driver: Driver, methods: Methods, *, max_message_bytes: int) -> None:
+    def __init__(self, driver: Driver, methods: Methods, *, keepalive: KeepalivePolicy, max_message_bytes: int) -> None:
         self._driver = driver
         self._methods = methods
-        self._options = [*_OPTIONS, ("grpc.max_receive_message_length", max_message_bytes)]
+        self._options = [
+            *_OPTIONS,
+            ("grpc.max_receive_message_length", max_message_bytes),
+            ("grpc.http2.min_ping_interval_without_data_ms", _to_ms(keepalive.min_time_s)),
+            ("grpc.keepalive_time_ms", _to_ms(keepalive.interval_s)),
+            ("grpc.keepalive_timeout_ms", _to_ms(keepalive.timeout_s)),
+            ("grpc.http2.ping_timeout_ms", _to_ms(keepalive.timeout_s)),
+        ]
         self._server: Any = None
 
     async def start(self, host: str, port: int) -> str:

@@ -25,6 +25,7 @@ from kvcluster.security.tls import ReloadingTls
 from kvcluster.server.connections import SNIFF_S, ClientPort
 from kvcluster.server.driver import Driver
 from kvcluster.server.http1 import Http1
+from kvcluster.server.keepalive import KeepalivePolicy
 from kvcluster.server.origin_check import OriginPolicy
 from kvcluster.wire import WireLimits
 
@@ -185,6 +186,7 @@ class ClientListener:
         origin_policy: OriginPolicy = OriginPolicy(),  # noqa: B008 - an immutable value
         serves_gateway: bool = True,
         max_concurrent_streams: int = 0,
+        keepalive: KeepalivePolicy = KeepalivePolicy(),  # noqa: B008 - an immutable value
     ) -> None:
         """Creates the listener. `max_concurrent_streams` is per connection; 0 uses the default of WireLimits."""
         self._driver = driver
@@ -202,7 +204,7 @@ class ClientListener:
         if max_concurrent_streams:
             limits = replace(limits, max_concurrent_streams=max_concurrent_streams)
         self._tls = tls
-        self.port = ClientPort(driver, services.methods, self._http1, limits)
+        self.port = ClientPort(driver, services.methods, self._http1, limits, keepalive)
         self._servers: list[asyncio.Server | MixedServer] = []
         self._socket_paths: list[str] = []
         driver.on_tick.append(self._tick)

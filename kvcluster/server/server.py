@@ -29,6 +29,7 @@ from kvcluster.server.connections import ClientPort
 from kvcluster.server.data_dir import DataDir
 from kvcluster.server.driver import Driver
 from kvcluster.server.joining import build_joining_config, common_fields, describe_membership
+from kvcluster.server.keepalive import build_keepalive_policy
 from kvcluster.server.listener import ClientListener, bind_url, max_message_bytes, remove_file, url_of
 from kvcluster.server.origin_check import OriginPolicy, host_names
 from kvcluster.server.peer_monitor import PeerMonitor
@@ -181,6 +182,7 @@ class Server:
             origin_policy=OriginPolicy(config.cors, config.host_whitelist, host_names(config.advertise_client_urls)),
             serves_gateway=config.enable_grpc_gateway,
             max_concurrent_streams=config.max_concurrent_streams,
+            keepalive=build_keepalive_policy(config),
         )
         schemes: dict[socket.socket, set[bool]] = {}
         for listening, url in zip(sockets, config.listen_client_urls, strict=True):
@@ -258,7 +260,12 @@ class Server:
     async def _start_grpcio(self, services: RpcServices, sockets: list[socket.socket]) -> None:
         from kvcluster.server.grpcio_transport import GrpcioTransport  # noqa: PLC0415 - grpcio is slow to load
 
-        transport = GrpcioTransport(self.driver, services.methods, max_message_bytes=max_message_bytes(self.driver))
+        transport = GrpcioTransport(
+            self.driver,
+            services.methods,
+            keepalive=build_keepalive_policy(self.config),
+            max_message_bytes=max_message_bytes(self.driver),
+        )
         self._grpcio = transport
         for listening in dict.fromkeys(sockets):
             host, port = listening.getsockname()[:2]

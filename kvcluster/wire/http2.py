@@ -82,6 +82,9 @@ class Http2Handler:
     def on_queue_closed(self, stream: Any) -> None:
         """Handles the end of a stream that had a queue, whose data is now sent or dropped. It must not send."""
 
+    def on_ping(self, has_sent: bool) -> None:
+        """Handles a PING, which is already acknowledged. `has_sent`: we sent HEADERS or DATA since the previous one."""
+
     def on_goaway(self, last_stream_id: int, code: int, details: str) -> None: ...
 
 
@@ -375,8 +378,11 @@ class Http2:
             sent = self.sent_data_bytes
             if sent == self._sent_at_ping:  # gRPC clients send a PING with each burst of data to measure the connection
                 self.count_overhead()
+            has_sent = sent != self._sent_at_ping or self.outbox.has_sent_headers
             self._sent_at_ping = sent
+            self.outbox.has_sent_headers = False
             self.outbox.put(frame(frames.PING, ACK, 0, payload))
+            self._handler.on_ping(has_sent)
 
     def _receive_window_update(self, stream_id: int, flags: int, payload: bytes) -> None:
         if len(payload) != 4:

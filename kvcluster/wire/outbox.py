@@ -87,6 +87,7 @@ class Outbox:
         "capacity",
         "is_writable",
         "queued_bytes",
+        "has_sent_headers",
         "needs_table_size_update",
         "waiting",
         "_open",
@@ -112,6 +113,8 @@ class Outbox:
         """Number of DATA bytes that `output` still accepts."""
         self.is_writable = True
         self.queued_bytes = 0
+        self.has_sent_headers = False
+        """Whether `headers` was called since the peer's last PING."""
         self.needs_table_size_update = False
         """Whether the peer has reduced the size of our dynamic table, which the next header block must confirm."""
         self.waiting: dict[int, Http2Stream] = {}
@@ -157,6 +160,7 @@ class Outbox:
         if self.needs_table_size_update:
             self.needs_table_size_update = False
             block = _EMPTY_TABLE + block
+        self.has_sent_headers = True
         flags = END_HEADERS | END_STREAM if end_stream else END_HEADERS
         if len(block) <= self.max_frame:
             self.put(frame_header(HEADERS, flags, stream.id, len(block)) + block)

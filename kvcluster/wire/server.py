@@ -29,7 +29,7 @@ from kvcluster.wire.backlog import Backlog, ServerBacklog
 from kvcluster.wire.blocks import encode_block
 from kvcluster.wire.call_counts import CallCount, CallCounts
 from kvcluster.wire.compression import decompress_message
-from kvcluster.wire.http2 import Http2, Http2Handler
+from kvcluster.wire.http2 import Http2, Http2ConnectionError, Http2Handler
 from kvcluster.wire.limits import WireLimits
 from kvcluster.wire.metadata import Metadata, decode_metadata, parse_timeout
 from kvcluster.wire.method import BIDI, UNARY, Methods, RpcMethod, ServerStreamHandler
@@ -248,12 +248,16 @@ class ServerConnection(Http2Handler):
         counts: CallCounts | None = None,
         # The unsent responses of all connections of the server.
         server_backlog: ServerBacklog | None = None,
+        # Called for each ping with: whether anything was sent since the last one, and whether calls are open. If it returns
+        # False, the connection is closed with "too_many_pings".
+        allow_ping: Callable[[bool, bool], bool] | None = None,
     ) -> None:
         self.peer = peer
         self.common_name = common_name
         self._methods = methods
         self._limits = limits
         self._on_bug = on_bug
+        self._allow_ping = allow_ping
         self._counts = CallCounts() if counts is None else counts
         self._is_draining = False
         self._timed: dict[int, ServerCall] = {}
@@ -618,6 +622,10 @@ class ServerConnection(Http2Handler):
                 stream._handler.on_drain()
             except Exception as error:  # a bug in the service
                 self._report_bug(stream, error)
+
+    def on_ping(self, has_sent: bool) -> None:
+        if self._allow_ping is not None and not self._allow_ping(has_sent, bool(self.http2.streams)):
+            raise Http2ConnectionError(frames.ENHANCE_YOUR_CALM, "too_many_pings")
 
     def on_goaway(self, last_stream_id: int, code: int, details: str) -> None:
         """Does nothing: the client opens no more streams, and closes the connection itself."""

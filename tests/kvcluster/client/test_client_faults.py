@@ -138,11 +138,13 @@ async def test_idle_watch_keeps_a_connection_whose_pings_are_acked(
         channel = await client._pool.acquire()
         received = asyncio.Event()
         channel.after_read = received.set
-        for _ in range(10):
+        for _ in range(30):  # enough pings for too_many_pings
             received.clear()
             channel._keepalive()
             if channel._silent_intervals == SILENT_INTERVALS_TO_PING:
-                await received.wait()
+                while not received.is_set() or channel.connection.call_count > 1:
+                    received.clear()
+                    await received.wait()
         await remote.put(key("a"), b"1")
         assert await take_values(watcher, 1) == [1] and proxy.connections == 1
 

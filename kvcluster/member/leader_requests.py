@@ -1,7 +1,8 @@
 """Requests that only the leader can serve: lease keep-alive, lease TTL, and whether a learner has caught up.
 
 Other members forward them to the leader. A request waits while no leader is known. It is idempotent, and is retried
-periodically and when the leader changes, because messages may be lost. Eventually it times out.
+periodically and when the leader changes, because messages may be lost. Eventually it times out. If no leader is known
+at that time, its error is "no leader" (etcd: waitLeader).
 
 Followers may apply an entry before their leader does, and a leader may have been replaced without knowing it. So that
 no response is older than what the requesting member or its client has seen, the leader waits before it responds:
@@ -21,7 +22,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from kvcluster.errors import EtcdError, RequestTimeoutError, TooManyRequestsError
+from kvcluster.errors import EtcdError, NoLeaderError, RequestTimeoutError, TooManyRequestsError
 from kvcluster.lease import Lessor
 from kvcluster.member.config import MemberConfig
 from kvcluster.member.peer_messages import IN_SYNC, NOT_LEADER, RENEW, TIME_TO_LIVE, LeaseRequest, LeaseResponse
@@ -161,7 +162,7 @@ class LeaderRequests:
         for number in [number for number, (_, _, _, deadline) in self._pending.items() if deadline <= now_tick]:
             _, _, done, _ = self._pending.pop(number)
             self._unsent.pop(number, None)
-            self._respond(done, RequestTimeoutError())
+            self._respond(done, NoLeaderError() if self._leader == NO_MEMBER else RequestTimeoutError())
         if now_tick % self._config.read_retry_ticks == 0:
             self.resend_all()
 

@@ -6,6 +6,7 @@ from typing import Any
 
 from kvcluster.errors import (
     LeaderChangedError,
+    NoLeaderError,
     RequestTimeoutError,
     RequestTooLargeError,
     StoppedError,
@@ -68,7 +69,7 @@ def test_requests_without_a_leader_time_out_and_have_no_effect() -> None:
     assert not write and not read and not renewal
     network.tick(1)
     assert str(write.only.error) == "etcdserver: request timed out"
-    assert isinstance(read.only, RequestTimeoutError) and isinstance(renewal.only, RequestTimeoutError)
+    assert isinstance(read.only, RequestTimeoutError) and isinstance(renewal.only, NoLeaderError)
     for host in network.hosts.values():
         host.is_cut = False
     network.settle()

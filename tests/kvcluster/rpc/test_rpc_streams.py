@@ -417,7 +417,7 @@ def test_half_closed_keep_alive_stream_waits_for_its_responses() -> None:
     stream.handler.on_half_close()
     assert stream.call.status is None
     lost.tick(10)
-    assert stream.call.status == (UNAVAILABLE, "etcdserver: request timed out")
+    assert stream.call.status == (UNAVAILABLE, "etcdserver: no leader")
     lost.tick(20)
     assert stream.responses() == [] and lost.member.pending_count == 0
 

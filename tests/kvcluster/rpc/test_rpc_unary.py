@@ -275,7 +275,8 @@ def test_calls_without_a_leader_fail_or_time_out() -> None:
                for name, request in (requests[0], ("KV/Range", pb.RangeRequest(key=b"a")), requests[4])]  # fmt: skip
     assert [call.status for call in waiting] == [None] * 3
     lost.tick(20)
-    assert [call.status for call in waiting] == [(UNAVAILABLE, "etcdserver: request timed out")] * 3
+    assert [call.status for call in waiting[:2]] == [(UNAVAILABLE, "etcdserver: request timed out")] * 2
+    assert waiting[2].status == (UNAVAILABLE, "etcdserver: no leader")
 
 
 def test_stopped_member_fails_pending_calls() -> None:

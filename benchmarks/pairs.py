@@ -118,11 +118,12 @@ def write(name: str, summary: dict[str, Any]) -> None:
     (RESULTS / f"{name}.json").write_text(json.dumps(summary, indent=2) + "\n")
 
 
-def write_table(name: str, table: str) -> None:
-    """Replaces the section of README.md that begins with the line `<!-- NAME: begin -->`."""
+def write_table(name: str, table: str, path: Path | None = None) -> None:
+    """Replaces the section of `path` (default: README) that begins with the line `<!-- NAME: begin -->`."""
     begin, end = f"<!-- {name}: begin -->", f"<!-- {name}: end -->"
-    readme = README.read_text()
-    README.write_text(f"{readme.split(begin)[0]}{begin}\n{table}\n{end}{readme.split(end)[1]}")
+    path = path or README
+    readme = path.read_text()
+    path.write_text(f"{readme.split(begin)[0]}{begin}\n{table}\n{end}{readme.split(end)[1]}")
 
 
 def describe_run() -> str:

@@ -13,7 +13,6 @@ from collections.abc import Callable
 from benchmarks import (
     apiserver,
     embedded,
-    go_client,
     isolation,
     list_pods,
     memory,
@@ -27,7 +26,7 @@ from benchmarks.pairs import describe_run, format_doubts, read, write_table
 
 def build_table() -> str:
     """Builds the tables of benchmarks/README.md from results/*.json."""
-    paired = [*(work.name for work in workloads.WORKLOADS), *go_client.NAMES, "list_pods"]
+    paired = [*(work.name for work in workloads.WORKLOADS), "list_pods"]
     others = {"memory_churn": "MB", "memory_keys": "MB", **dict.fromkeys((*startup.NAMES, restart.NAME), "ms")}
     # There are several versions if a benchmark has failed, and keeps the results of a run with another etcd.
     versions = sorted({result["compared_with"] for name in (*paired, *others) if (result := read(name))})
@@ -66,7 +65,6 @@ def build_table() -> str:
 def main(pairs: int = 3) -> int:
     benchmarks: list[tuple[str, Callable[[], object]]] = [
         *((work.name, lambda work=work: workloads.run(work, pairs)) for work in workloads.WORKLOADS),
-        ("go_client", lambda: go_client.main(pairs)),
         ("list_pods", lambda: list_pods.main(min(pairs, 2))),
         ("memory", memory.main),
         ("startup", lambda: startup.main(pairs)),

@@ -65,6 +65,28 @@ def cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
+def precise_cpu_s(pid: int) -> float:
+    """Returns the CPU time of a process's live threads, which Linux counts in nanoseconds. Raises OSError elsewhere.
+
+    `cpu_s` counts in ticks of 10 ms, but includes the threads that have exited.
+    """
+    nanoseconds = 0
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        try:
+            nanoseconds += int((thread / "schedstat").read_text().split()[0])
+        except OSError:
+            if thread.exists():
+                raise
+    return nanoseconds / 1e9
+
+
+def peak_rss_mb(pid: int) -> float:
+    """Returns the highest resident memory that a process has had, in megabytes. Raises OSError without /proc."""
+    status = Path(f"/proc/{pid}/status").read_text()
+    kibibytes = int(status.split("VmHWM:")[1].split()[0])
+    return kibibytes * 1024 / 1e6
+
+
 def rss_mb(pid: int) -> float:
     try:
         pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
@@ -138,10 +160,17 @@ def member_flags(members: int) -> tuple[list[int], list[list[str]]]:
 
 
 @contextmanager
-def kvcluster_server(members: int = 1, *, on_disk: bool = False, python: str = sys.executable) -> Iterator[Server]:
-    """Runs kvcluster with the interpreter `python`. The flag -P makes it import the installed packages."""
+def kvcluster_server(
+    members: int = 1, *, on_disk: bool = False, python: str = sys.executable, packages: Path | None = None
+) -> Iterator[Server]:
+    """Runs kvcluster with the interpreter `python`.
+
+    It imports the directory `packages`, or else the installed packages: the flag -P keeps the current directory out.
+    """
     clients, flags = member_flags(members)
     commands = [[python, "-P", "-m", "kvcluster", "serve", *each] for each in flags]
+    if packages is not None:
+        commands = [["env", f"PYTHONPATH={packages}", *command] for command in commands]
     with disk_dir() as directory:
         if on_disk:
             commands = [

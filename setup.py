@@ -40,9 +40,9 @@ scheduler/plugin_calls stays Python, because the watchdog looks for its frames t
 
 INTERPRETED = {
     "kvcluster/apply": "attributes auth membership",
-    "kvcluster/wal": "files recovery",
+    "kvcluster/wal": "backlog files recovery snapshot_file",
     "kvcluster/lease": "snapshot",
-    "kvcluster/member": "backup leadership membership restore snapshot_receiver force_new_cluster",
+    "kvcluster/member": "backup incoming_snapshot leadership membership restore snapshot_receiver force_new_cluster",
     "kvcluster/mvcc": "deferred_free hashing walk",
     "kvcluster/raft": "confchange confstate sanity storage",
     "kvcluster/rpc": "auth cluster downgrade election health learner lock maintenance methods passwords range_stream recipe "

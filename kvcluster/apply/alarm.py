@@ -48,9 +48,14 @@ def alarm_error(state: State, op: int, request: Any) -> EtcdError | None:
     alarm_types = {kind for kind, _ in state.alarms}
     if CORRUPT in alarm_types and op in _DATA_OPS:
         return CorruptClusterError()
-    if NOSPACE in alarm_types and op in _NEEDS_SPACE and (op != ops.TXN or has_puts(request)):
+    if NOSPACE in alarm_types and needs_space(op, request):
         return NoSpaceError()
     return None
+
+
+def needs_space(op: int, request: Any) -> bool:
+    """Returns whether the alarm NOSPACE forbids a request."""
+    return op in _NEEDS_SPACE and (op != ops.TXN or has_puts(request))
 
 
 def has_puts(request: pb.TxnRequest | TxnPlan) -> bool:

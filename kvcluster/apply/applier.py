@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from kvcluster import pb
 from kvcluster.apply import ops
-from kvcluster.apply.alarm import alarm_error, apply_alarm
+from kvcluster.apply.alarm import NOSPACE, alarm_error, apply_alarm, needs_space
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.attributes import apply_attributes, apply_downgrade
 from kvcluster.apply.auth import AUTH_TABLE, check_access, split_identity
@@ -31,7 +31,7 @@ from kvcluster.apply.requests import KeyRead, parse_put
 from kvcluster.apply.state import State
 from kvcluster.apply.txn import apply_txn
 from kvcluster.apply.txn_plan import TxnPlan, parse_txn
-from kvcluster.auth import ANONYMOUS
+from kvcluster.auth import ANONYMOUS, AuthInfo
 from kvcluster.errors import EtcdError, UnreadableEntryError
 
 # op → (payload parser, handler)
@@ -104,6 +104,20 @@ class Applier:
             return handler(state, request)
         except EtcdError as error:
             return Applied(state.store.revision, b"", error)
+
+    def find_no_space_error(self, op: int, payload: bytes, parsed: Any, auth_info: AuthInfo | None) -> EtcdError | None:
+        """Returns the error that `apply` would return now for a valid request that the alarm NOSPACE forbids, or None."""
+        state = self.state
+        if not any(kind == NOSPACE for kind, _ in state.alarms):
+            return None
+        request = parsed if parsed is not None else _TABLE[op][0](payload)
+        if not needs_space(op, request):
+            return None
+        try:
+            check_access(state, op, auth_info or ANONYMOUS, request)
+        except EtcdError as error:
+            return error
+        return alarm_error(state, op, request)
 
     def _apply_guarded(self, op: int, payload: bytes, parsed: Any) -> Applied:
         """Applies an entry while alarms or authentication are active.

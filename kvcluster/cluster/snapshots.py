@@ -93,7 +93,7 @@ class Snapshots:
         for member in self._members:
             member.storage = MemoryStorage.from_snapshot(snapshot)
             self._members.start(member)
-        self._frozen_bytes += len(self._members) * (MEMBER_BYTES + sum(map(len, chunks_of(snapshot.data))))
+        self._frozen_bytes += len(self._members) * (MEMBER_BYTES + snapshot.size_bytes)
         if self._gc_tuner is not None and self._frozen_bytes > MAX_FROZEN_BYTES:
             self._frozen_bytes = 0
             self._gc_tuner.collect_frozen()

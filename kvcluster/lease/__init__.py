@@ -9,3 +9,4 @@ Read lessor.py first. Upstream: server/lease.
 """
 
 from kvcluster.lease.lessor import MAX_TTL_S, RETRY_S, Lease, Lessor
+from kvcluster.lease.snapshot import encode_header, read_snapshot, split_body

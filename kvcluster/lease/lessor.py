@@ -29,7 +29,7 @@ from math import ceil
 from typing import Final
 
 from kvcluster.errors import LeaseExistsError, LeaseNotFoundError, LeaseTtlTooLargeError, NotLeaderError
-from kvcluster.lease.snapshot import decode_snapshot, encode_snapshot
+from kvcluster.lease.snapshot import LeaseRecord, encode_snapshot, read_snapshot, receive_from
 
 # lease.MaxLeaseTTL, in seconds: about 285 years.
 MAX_TTL_S: Final = 9_000_000_000
@@ -266,19 +266,31 @@ class Lessor:
         by_id = sorted(self._leases.values(), key=lambda lease: lease.id)
         return encode_snapshot([(lease.id, lease.ttl_s, lease.keys) for lease in by_id])
 
+    def records(self) -> list[LeaseRecord]:
+        """Returns a copy of the replicated state, by ID. The keys are not sorted, which would take much longer."""
+        leases = self._leases
+        return [(id, leases[id].ttl_s, tuple(leases[id]._keys)) for id in sorted(leases)]
+
     def restore(self, snapshot: bytes) -> None:
         """Restores a snapshot. On a primary every TTL restarts.
 
         Raises CorruptSnapshotError, without changing anything.
         """
-        records = decode_snapshot(snapshot)
-        self._leases, self._lease_of = {}, {}
-        for id, ttl_s, keys in records:
-            self._granted += 1
-            lease = self._leases[id] = Lease(id, ttl_s, self._granted)
-            for key in keys:
-                lease._keys[key] = None
-                self._lease_of[key] = lease
+        decoded = Lessor()
+        for _ in read_snapshot(receive_from(snapshot), len(snapshot), decoded.load_lease, decoded.attach):
+            pass
+        self.adopt(decoded)
+
+    def load_lease(self, id: int, ttl_s: int) -> None:
+        """Adds a lease of a snapshot to a new lessor, without the checks of `grant`."""
+        self._granted += 1
+        self._leases[id] = Lease(id, ttl_s, self._granted)
+
+    def adopt(self, decoded: Lessor) -> None:
+        """Takes over the leases of a lessor that was loaded from a snapshot. On a primary every TTL restarts."""
+        self._leases = decoded._leases
+        self._lease_of = decoded._lease_of
+        self._granted = decoded._granted
         if self.is_primary:
             self.promote()
         else:

@@ -39,6 +39,7 @@ from kvcluster.apply import (
 from kvcluster.lazy import lazy_getattr
 from kvcluster.member import membership
 from kvcluster.member.config import MemberConfig, MemberRecord, member_id
+from kvcluster.member.incoming_snapshot import IncomingSnapshot
 from kvcluster.member.keyspace import Keyspace, read_keyspace, replace_keyspace
 from kvcluster.member.member import Member
 from kvcluster.member.peer_messages import (
@@ -50,7 +51,7 @@ from kvcluster.member.peer_messages import (
     encode_peer_message_chunks,
 )
 from kvcluster.member.proposals import ENTRY_HEADER_BYTES
-from kvcluster.member.snapshot import estimate_snapshot_cost
+from kvcluster.member.snapshot import estimate_snapshot_bytes, estimate_snapshot_cost
 
 if TYPE_CHECKING:
     from kvcluster.member.backup import Backup

@@ -79,8 +79,8 @@ class MemberConfig:
     # aborted, and no entries are kept for a follower that catches up. So it bounds what clients can write while a
     # snapshot is sent; it must be well above `max_catch_up_bytes`.
     max_log_bytes: int = 256 << 20
-    # A follower that catches up from a snapshot counts as gone after this time without a response. Heartbeats queue
-    # behind the snapshot, so it is silent during the transfer. In two minutes, 100 Mbit/s carry the largest one (1 GiB).
+    # A follower that catches up from a snapshot counts as gone after this time without a response. It is silent
+    # while it writes the snapshot. In two minutes, a disk with 20 MB/s writes a store of the default quota (2 GiB).
     max_silent_ticks: int = 1200
     # Number of records written to a snapshot in one step: about a millisecond of work.
     snapshot_step_records: int = 1000

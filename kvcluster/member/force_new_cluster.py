@@ -46,7 +46,12 @@ def _replay(config: MemberConfig, storage: LogStorage) -> State:
     elif not config.joins_cluster_id:
         state.membership.members = {record.id: RaftAttributes(record.peer_urls) for record in config.members}
     applier = Applier(state)
-    for entry in storage.entries(snapshot.index + 1, storage.last_index() + 1, sys.maxsize):
-        if entry.data:
-            applier.apply(entry.data[0], entry.data[ENTRY_HEADER_BYTES:])
+    index = snapshot.index + 1
+    while entries := storage.entries(index, storage.last_index() + 1, sys.maxsize):
+        for entry in entries:
+            if entry.data:
+                applier.apply(entry.data[0], entry.data[ENTRY_HEADER_BYTES:])
+        store.finish_compaction()
+        store.limit_hot_keys()
+        index += len(entries)
     return state

@@ -23,7 +23,7 @@ from typing import Final
 from kvcluster.apply import State
 from kvcluster.member.config import MemberConfig
 from kvcluster.member.leadership import Leadership
-from kvcluster.member.snapshot import StateEncoder, encode_state
+from kvcluster.member.snapshot import StateEncoder, begin_snapshot, encode_state
 from kvcluster.raft import ConfState, LogStorage, Snapshot
 
 ENTRY_OVERHEAD_BYTES: Final = 128
@@ -163,7 +163,7 @@ class LogCompactor:
             self._release_snapshot()
 
     def _begin(self) -> None:
-        self._encoder = StateEncoder(self._state)
+        self._encoder = begin_snapshot(self._state)
         self._encoder_index = self.applied_index
         self._encoder_members = self._storage.initial_state()[1]
 
@@ -172,9 +172,9 @@ class LogCompactor:
             return True
         self._snapshot_tick = now_tick
         index = self._snapshot_index = self.created_index = self._encoder_index
-        chunks = encoder.chunks()
+        image = encoder.image()
         self._abort_snapshot()
-        self._snapshot_bytes = self._storage.create_snapshot(index, chunks, self._encoder_members).size_bytes
+        self._snapshot_bytes = self._storage.create_snapshot(index, image, self._encoder_members).size_bytes
         return False
 
     def _abort_snapshot(self) -> None:
@@ -193,6 +193,7 @@ class LogCompactor:
         spans = self._spans
         storage = self._storage
         first = storage.first_index()
+        self._trim_spans(first - 1)  # a storage that frees its disk drops entries itself
         target = self.applied_index - config.catch_up_entries
         stride = min(stride, max(config.catch_up_entries, 1))
         max_bytes, kept_bytes = config.max_catch_up_bytes, self.log_bytes

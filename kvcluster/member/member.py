@@ -142,6 +142,8 @@ class Member:
         """Set by the driver. If False, new client writes must be rejected."""
         self.disk_problem = ""
         """Set by the driver. The reason why the log cannot be written at present; "" if writing works."""
+        self.defragment: Callable[[Callable[[EtcdError | OSError | None], object]], object] = lambda done: done(None)
+        """Set by the driver. Frees the disk space of compacted data, and calls done(None) or done(error)."""
         self.now_tick = 0
         self._storage = storage
         snapshot = storage.snapshot()
@@ -150,7 +152,7 @@ class Member:
         self.applied_index, self.applied_term = snapshot.index, snapshot.term
         self._replay_end = storage.last_index()
         """Index of the last entry written before this start; 0 once that entry has been applied."""
-        self._snapshot_receiver = SnapshotReceiver(config.tier_limits)
+        self._snapshot_receiver = SnapshotReceiver(self.store)
         self._is_tiering_due = False
         self._node = RawNode(
             Config(
@@ -183,6 +185,7 @@ class Member:
         self._lost_leader = NO_MEMBER
         """The ID of the leader while it is unreachable. Messages sent to it would be lost."""
         self._is_publishing = False
+        self._is_raising_alarm = False
         self._rejected_tick = -1
         self._change_tick = 0
         self._compaction_waiters: list[Done] = []
@@ -206,6 +209,11 @@ class Member:
     @property
     def commit_index(self) -> int:
         return self._node.commit
+
+    @property
+    def is_replaying(self) -> bool:
+        """Whether committed entries from before this start have yet to be applied."""
+        return self.applied_index < self._replay_end and self.applied_index < self.commit_index
 
     @property
     def is_published(self) -> bool:
@@ -270,6 +278,10 @@ class Member:
             rejection = TooManyRequestsError()
         if rejection is not None:
             done(Applied(self.store.revision, b"", rejection))
+        elif self.applier.state.alarms and self.applier.find_no_space_error(op, payload, parsed, auth_info):
+            # The entry would be rejected when it is applied, but would use the space that a full member has left for
+            # deletes. The read barrier, which writes nothing, shows whether the alarm was disarmed a moment ago.
+            self.read_barrier(partial(self._reject_or_propose, op, payload, done, parsed, auth_info))
         else:
             if auth_info is not None:
                 # The entry carries the user, because permissions are checked when it is applied (decision 0006).
@@ -278,6 +290,16 @@ class Member:
                 parsed = None if parsed is None else (auth_info, parsed)
             self._proposals.add(op, payload, done, parsed, self.now_tick + self.config.request_timeout_ticks)
 
+    def _reject_or_propose(
+        self, op: int, payload: bytes, done: Done, parsed: Any, auth_info: AuthInfo | None, error: EtcdError | None
+    ) -> None:
+        """Decides on a write under the alarm NOSPACE, after a read barrier whose result is `error`."""
+        error = error or self.applier.find_no_space_error(op, payload, parsed, auth_info)
+        if error is None:
+            self.propose(op, payload, done, parsed, auth_info)
+        else:
+            done(Applied(self.store.revision, b"", error))
+
     @property
     def has_no_space_alarm(self) -> bool:
         """Whether this member's own NOSPACE alarm is active."""
@@ -285,8 +307,13 @@ class Member:
 
     def raise_no_space(self) -> None:
         """Activates this member's NOSPACE alarm, after which the whole cluster rejects writes until it is disarmed."""
-        if not self.has_no_space_alarm:
-            self._propose_no_space(pb.AlarmRequest.ACTIVATE, lambda applied: None)
+        # One proposal at a time, because every rejected write calls this, and each entry would use disk space.
+        if not self.has_no_space_alarm and not self._is_raising_alarm:
+            self._is_raising_alarm = True
+            self._propose_no_space(pb.AlarmRequest.ACTIVATE, self._on_alarm_raised)
+
+    def _on_alarm_raised(self, applied: Applied) -> None:
+        self._is_raising_alarm = False
 
     def disarm_no_space(self, done: Callable[[Applied], object]) -> None:
         """Disarms this member's NOSPACE alarm. The alarms of other members stay active."""
@@ -362,6 +389,7 @@ class Member:
         for read_done in self._reads.expire(self.now_tick):
             self._respond(read_done, RequestTimeoutError())
         self.leader_requests.tick(self.now_tick)
+        self._snapshot_receiver.tick(self.applied_index)
         self._is_tiering_due = not self._replay_end  # during the replay, it would delay the first response
         self.leadership.complete_transfers(self.now_tick)
         self.leader_requests.flush(self.leader)
@@ -388,10 +416,11 @@ class Member:
             self.leader_requests.on_request(message)
         elif isinstance(message, LeaseResponse):
             self.leader_requests.on_response(message)
-        elif message.snapshot is not None and message.snapshot.index > self.commit_index:
+        elif message.snapshot is not None:
             # Raft gets the message only when `background` has decoded the snapshot. In one piece, that would stall the
             # member. An outdated snapshot is never loaded, so it goes to Raft at once.
-            self._snapshot_receiver.on_message(message)
+            if not self._snapshot_receiver.on_message(message, self.commit_index):
+                self._step(message)
         elif message.type is MessageType.PROP:
             # Checked before Raft appends them: a committed entry that cannot be applied would stop every member.
             decoded = check_proposals(message.entries)
@@ -526,8 +555,6 @@ class Member:
         more_compaction = self.store.compact_step()
         more_tiering = self._is_tiering_due = self._is_tiering_due and self.store.tier_step()
         more_log = self.log.step(self.now_tick)
-        # Read before the step: the last step gives Raft a message, which needs another turn too.
-        is_reading = self._snapshot_receiver.is_reading
         try:
             received = self._snapshot_receiver.step()
         except CorruptSnapshotError as error:  # this member stays behind until it gets another snapshot
@@ -535,6 +562,8 @@ class Member:
             received = None
         if received is not None:
             self._step(received)
+        # The last step gives Raft a message, which needs another turn too.
+        is_reading = received is not None or self._snapshot_receiver.has_work
         if not more_compaction and self._compaction_waiters:
             waiters, self._compaction_waiters = self._compaction_waiters, []
             for done in waiters:
@@ -679,6 +708,7 @@ class Member:
         if self._replay_end:
             self.applier.state.reset_counts()
             self.store.finish_compaction()  # otherwise data that was compacted long ago would count against the quota
+            self.store.limit_hot_keys()
             if self.applied_index >= self._replay_end:
                 self._replay_end = 0
                 self.auth.tokens.clear()  # tokens created by replayed entries may have expired long ago

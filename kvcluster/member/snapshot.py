@@ -3,7 +3,7 @@
 Layout: magic, then three sections: the store, the leases, and everything else as JSON after a CRC-32. Each section begins with
 its length; store and leases contain checksums of their own.
 
-`StateEncoder` and `StateDecoder` work in steps, because the store is large and in use. Leases and members are small, and are
+`StateEncoder` and `StateDecoder` work in steps, because the store is large and in use. The lists of leases and members are
 copied at the beginning, at the same applied index. `encode_state` and `load_state` do the same in one call.
 """
 
@@ -12,28 +12,41 @@ from __future__ import annotations
 import json
 import struct
 import zlib
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 from kvcluster.apply import Membership, State
 from kvcluster.auth import AuthStore
 from kvcluster.errors import CorruptSnapshotError
-from kvcluster.lease import Lessor
-from kvcluster.mvcc import DEFAULT_LIMITS, ChunkReader, SnapshotDecoder, TierLimits
+from kvcluster.lease import Lessor, encode_header, read_snapshot, split_body
+from kvcluster.mvcc import (
+    DEFAULT_LIMITS,
+    END_OF_STEP,
+    ChunkReader,
+    Image,
+    Part,
+    SnapshotDecoder,
+    SnapshotEncoder,
+    Store,
+    TierLimits,
+)
 
 MAGIC: Final = b"kvcluster member 1\n"
 LEASED_KEY_COST_BYTES: Final = 256
-"""The cost of a key with a lease in a snapshot. It is high, because all leases are encoded in one step.
+"""The cost of a key with a lease in a snapshot. It is high, because all leases are copied in one step.
 
 It is an estimate. With a lower one, a store of many leases would take that pause more often.
 """
+LEASE_ITEM_BYTES: Final = 64
+"""The estimated size of a lease or of one of its keys in a snapshot: about that of the key of a Kubernetes Event."""
 _LENGTH: Final = struct.Struct("<Q")
 _CHECKSUM: Final = struct.Struct("<I")
 
 
 def encode_state(state: State) -> bytes:
     """Encodes the whole state in one call. Equal states give equal bytes on every member."""
-    return MAGIC + b"".join(map(_encode_section, (state.store.snapshot(), *_small_sections(state))))
+    sections = (state.store.snapshot(), state.lessor.snapshot(), _encode_settings(state))
+    return MAGIC + b"".join(map(_encode_section, sections))
 
 
 def estimate_snapshot_cost(state: State) -> int:
@@ -41,7 +54,12 @@ def estimate_snapshot_cost(state: State) -> int:
     return state.store.snapshot_cost_bytes() + state.lessor.key_count * LEASED_KEY_COST_BYTES
 
 
-def _small_sections(state: State) -> tuple[bytes, bytes]:
+def estimate_snapshot_bytes(state: State) -> int:
+    """Estimates the size of a snapshot. The store counts more bytes for a record than a snapshot has, which leaves a margin."""
+    return state.store.size_bytes + (len(state.lessor) + state.lessor.key_count) * LEASE_ITEM_BYTES
+
+
+def _encode_settings(state: State) -> bytes:
     attributes = {str(id): [name, list(urls)] for id, (name, urls) in sorted(state.attributes.items())}
     settings = {
         "members": attributes,
@@ -51,7 +69,7 @@ def _small_sections(state: State) -> tuple[bytes, bytes]:
         "membership": state.membership.to_json(),
     }
     encoded = json.dumps(settings).encode()
-    return state.lessor.snapshot(), _CHECKSUM.pack(zlib.crc32(encoded)) + encoded
+    return _CHECKSUM.pack(zlib.crc32(encoded)) + encoded
 
 
 def _encode_section(section: bytes) -> bytes:
@@ -59,92 +77,142 @@ def _encode_section(section: bytes) -> bytes:
 
 
 class StateEncoder:
-    """Encodes the current state in steps while it stays in use. Always call `close`.
+    """Builds the image of a state in steps. `begin_snapshot` and `StateDecoder.begin_image` create it. Always call `close`.
 
     Unlike `encode_state`, it writes the store's slabs as they are, so equal states may give different bytes.
     """
 
-    __slots__ = ("_state", "_store", "_rest")
+    __slots__ = ("_release", "_store", "_leases", "_lease_image", "_lease_checksum", "_settings")
 
-    def __init__(self, state: State) -> None:
-        self._state = state
-        self._store = state.store.begin_snapshot()
-        self._rest = b"".join(map(_encode_section, _small_sections(state)))
+    def __init__(self, store: SnapshotEncoder, lessor: Lessor, settings: bytes, release: Callable[[], None]) -> None:
+        self._release = release
+        self._store = store
+        self._leases = split_body(lessor.records())
+        self._lease_image = Image([], 0)
+        self._lease_checksum = 0
+        self._settings = settings
 
     def step(self, budget: int) -> bool:
-        """Writes up to `budget` (>= 1) records. Returns whether there is more to do."""
-        return self._store.step(budget)
+        """Handles up to `budget` (>= 1) records, and some leases. Returns whether there is more to do."""
+        has_more_records = self._store.step(budget)
+        part = next(self._leases, None)
+        if part is None:
+            return has_more_records
+        chunk = part()
+        self._lease_checksum = zlib.crc32(chunk, self._lease_checksum)
+        self._lease_image.parts.append(part)
+        self._lease_image.size_bytes += len(chunk)
+        return True
 
-    @property
-    def size_bytes(self) -> int:
-        """Size of the data so far."""
-        return self._store.size_bytes + len(self._rest)
-
-    def chunks(self) -> list[bytes]:
-        """Returns the chunks that make up the snapshot. Call it after the last step."""
-        return [MAGIC + _LENGTH.pack(self._store.size_bytes), *self._store.chunks, self._rest]
+    def image(self) -> Image:
+        """Returns the snapshot. Call it after the last step."""
+        store, leases = self._store.image, self._lease_image
+        before_store = MAGIC + _LENGTH.pack(store.size_bytes)
+        lease_header = encode_header(self._lease_checksum, leases.size_bytes)
+        before_leases = _LENGTH.pack(len(lease_header) + leases.size_bytes) + lease_header
+        settings = _encode_section(self._settings)
+        parts: list[Part] = [before_store, *store.parts, before_leases, *leases.parts, settings]
+        return Image(
+            parts, len(before_store) + store.size_bytes + len(before_leases) + leases.size_bytes + len(settings)
+        )
 
     def close(self) -> None:
-        """Allows the store to free compacted data and to demote keys again."""
-        self._state.store.end_snapshot()
+        """Allows the store to free compacted data and to demote keys again. The image stays valid."""
+        self._store.abort()
+        self._release()
+
+
+def begin_snapshot(state: State) -> StateEncoder:
+    """Starts a snapshot of the current state, which stays in use."""
+    return StateEncoder(state.store.begin_snapshot(), state.lessor, _encode_settings(state), state.store.end_snapshot)
 
 
 class StateDecoder:
-    """Decodes a snapshot in steps, without touching the current state. Any step may raise CorruptSnapshotError."""
+    """Decodes a snapshot in steps, without touching the current state. Any step may raise CorruptSnapshotError.
 
-    __slots__ = ("_source", "_limits", "_store", "_lessor", "_settings")
+    A None among the chunks means that the next chunk has not arrived yet, and ends the step.
+    """
 
-    def __init__(self, chunks: Iterable[bytes], limits: TierLimits = DEFAULT_LIMITS) -> None:
+    __slots__ = ("_source", "_store", "_lessor", "_encoded_settings", "_settings", "_budget", "_work")
+
+    def __init__(self, chunks: Iterable[bytes | None], limits: TierLimits = DEFAULT_LIMITS) -> None:
         self._source = ChunkReader(chunks)
-        self._limits = limits
-        self._store: SnapshotDecoder | None = None
-        self._lessor = b""
+        self._store = SnapshotDecoder(self._source, limits)
+        self._lessor = Lessor()
+        self._encoded_settings = b""
         self._settings: _Settings | None = None
+        self._budget = 0
+        self._work = self._read()
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the last step has ended because the next chunk has not arrived."""
+        return self._source.is_waiting
 
     def step(self, budget: int) -> bool:
         """Reads up to `budget` records, or all if it is 0, which is faster. Returns whether there is more to do."""
+        self._budget = budget
         try:
-            if self._store is None:
-                self._begin()
-            assert self._store is not None
-            if self._store.step(budget):
-                return True
-            self._lessor = self._read_section()
-            self._settings = _decode_settings(self._read_section())
+            for count, size_bytes in enumerate(self._work, 1):
+                if count == budget or size_bytes == END_OF_STEP:
+                    return True
         except EOFError as error:
             raise CorruptSnapshotError("the snapshot is truncated") from error
-        if not self._source.is_at_end():
-            raise CorruptSnapshotError("the snapshot has trailing bytes")
-        Lessor().restore(self._lessor)  # checks that it can be decoded, before anything is changed
         return False
+
+    def begin_image(self) -> StateEncoder:
+        """Starts a snapshot of the decoded state, after the last step. Close the encoder before `adopt_into`."""
+        decoded = self._store
+        encoder = SnapshotEncoder(decoded.index, decoded.history, decoded.revision, decoded.compacted_revision)
+        return StateEncoder(encoder, self._lessor, self._encoded_settings, decoded.index.cold.end_sharing)
+
+    def discard(self, store: Store) -> None:
+        """Stops decoding. `store` frees what was decoded, in steps."""
+        self._work = iter(())  # the generator refers to this object, and a frozen cycle is never collected
+        self._store.abort()
+        store.discard(self._store)
 
     def adopt_into(self, state: State) -> None:
         """Replaces the content of `state`, after the last step. Its watchers are kept."""
         settings = self._settings
-        assert self._store is not None and settings is not None
+        assert settings is not None
         state.store.adopt(self._store)
-        state.lessor.restore(self._lessor)
+        state.lessor.adopt(self._lessor)
         state.attributes, state.alarms = settings.attributes, settings.alarms
         state.auth.load_json(settings.auth)
         state.downgrade_target = settings.downgrade_target
         state.membership.load_json(settings.membership)
         state.hub.replace_store(state.store)
 
-    def _begin(self) -> None:
-        self._source.begin_section(len(MAGIC))
-        if self._source.is_at_end() or self._source.read(len(MAGIC)) != MAGIC:
+    def _read(self) -> Iterator[int]:
+        """Decodes the sections. Yields after each lease and leased key, and END_OF_STEP to end the step."""
+        source = self._source
+        source.begin_section(len(MAGIC))
+        yield from source.wait_for(len(MAGIC))
+        if source.is_at_end() or source.read(len(MAGIC)) != MAGIC:
             raise CorruptSnapshotError("not a member snapshot")
-        self._begin_section()
-        self._store = SnapshotDecoder(self._source, self._limits)
+        yield from self._begin_section()
+        while self._store.step(self._budget):
+            yield END_OF_STEP
+        yield from self._begin_section()
+        yield from read_snapshot(source.receive, source.remaining_bytes, self._lessor.load_lease, self._attach)
+        yield from self._begin_section()
+        self._encoded_settings = yield from source.receive(source.remaining_bytes)
+        self._settings = _decode_settings(self._encoded_settings)
+        yield from source.wait_for(1)
+        if not source.is_at_end():
+            raise CorruptSnapshotError("the snapshot has trailing bytes")
 
-    def _begin_section(self) -> None:
+    def _begin_section(self) -> Iterator[int]:
         self._source.begin_section(_LENGTH.size)
-        (length,) = _LENGTH.unpack(self._source.read(_LENGTH.size))
-        self._source.begin_section(length)
+        length = yield from self._source.receive(_LENGTH.size)
+        self._source.begin_section(_LENGTH.unpack(length)[0])
 
-    def _read_section(self) -> bytes:
-        self._begin_section()
-        return self._source.read(self._source.remaining_bytes)
+    def _attach(self, key: bytes, lease: int) -> None:
+        """Attaches a key to its lease. A hot record and the lease share the key's bytes, as in a running store."""
+        index = self._store.index
+        kv = index.find(key) if index.is_hot(key) else None
+        self._lessor.attach(key if kv is None else kv.key, lease)
 
 
 def load_state(state: State, chunks: Iterable[bytes]) -> None:

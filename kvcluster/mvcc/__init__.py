@@ -9,7 +9,7 @@
 Read store.py first. The semantics are those of etcd's API (etcd.io/docs: "KV API guarantees", "Data model").
 """
 
-from kvcluster.mvcc.chunks import ChunkReader
+from kvcluster.mvcc.chunks import END_OF_STEP, ChunkReader, Image, Part
 from kvcluster.mvcc.history import Batch
 from kvcluster.mvcc.index import FROM_KEY
 from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits

@@ -1,17 +1,22 @@
-"""Reads a byte sequence that is split into chunks, so that a large snapshot never has to be joined.
+"""Writes and reads a byte sequence in chunks, so that a large snapshot is never in memory as a whole.
 
     reader = ChunkReader(chunks)
     reader.begin_section(100)        # the next 100 bytes; the reader does not go beyond them
     reader.begin_checksum(); reader.read(7); reader.read(93); reader.checksum()
 
 Reading beyond the section raises EOFError, and so does a section that is longer than the remaining bytes.
+
+Chunks may still be arriving from another member. A decoder is therefore a generator, which waits for the bytes that it needs:
+
+    header = yield from reader.receive(8)
 """
 
 from __future__ import annotations
 
 import sys
 from array import array
-from collections.abc import Iterable, Sequence
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from typing import Final
 from zlib import crc32
 
@@ -31,9 +36,35 @@ factor limits the waste to about a sixteenth.
 MAX_SHARED_CHUNK_BYTES: Final = 16 << 20
 """`read_shared` shares no larger chunk, because a single slab would keep all of it in memory.
 
-The limit must be at least SNAPSHOT_CHUNK_BYTES (wal/recovery.py) and CHUNK_BYTES (peer/framing.py), or a restart and a
-follower that catches up copy all slabs.
+The limit must be at least SNAPSHOT_CHUNK_BYTES (wal/snapshot_file.py), or a restart copies all slabs.
 """
+
+END_OF_STEP: Final = 1 << 62
+"""Encoders and decoders yield the number of bytes that they have processed. This number exceeds the budget of any step."""
+
+Part = bytes | Callable[[], bytes]
+"""A chunk, or a function that encodes it. The function returns the same bytes at any time and on any thread."""
+
+
+def encode_part(part: Part) -> bytes:
+    return part if isinstance(part, bytes) else part()
+
+
+class Image:
+    """Snapshot data that refers to the store's immutable records, and encodes them each time that it is read.
+
+    It takes 8 to 16 bytes of memory for a record, and stays valid whatever happens to the store (decision 0049). It implements
+    raft's SnapshotSource.
+    """
+
+    __slots__ = ("parts", "size_bytes")
+
+    def __init__(self, parts: list[Part], size_bytes: int) -> None:
+        self.parts = parts
+        self.size_bytes = size_bytes
+
+    def chunks(self) -> Iterator[bytes]:
+        return map(encode_part, self.parts)
 
 
 def encode_array(typecode: str, numbers: Sequence[int]) -> bytes:
@@ -45,13 +76,22 @@ def encode_array(typecode: str, numbers: Sequence[int]) -> bytes:
 
 
 class ChunkReader:
-    """Reads bytes across chunks. `remaining_bytes` (read-only) is the number of unread bytes in the section."""
+    """Reads bytes across chunks. A None among the chunks means that the next chunk has not arrived yet.
 
-    __slots__ = ("remaining_bytes", "_chunks", "_chunk", "_offset", "_checked_to", "_checksum", "_is_shared")
+    Attributes:
+        remaining_bytes: The number of unread bytes in the section. Read only.
+        is_waiting: Whether the last `has` found that bytes have yet to arrive. Read only.
+    """
 
-    def __init__(self, chunks: Iterable[bytes]) -> None:
+    __slots__ = ("remaining_bytes", "is_waiting", "_chunks", "_ahead", "_ahead_bytes", "_chunk", "_offset", "_checked_to",
+                 "_checksum", "_is_shared")  # fmt: skip
+
+    def __init__(self, chunks: Iterable[bytes | None]) -> None:
         self.remaining_bytes = 0
+        self.is_waiting = False
         self._chunks = iter(chunks)
+        self._ahead: deque[bytes] = deque()  # the chunks after the current one that `has` has fetched
+        self._ahead_bytes = 0
         self._chunk = b""
         self._offset = 0
         self._checked_to = 0
@@ -61,8 +101,34 @@ class ChunkReader:
     def begin_section(self, size_bytes: int) -> None:
         self.remaining_bytes = size_bytes
 
+    def has(self, count: int) -> bool:
+        """Returns whether `count` bytes can be read without waiting. If the data ends earlier, the read raises EOFError."""
+        self.is_waiting = False
+        while len(self._chunk) - self._offset + self._ahead_bytes < count:
+            try:
+                chunk = next(self._chunks)
+            except StopIteration:
+                break
+            if chunk is None:
+                self.is_waiting = True
+                return False
+            self._ahead.append(chunk)
+            self._ahead_bytes += len(chunk)
+        return True
+
+    def wait_for(self, count: int) -> Iterator[int]:
+        """Yields END_OF_STEP until `count` bytes can be read."""
+        while not self.has(count):
+            yield END_OF_STEP
+
+    def receive(self, count: int) -> Generator[int, None, bytes]:
+        """Waits for the next `count` bytes, and returns them."""
+        while not self.has(count):
+            yield END_OF_STEP
+        return self.read(count)
+
     def read(self, count: int) -> bytes:
-        """Returns the next `count` bytes."""
+        """Returns the next `count` bytes, which must have arrived."""
         self.remaining_bytes -= count
         if self.remaining_bytes < 0:
             raise EOFError("the section ends too early")
@@ -139,9 +205,11 @@ class ChunkReader:
     def _next_chunk(self) -> None:
         """Starts the next chunk, after the end of the current one."""
         self._update_checksum()
-        chunk = next(self._chunks, None)
-        if chunk is None:
+        has_arrived = self.has(1)
+        assert has_arrived, "the decoder has not waited for its bytes"
+        if not self._ahead:
             raise EOFError("unexpected end of data")
-        self._chunk = chunk
+        self._chunk = self._ahead.popleft()
+        self._ahead_bytes -= len(self._chunk)
         self._is_shared = None
         self._offset = self._checked_to = 0

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from itertools import accumulate
 from struct import Struct
 from typing import Final
@@ -94,25 +94,32 @@ class Slab:
             revision = revisions[position] + 1
         return revision
 
-    def encode(self) -> tuple[bytes, bytes]:
-        """Returns the header with the arrays, and the payload.
+    def payload(self) -> bytes:
+        """Returns the keys and values, which follow the arrays in a snapshot.
 
         The payload is copied only if it is part of a larger bytes object, and only once. That object can then be freed.
         """
         if len(self._data) != self.size_bytes:
             self._data, self._begin = self._data[self._begin : self._begin + self.size_bytes], 0
+        return self._data
+
+    def encode_arrays(self) -> bytes:
+        """Returns the header and the arrays. Any thread may call it."""
         stored_revisions = () if isinstance(self.revisions, range) else self.revisions
         header = _HEADER.pack(self.count, len(stored_revisions), len(self._details), self.revisions[0])
         arrays = encode_array("I", self._offsets), encode_array("q", stored_revisions), encode_array("q", self._details)
-        return header + b"".join(arrays), self._data
+        return header + b"".join(arrays)
 
 
-def read_slab(source: ChunkReader) -> Slab:
-    """Reads what `Slab.encode` has returned. Raises EOFError or IndexError if that is corrupt."""
-    count, revision_count, detail_count, first = _HEADER.unpack(source.read(_HEADER.size))
+def read_slab(source: ChunkReader) -> Generator[int, None, Slab]:
+    """Reads the arrays and the payload of a slab. Raises EOFError or IndexError if they are corrupt."""
+    header = yield from source.receive(_HEADER.size)
+    count, revision_count, detail_count, first = _HEADER.unpack(header)
+    yield from source.wait_for(4 * (2 * count + 1) + 8 * (revision_count + detail_count))
     offsets = source.read_array("I", 2 * count + 1)
     revisions = source.read_array("q", revision_count) or range(first, first + count)
     details = source.read_array("q", detail_count)
+    yield from source.wait_for(offsets[-1])
     data, begin = source.read_shared(offsets[-1])
     return Slab(data, begin, offsets, revisions, details)
 

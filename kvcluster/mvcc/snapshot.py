@@ -15,7 +15,7 @@ that a compaction has made invisible are not written even if they are not freed 
 Version 2 is for a store with slabs (tiering.py). Its base leaves out the cold keys, and a reference replaces the batches that
 are in a slab: count 0 u32 | number of the slab u32. It stands for the slab's revisions up to their next gap.
 
-`SnapshotEncoder` and `SnapshotDecoder` work in steps, with the bytes in chunks. The encoder writes the state of the revision at
+`SnapshotEncoder` and `SnapshotDecoder` work in steps, with the bytes in chunks. The encoder captures the state of the revision at
 which it began. Versions never change, so the store only has to keep them meanwhile: it delays its physical compaction. Keys that
 are added, deleted or put again do not affect the encoder, which visits the keys in order and reads at the old revision.
 `encode_snapshot` writes version 1 in one call.
@@ -26,14 +26,16 @@ versions raise CorruptSnapshotError. Its results may be used only after the last
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from functools import partial
 from struct import Struct
 from typing import Final
 from zlib import crc32
 
+from kvcluster.encoding.packed import MIN_BYTES, GroupCompressor
 from kvcluster.errors import CorruptSnapshotError
-from kvcluster.mvcc.chunks import ChunkReader
-from kvcluster.mvcc.cold_snapshot import encode_cold_section, read_cold_section
+from kvcluster.mvcc.chunks import END_OF_STEP, ChunkReader, Image, encode_part
+from kvcluster.mvcc.cold_snapshot import encode_leaves, encode_slabs, read_cold_section
 from kvcluster.mvcc.history import EventHistory, records_of
 from kvcluster.mvcc.index import KeyIndex
 from kvcluster.mvcc.keyindex import version_at
@@ -54,10 +56,10 @@ ENCODED_SPEEDUP: Final = 4
 It is an estimate; a higher one makes these steps longer than the others.
 """
 
-SHARED_BYTES: Final = 32 << 10
-"""Bytes of a slab become a chunk of their own from this size on. Fewer are copied, so that there are not too many chunks.
+MAX_UNPACKED_BYTES: Final = 4 << 20
+"""Beyond this size, the decoder compresses replaced versions, as a running store does (history.py).
 
-A step of MAX_STEP_BYTES × ENCODED_SPEEDUP adds at most 128 shared ones.
+It is a tenth of an empty member's memory. Smaller stores, such as those of tests, load faster without the compression.
 """
 
 ALL: Final = 1 << 62
@@ -77,6 +79,7 @@ _TIERED: Final = 2
 _HEADER: Final = Struct("<4sHHIQ")
 _COUNTS: Final = Struct("<qqQQ")
 _BATCH: Final = Struct("<I")
+_BATCH_OF_ONE: Final = _BATCH.pack(1)
 _RECORD: Final = Struct("<IIqqqq")
 _SLAB_NUMBER: Final = Struct("<I")
 _SINGLE: Final = Struct("<IIIqqqq")
@@ -137,21 +140,27 @@ def _encode_record(kv: KeyValue) -> bytes:
     return b"".join((fields, key, value))
 
 
-class SnapshotEncoder:
-    """Encodes a snapshot in steps, as chunks. Created by Store.begin_snapshot.
+def _encode_run(run: list[KeyValue | bytes]) -> bytes:
+    """Encodes consecutive records, and the bytes between them."""
+    return b"".join([item if isinstance(item, bytes) else _encode_record(item) for item in run])
 
-    When `step` has returned False, the joined `chunks` are the snapshot. They are never joined here, because
-    allocating, filling and freeing a large block of memory is slow. Until the last step, the store must not free any
-    version that was visible when the encoder was created, and must not create or dissolve a slab.
+
+class SnapshotEncoder:
+    """Builds the image of a store in steps. Created by Store.begin_snapshot.
+
+    It first collects references to the records, and then encodes them once for the size and the checksum, which are in the
+    header. Until the last step, the store must not free any version that was visible when the encoder was created, and must
+    not create or dissolve a slab.
+
+    Attributes:
+        image: The snapshot, when `step` has returned False.
     """
 
-    __slots__ = ("chunks", "size_bytes", "_buffer", "_index", "_history", "_revision", "_compacted_revision", "_cold",
-                 "_work")  # fmt: skip
+    __slots__ = ("image", "_run", "_index", "_history", "_revision", "_compacted_revision", "_cold", "_work")
 
     def __init__(self, index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int) -> None:
-        self.chunks: list[bytes] = [b""]  # the first is for the header, which is written last
-        self.size_bytes = 0
-        self._buffer: list[bytes] = []
+        self.image = Image([], 0)
+        self._run: list[KeyValue | bytes] = []  # what the current step has collected
         self._index = index
         self._history = history
         self._revision = revision
@@ -160,7 +169,7 @@ class SnapshotEncoder:
         self._work = self._write()
 
     def step(self, budget: int) -> bool:
-        """Writes up to `budget` (>= 1) records. Returns whether there is more to do."""
+        """Handles up to `budget` (>= 1) records. Returns whether there is more to do."""
         remaining_bytes = MAX_STEP_BYTES
         is_more = False
         for size_bytes in self._work:
@@ -169,40 +178,53 @@ class SnapshotEncoder:
             if budget <= 0 or remaining_bytes <= 0:
                 is_more = True
                 break
-        self._end_chunk()
+        if self._run:
+            self.image.parts.append(partial(_encode_run, self._run))
+            self._run = []
         return is_more
 
-    def _end_chunk(self) -> None:
-        if self._buffer:
-            self.chunks.append(b"".join(self._buffer))
-            self._buffer.clear()
+    def abort(self) -> None:
+        """Drops the remaining steps. Their generator refers to this object, and a frozen cycle is never collected."""
+        self._work = iter(())
 
     def _write(self) -> Iterator[int]:
-        """Encodes the snapshot, and yields the number of bytes processed after each small step."""
+        """Builds the image, and yields the number of bytes processed after each small step."""
+        image = self.image
+        slab_parts = 0
         if self._cold.slabs:
-            for data in encode_cold_section(self._cold):
-                yield self._share(data) // ENCODED_SPEEDUP if len(data) >= SHARED_BYTES else self._add(data)
+            for parts, size_bytes in encode_slabs(self._cold):
+                image.parts.extend(parts)
+                yield size_bytes // ENCODED_SPEEDUP
+            slab_parts = len(image.parts)
+            for leaf in encode_leaves(self._cold):
+                yield self._add(leaf)
         base = 0
         if self._compacted_revision > 0:
             for versions in self._index.walk(only_hot=True):
                 kv = version_at(versions, self._compacted_revision)
                 if kv is not None and kv.mod_revision < self._compacted_revision:
                     base += 1
-                    yield self._add(_encode_record(kv))
+                    yield self._add_record(kv)
                 else:
                     yield 0
         first = max(self._compacted_revision, FIRST_CHANGE)
         end = self._revision + 1
         yield from self._write_batches(first, end)
-        yield MAX_STEP_BYTES  # ends the current chunk
+        yield END_OF_STEP  # ends the current run
         counts = _COUNTS.pack(self._revision, self._compacted_revision, base, end - first)
         checksum = crc32(counts)
-        for chunk in self.chunks[1:]:
+        length = len(counts)
+        for number, part in enumerate(image.parts):
+            chunk = encode_part(part)
             checksum = crc32(chunk, checksum)
-            yield len(chunk) // ENCODED_SPEEDUP
-        length = len(counts) + self.size_bytes
-        self.chunks[0] = _HEADER.pack(_MAGIC, _TIERED if self._cold.slabs else _PLAIN, 0, checksum, length) + counts
-        self.size_bytes += len(self.chunks[0])
+            length += len(chunk)
+            if number < slab_parts:
+                yield len(chunk) // ENCODED_SPEEDUP
+            else:
+                yield END_OF_STEP  # a run has the size of a step
+        version = _TIERED if self._cold.slabs else _PLAIN
+        image.parts.insert(0, _HEADER.pack(_MAGIC, version, 0, checksum, length) + counts)
+        image.size_bytes = _HEADER.size + length
 
     def _write_batches(self, revision: int, end: int) -> Iterator[int]:
         """Encodes the revisions from `revision` up to `end`."""
@@ -214,22 +236,18 @@ class SnapshotEncoder:
                     yield self._add(_BATCH.pack(0) + _SLAB_NUMBER.pack(numbers[id(slot)]))
                     break
                 kvs = records_of(slot)
-                self._add(_BATCH.pack(len(kvs)))
+                self._add(_BATCH_OF_ONE if len(kvs) == 1 else _BATCH.pack(len(kvs)))  # the image keeps these bytes
                 for kv in kvs:
-                    yield self._add(_encode_record(kv))
+                    yield self._add_record(kv)
                 revision += 1
 
     def _add(self, data: bytes) -> int:
-        self._buffer.append(data)
-        self.size_bytes += len(data)
+        self._run.append(data)
         return len(data)
 
-    def _share(self, data: bytes) -> int:
-        """Adds bytes as a chunk of their own, without copying them."""
-        self._end_chunk()
-        self.chunks.append(data)
-        self.size_bytes += len(data)
-        return len(data)
+    def _add_record(self, kv: KeyValue) -> int:
+        self._run.append(kv)
+        return _RECORD.size + len(kv.key) + kv.size_bytes
 
 
 class SnapshotDecoder:
@@ -247,6 +265,7 @@ class SnapshotDecoder:
         "_source",
         "_limits",
         "_slabs",
+        "_compressor",
         "_work",
         "_left_records",
         "_left_bytes",
@@ -260,6 +279,7 @@ class SnapshotDecoder:
         self._source = source
         self._limits = limits
         self._slabs: dict[int, Slab] = {}  # those of the cold section, by number
+        self._compressor = GroupCompressor[KeyValue]()
         self._work = self._read()
 
     def step(self, budget: int) -> bool:
@@ -278,9 +298,14 @@ class SnapshotDecoder:
             raise CorruptSnapshotError("corrupt store snapshot: the slabs and their index do not agree") from error
         return False
 
+    def abort(self) -> None:
+        """Drops the remaining steps. Their generator refers to this object, and a frozen cycle is never collected."""
+        self._work = iter(())
+
     def _read(self) -> Iterator[int]:
         """Decodes the snapshot, and yields the number of bytes processed after each small step."""
         source = self._source
+        yield from source.wait_for(_HEADER.size + _COUNTS.size)
         version, checksum = _check_header(source)
         yield from self._read_body(version)
         if source.remaining_bytes:
@@ -321,7 +346,7 @@ class SnapshotDecoder:
         index, limits = self.index, self._limits
         small: list[KeyValue] = []
         for _ in range(count):
-            kv = self._read_record()
+            kv = yield from self._read_record(0)
             # A key that was promoted while the snapshot was written may be in both sections.
             if not self._slabs or index.cold.find(kv.key) is None:
                 if is_large and kv.version and fits_in_slab(kv):
@@ -337,18 +362,20 @@ class SnapshotDecoder:
     def _read_batch(self) -> Iterator[int]:
         """Reads the records of the next revision, or a reference to a slab."""
         revision = self.history.last + 1
+        yield from self._source.wait_for(_BATCH.size)
         (count,) = _BATCH.unpack(self._source.read(_BATCH.size))
         if not count:
+            yield from self._source.wait_for(_SLAB_NUMBER.size)
             yield self._read_slab_reference(revision)
             return
         kvs = []
         for _ in range(count):
-            kv = self._read_record()
+            kv = yield from self._read_record(revision)
             if kv.mod_revision != revision:
                 raise CorruptSnapshotError(
                     f"corrupt store snapshot: mod_revision {kv.mod_revision} in revision {revision}"
                 )
-            self.index.load([kv])
+            self._load_changes([kv])
             kvs.append(kv)
             yield kv.size_bytes
         self.history.append_records(kvs if len(kvs) > 1 else kvs[0])
@@ -391,7 +418,7 @@ class SnapshotDecoder:
                 KeyValue(
                     data[key_offset:value_offset],
                     data[value_offset:next_offset],
-                    create_revision,
+                    revision if create_revision == revision else create_revision,  # as in `_read_record`
                     revision,
                     version,
                     lease,
@@ -399,16 +426,39 @@ class SnapshotDecoder:
             )
             offset = next_offset
         self._source.skip(offset - begin)
-        self.index.load(kvs)
+        self._load_changes(kvs)
         for kv in kvs:
             self.history.append_records(kv)
         self._left_records -= max(len(kvs) - 1, 0)  # `step` counts one more record
         return offset - begin
 
-    def _read_record(self) -> KeyValue:
-        read = self._source.read
-        key_length, value_length, create_revision, mod_revision, version, lease = _RECORD.unpack(read(_RECORD.size))
-        return KeyValue(read(key_length), read(value_length), create_revision, mod_revision, version, lease)
+    def _load_changes(self, kvs: list[KeyValue]) -> None:
+        """Adds records of the history to the index, and compresses the versions that they replace."""
+        self.index.load(kvs)
+        if self.index.size_bytes > MAX_UNPACKED_BYTES:
+            for kv in kvs:
+                replaced = self.index.find_before(kv)
+                if replaced is not None and replaced.size_bytes >= MIN_BYTES:
+                    self._compressor.add(replaced)
+
+    def _read_record(self, revision: int) -> Generator[int, None, KeyValue]:
+        """Reads a record of `revision`, or a base record if that is 0."""
+        source = self._source
+        while not source.has(_RECORD.size):  # `wait_for`, inlined: it would create a generator for each record
+            yield END_OF_STEP
+        key_length, value_length, create_revision, mod_revision, version, lease = _RECORD.unpack(
+            source.read(_RECORD.size)
+        )
+        while not source.has(key_length + value_length):
+            yield END_OF_STEP
+        # Equal revisions share one integer object, as in a running store. Each would take 32 bytes.
+        if mod_revision == revision:
+            mod_revision = revision
+        if create_revision == mod_revision:
+            create_revision = mod_revision
+        return KeyValue(
+            source.read(key_length), source.read(value_length), create_revision, mod_revision, version, lease
+        )
 
 
 def _check_header(source: ChunkReader) -> tuple[int, int]:

@@ -47,6 +47,11 @@ FIRST_REVISION: Final = 1
 COMPACT_RECORDS: Final = 500
 """Number of records that one step frees (compaction) or reads (loading): one or two milliseconds of work."""
 NEVER_COMPACTED: Final = -1
+COLD_PER_HOT_KEY: Final = 32
+"""During a replay, one more key may stay hot for this many cold keys, because demotions delay the first response.
+
+A hot key takes 270 bytes more (decision 0039), so that adds 8 bytes for each cold key: an eighth of the smallest ones.
+"""
 SLAB_SPEEDUP: Final = 32
 """A byte of a slab costs the event loop this many times less in a snapshot than a byte of a hot record: only its checksum.
 
@@ -245,6 +250,18 @@ class Store:
         """Moves some hundred records between the hot and the cold tier. Returns whether there may be more to do."""
         return not self._is_held and self._tiering.step(self.compacted_revision)
 
+    def limit_hot_keys(self) -> None:
+        """Demotes keys until their memory is close to that of a store that had time for `tier_step`. For a replay."""
+        index = self._index
+        while index.cold.sparse_slab() or len(index.live) > self.limits.min_keys + index.cold.count // COLD_PER_HOT_KEY:
+            if not self.tier_step():
+                break
+
+    @property
+    def has_garbage(self) -> bool:
+        """Whether `compact_step` or `tier_step` has yet to free records."""
+        return not self._compaction.is_done or self._index.cold.sparse_slab() is not None
+
     @property
     def cold_count(self) -> int:
         """Number of keys in the cold tier."""
@@ -345,6 +362,10 @@ class Store:
         self._compaction = Compaction()
         self._tiering = Tiering(self._index, self._history, self.limits)
         self._is_held = False
+
+    def discard(self, decoded: SnapshotDecoder) -> None:
+        """Takes the content of a decoder that will not be adopted, so that `compact_step` frees it in steps."""
+        self._old_state.add(decoded.index, decoded.history)
 
     def check_invariants(self) -> None:
         """Raises AssertionError if an invariant is broken. For tests: it scans the whole store."""

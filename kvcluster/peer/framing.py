@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from kvcluster.peer.protocol import LENGTH
 
 CHUNK_BYTES = 8 << 20
-"""A larger message, such as a snapshot, is kept in chunks of this size, because joining them would stall the member.
+"""A larger message is kept in chunks of this size, because joining them would stall the member.
 
-It is the size in which a snapshot file is read (wal/recovery.py), so the store shares their slabs in the same way.
+Such a message is the snapshot of a member that speaks version 2 of the protocol. Copying one chunk takes some milliseconds.
 """
 
 

@@ -10,12 +10,13 @@
     dialer   → messages   after a MEET, the first one contains its addresses as JSON
                or PINGs   empty messages
     acceptor → PONG       one byte for each PING
+               or ACK     one byte for each chunk of a snapshot that it has consumed (snapshots.py)
 
 With a secret, neither side trusts anything before the other's proof: the acceptor only checks the length and magic of a HELLO,
 and the dialer accepts no WELCOME or REJECTION without a proof. The acceptor sends its proof only for a HELLO with its own cluster
 and id, so nobody can impersonate it by passing a HELLO on to another member.
 
-Messages go one way, except for PONGs; the other direction has its own connection. The incarnation is a random number chosen at
+Messages go one way, except for PONGs and ACKs; each direction has its own connection. The incarnation is chosen at random at
 each start of a member that keeps its log in memory. If a member returns with another incarnation, it has lost its vote and log.
 Under its old identity it could cause two leaders in a term or the loss of acknowledged writes, so both sides reject the
 connection.
@@ -30,6 +31,7 @@ versions means version 1. Rules for changes, which make rolling upgrades possibl
 
     version 1   Raft and lease messages
     version 2   PING, optional messages
+    version 3   snapshots in chunks
 
 Upstream: server/etcdserver/api/rafthttp, which uses HTTP instead.
 """
@@ -44,7 +46,7 @@ MAGIC = b"kvpeer1\n"
 MEET_MAGIC = b"kvmeet1\n"
 JOIN_MAGIC = b"kvjoin1\n"
 MAX_MESSAGE_BYTES = 1 << 30
-"""A snapshot is one message, so this is also the largest state that a lagging member can receive.
+"""The largest message. Before version 3 a snapshot is one message, so a member of that age cannot receive a larger one.
 
 The limit keeps a corrupt length from making the receiver buffer up to 4 GiB.
 """
@@ -52,6 +54,8 @@ LENGTH = struct.Struct(">I")
 PING = LENGTH.pack(0)
 PONG = b"\0"
 PING_VERSION = 2
+ACK = b"\1"
+CHUNKS_VERSION = 3
 FIRST_OPTIONAL_KIND = 0x80
 
 _HELLO = struct.Struct(">8sQQQQ")
@@ -73,7 +77,7 @@ class Versions(NamedTuple):
     newest: int
 
 
-VERSIONS = Versions(1, 2)
+VERSIONS = Versions(1, 3)
 _VERSIONS = struct.Struct(">HH")
 
 

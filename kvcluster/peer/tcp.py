@@ -35,6 +35,8 @@ from kvcluster.member import PeerMessage, decode_peer_message, encode_peer_messa
 from kvcluster.peer.framing import CHUNK_BYTES, MessageSplitter
 from kvcluster.peer.handshake import HANDSHAKE_S, SECRET_IS_MISSING, PeerAuthenticationError, send_hello
 from kvcluster.peer.protocol import (
+    ACK,
+    CHUNKS_VERSION,
     FIRST_OPTIONAL_KIND,
     HELLO_BYTES,
     LENGTH,
@@ -61,6 +63,7 @@ from kvcluster.peer.protocol import (
     negotiate_version,
 )
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
+from kvcluster.peer.snapshots import BEGIN, CHUNK, SnapshotAcceptor, SnapshotSender
 from kvcluster.process.listening import BACKLOG
 from kvcluster.raft import Message
 from kvcluster.timing.clock import backoff_s
@@ -103,6 +106,9 @@ class PeerLimits(NamedTuple):
     retry_s: float = 0.02
     max_retry_s: float = 1.0
     handshake_s: float = HANDSHAKE_S
+    # The connection is closed if a member consumes no chunk of a snapshot for this time, because the snapshot keeps old
+    # records in memory. By then the receiver has given up too (MAX_STALLED_TICKS in member/snapshot_receiver.py).
+    snapshot_stall_s: float = 30.0
     # The protocol versions that this member supports.
     versions: Versions = VERSIONS
 
@@ -130,6 +136,8 @@ class TcpPeerTransport:
         reachable: Callable[[int], object],
         # Called if another member rejects this one.
         failed: Callable[[PeerRejectedError | MemberRemovedError], object],
+        # Called when a chunk was added to the IncomingSnapshot of a delivered message.
+        chunk_arrived: Callable[[], object] = lambda: None,
         # Returns the membership as JSON, for new members.
         describe: Callable[[], bytes] = lambda: b"",
         # The ssl.SSLContext for connecting. None: no TLS.
@@ -146,6 +154,7 @@ class TcpPeerTransport:
         self.unreachable = unreachable
         self.reachable = reachable
         self.failed = failed
+        self.chunk_arrived = chunk_arrived
         self.describe = describe
         self.client_context = client_context
         self.secret = secret
@@ -232,6 +241,9 @@ class TcpPeerTransport:
         """Encodes and writes the messages, with one write per member. Drops what cannot be sent now."""
         by_peer: dict[int, list[bytes]] = {}
         for message in messages:
+            if isinstance(message, Message) and message.snapshot is not None and not self._is_sent_whole(message):
+                self._start_snapshot(message)
+                continue
             chunks = encode_peer_message_chunks(message)
             size_bytes = sum(map(len, chunks))
             if size_bytes > self.limits.max_message_bytes:
@@ -244,6 +256,29 @@ class TcpPeerTransport:
             if link is None or not link.write(pieces):
                 self.dropped_sends[id] += 1
                 self.unreachable(id)
+
+    def _is_sent_whole(self, message: Message) -> bool:
+        """Returns whether a snapshot is sent as one message, because the member is not known to accept chunks."""
+        assert message.snapshot is not None
+        link = self._links.get(message.to)
+        if link is None or link.snapshots is not None:
+            return False
+        # Checked before the snapshot is encoded, which takes as much memory as the store.
+        limit_bytes = self.limits.max_message_bytes if link.is_up.is_set() else self.limits.max_held_bytes
+        return message.snapshot.size_bytes <= limit_bytes
+
+    def _start_snapshot(self, message: Message) -> None:
+        """Starts sending a snapshot in chunks, or drops it."""
+        link = self._links.get(message.to)
+        if link is not None and link.snapshots is not None:
+            if link.snapshots.start(message):
+                return
+        elif self.is_up(message.to):
+            log.error(
+                "dropped a snapshot: too large for the protocol version of member %x; upgrade that member", message.to
+            )
+        self.dropped_sends[message.to] += 1
+        self.unreachable(message.to)
 
     async def connected(self, member_id: int) -> None:
         """Returns once the link to that member is up.
@@ -311,6 +346,8 @@ class _Link:
         """Event that is set if the peer has connected to this member since the last dial began."""
         self._is_unknown = False
         """Whether the peer has just rejected this member as unknown."""
+        self.snapshots: SnapshotSender | None = None
+        """None while the link is down, or if the peer accepts no chunks."""
         self.up_since = 0.0
         """The event loop time at which the link last came up."""
         self.is_up = asyncio.Event()
@@ -372,13 +409,15 @@ class _Link:
                         writer.close()
                         raise
                 self._writer = writer
+                if version >= CHUNKS_VERSION:
+                    self.snapshots = SnapshotSender(self.write, writer.transport.abort, limits.snapshot_stall_s)
                 if held := self._pop_buffered():
                     self.write(held)
                 self.up_since = asyncio.get_running_loop().time()
                 self.is_up.set()
                 self._owner.reachable(self._peer)
                 failures = 0
-                await (self._measure_round_trips(reader) if version >= PING_VERSION else reader.read(1))
+                await (self._read_responses(reader) if version >= PING_VERSION else reader.read(1))
             except (PeerRejectedError, MemberRemovedError) as rejection:
                 self._owner.failed(rejection)
                 return
@@ -392,6 +431,9 @@ class _Link:
                     self._owner.dropped_sends[self._peer] += 1
                 self._owner.lost_links[self._peer] += self.is_up.is_set()
                 self.is_up.clear()
+                if self.snapshots is not None:
+                    self.snapshots.cancel()
+                    self.snapshots = None
                 if self._writer is not None:
                     self._writer.close()
                     self._writer = None
@@ -404,8 +446,8 @@ class _Link:
             except TimeoutError:
                 pass
 
-    async def _measure_round_trips(self, reader: asyncio.StreamReader) -> None:
-        """Measures the round-trip time periodically, until the connection closes."""
+    async def _read_responses(self, reader: asyncio.StreamReader) -> None:
+        """Reads ACKs and PONGs, and measures the round-trip time periodically, until the connection closes."""
         now_s = asyncio.get_running_loop().time
         times = self._owner.round_trips.setdefault(self._peer, Histogram(NETWORK_BUCKETS_S))
         while True:
@@ -413,8 +455,10 @@ class _Link:
             begun_s: float | None = now_s()
             try:
                 async with asyncio.timeout(PING_S):
-                    while await reader.read(1):
-                        if begun_s is not None:  # otherwise this is the PONG of an earlier PING
+                    while response := await reader.read(1):
+                        if response == ACK and self.snapshots is not None:
+                            self.snapshots.on_acknowledged()
+                        elif begun_s is not None:  # otherwise this is the PONG of an earlier PING
                             times.add(now_s() - begun_s)
                             begun_s = None
                     return
@@ -468,6 +512,7 @@ class _Incoming(asyncio.Protocol):
         self._buffer = bytearray()
         """The unread bytes of the handshake."""
         self._splitter = MessageSplitter(owner.limits.max_message_bytes)
+        self._snapshots: SnapshotAcceptor | None = None
         self._hello = self._challenge = self._nonce = b""
         self._is_welcome = False
         self._is_meeting = False
@@ -486,6 +531,9 @@ class _Incoming(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._owner._incoming.pop(self, None)
+        if self._snapshots is not None:
+            self._snapshots.abort()
+            self._snapshots = None  # breaks a reference cycle
         self._stop_timer()
 
     def _stop_timer(self) -> None:
@@ -568,6 +616,7 @@ class _Incoming(asyncio.Protocol):
             self._stop_timer()
             self._write(self._with_proof(encode_welcome(owner.incarnation, encode_versions(owner.limits.versions))))
             self._is_welcome = True
+            self._snapshots = SnapshotAcceptor(self._send_ack)
             self._is_meeting = hello.is_meeting
             self.sender = hello.sender
             owner.on_peer_connected(hello.sender)
@@ -603,16 +652,31 @@ class _Incoming(asyncio.Protocol):
         if not self._transport.get_write_buffer_size():
             self._transport.write(PONG)
 
+    def _send_ack(self) -> None:
+        assert self._transport is not None
+        if not self._transport.is_closing():
+            self._transport.write(ACK)
+
     def _on_message(self, data: bytes, *following: bytes) -> None:
+        assert self._snapshots is not None
         if not data:
             self._send_pong()
         elif self._is_meeting:
             self._is_meeting = False
             self._owner.meet(self.sender, decode_addresses(data))
+        elif data[0] == BEGIN:
+            self._deliver(self._snapshots.on_begin(data))
+        elif data[0] == CHUNK:
+            if self._snapshots.on_chunk(data):
+                self._owner.received_snapshots[self.sender] += 1
+            self._owner.chunk_arrived()
         elif data[0] < FIRST_OPTIONAL_KIND:
             message = decode_peer_message(data, following)
-            if message.sender != self.sender or message.to != self._owner.member_id:
-                raise ValueError(f"member {self.sender:x} sent a message of {message.sender:x} to {message.to:x}")
+            self._deliver(message)
             if isinstance(message, Message) and message.snapshot is not None:
                 self._owner.received_snapshots[self.sender] += 1
-            self._owner.deliver(message)
+
+    def _deliver(self, message: PeerMessage) -> None:
+        if message.sender != self.sender or message.to != self._owner.member_id:
+            raise ValueError(f"member {self.sender:x} sent a message of {message.sender:x} to {message.to:x}")
+        self._owner.deliver(message)

@@ -19,7 +19,15 @@ follower, candidate, leader with replication and reads. quorum, inflights, progr
 and storage each contain one independent concept.
 """
 
-from kvcluster.raft.codec import decode_message, decode_snapshot, encode_message, encode_message_chunks, encode_snapshot
+from kvcluster.raft.codec import (
+    decode_message,
+    decode_snapshot,
+    decode_snapshot_header,
+    encode_message,
+    encode_message_chunks,
+    encode_snapshot,
+    encode_snapshot_header,
+)
 from kvcluster.raft.confstate import build_conf_state
 from kvcluster.raft.errors import (
     LogCompacted,
@@ -47,8 +55,10 @@ from kvcluster.raft.types import (
     Role,
     Snapshot,
     SnapshotData,
+    SnapshotSource,
     build_entries,
     chunks_of,
+    limit_size,
     payload_size,
 )
 
@@ -76,6 +86,7 @@ __all__ = [
     "Role",
     "Snapshot",
     "SnapshotData",
+    "SnapshotSource",
     "SnapshotUnavailable",
     "Status",
     "StepRejected",
@@ -85,8 +96,11 @@ __all__ = [
     "chunks_of",
     "decode_message",
     "decode_snapshot",
+    "decode_snapshot_header",
     "encode_message",
     "encode_message_chunks",
     "encode_snapshot",
+    "encode_snapshot_header",
+    "limit_size",
     "payload_size",
 ]

@@ -74,10 +74,15 @@ def encode_message_chunks(m: Message) -> list[bytes]:
 
 def encode_snapshot(snapshot: Snapshot) -> list[bytes]:
     """Encodes a snapshot as a list of chunks, without copying its data."""
+    return [encode_snapshot_header(snapshot), *chunks_of(snapshot.data)]
+
+
+def encode_snapshot_header(snapshot: Snapshot) -> bytes:
+    """Encodes what precedes the data in `encode_snapshot`, for a caller that writes the data chunk by chunk."""
     voters, learners = snapshot.conf_state
     ids = Struct(f"<{len(voters) + len(learners)}Q").pack(*voters, *learners)
     header = _SNAPSHOT.pack(snapshot.index, snapshot.term, len(voters), len(learners), snapshot.size_bytes)
-    return [header, ids, *chunks_of(snapshot.data)]
+    return header + ids
 
 
 def decode_message(data: bytes | memoryview, following: Sequence[bytes] = ()) -> Message:
@@ -151,16 +156,30 @@ def decode_snapshot(data: bytes, offset: int = 0, following: Sequence[bytes] = (
     Raises:
         ValueError: The bytes are not a valid snapshot.
     """
-    snapshot, end = _decode_snapshot_at(data, offset, sum(map(len, following)))
-    if end != len(data):
-        raise ValueError(f"{len(data) - end} bytes are left over after a snapshot")
-    if not following:
-        return snapshot
-    return Snapshot(snapshot.index, snapshot.term, snapshot.conf_state, [*chunks_of(snapshot.data), *following])
+    snapshot, size_bytes, start = decode_snapshot_header(data, offset)
+    excess_bytes = len(data) - start + sum(map(len, following)) - size_bytes
+    if excess_bytes > 0:
+        raise ValueError(f"{excess_bytes} bytes are left over after a snapshot")
+    if excess_bytes < 0:
+        raise ValueError(f"a raft message ends {-excess_bytes} bytes early")
+    if following:
+        return snapshot._replace(data=[data[start:], *following])
+    return snapshot._replace(data=data[start:])
 
 
-def _decode_snapshot_at(data: bytes, offset: int, following_bytes: int = 0) -> tuple[Snapshot, int]:
-    """Returns the snapshot without the last `following_bytes` of its data, and the offset after it."""
+def decode_snapshot_header(data: bytes, offset: int = 0) -> tuple[Snapshot, int, int]:
+    """Decodes the result of `encode_snapshot_header`.
+
+    Args:
+        data: The bytes that contain the header.
+        offset: The offset at which the header begins.
+
+    Returns:
+        The snapshot without its data, the size of its data, and the offset after the header.
+
+    Raises:
+        ValueError: The header is truncated.
+    """
     try:
         index, term, voters, learners, size = _SNAPSHOT.unpack_from(data, offset)
     except StructError:
@@ -168,7 +187,4 @@ def _decode_snapshot_at(data: bytes, offset: int, following_bytes: int = 0) -> t
     count = voters + learners
     ids_bytes, offset = _take(data, offset + _SNAPSHOT.size, 8 * count)
     ids = Struct(f"<{count}Q").unpack(ids_bytes)
-    if following_bytes > size:
-        raise ValueError(f"{following_bytes - size} bytes are left over after a snapshot")
-    payload, offset = _take(data, offset, size - following_bytes)
-    return Snapshot(index, term, ConfState(ids[:voters], ids[voters:]), payload), offset
+    return Snapshot(index, term, ConfState(ids[:voters], ids[voters:])), size, offset

@@ -11,7 +11,6 @@ Upstream: Step in raft.go.
 
 from __future__ import annotations
 
-import sys
 from typing import Final
 
 from kvcluster.raft.candidate import campaign, step_candidate
@@ -78,8 +77,13 @@ def _may_campaign(raft: Raft) -> bool:
     log = raft.log
     if not raft.is_voter or log.unstable.snapshot is not None:
         return False
-    unapplied = log.slice(log.applied + 1, log.committed + 1, sys.maxsize)
-    return all(entry.type != EntryType.CONF_CHANGE for entry in unapplied)
+    # In batches, because after a restart these entries may be on the disk, and be as large as the whole store.
+    index = log.applied + 1
+    while unapplied := log.slice(index, log.committed + 1, raft.config.max_committed_size_bytes):
+        if any(entry.type == EntryType.CONF_CHANGE for entry in unapplied):
+            return False
+        index += len(unapplied)
+    return True
 
 
 def step(raft: Raft, m: Message) -> None:

@@ -45,7 +45,7 @@ class LogStorage(Protocol):
         Args:
             lo: The first index.
             hi: The index after the last one.
-            max_bytes: The limit of their data. At least one entry is returned.
+            max_bytes: The limit of their data. A storage may have a lower limit of its own. At least one entry is returned.
 
         Raises:
             LogCompacted: `lo` is below the first index.

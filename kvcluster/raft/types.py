@@ -25,9 +25,9 @@ The codec uses the numbers: never change them.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 NO_MEMBER: Final = 0
 """The ID that no member has. It stands for no known leader, or no vote."""
@@ -107,13 +107,28 @@ class HardState(NamedTuple):
     commit: int = 0
 
 
-SnapshotData = bytes | list[bytes]
-"""Bytes, or a list of chunks of them. Large data is never joined. Do not modify the list."""
+class SnapshotSource(Protocol):
+    """Snapshot data that is produced while it is read, for example from a file, so that it is never in memory as a whole."""
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of all chunks."""
+
+    def chunks(self) -> Iterator[bytes]:
+        """Yields the data from its start."""
 
 
-def chunks_of(data: SnapshotData) -> list[bytes]:
-    """Returns the data of a snapshot as a list of chunks, without copying it."""
-    return [data] if isinstance(data, bytes) else data
+SnapshotData = bytes | list[bytes] | SnapshotSource
+"""Bytes, a list of chunks of them, or a source of chunks. Large data is never joined. Do not modify the list."""
+
+
+def chunks_of(data: SnapshotData) -> Iterable[bytes]:
+    """Returns the data of a snapshot as chunks, without copying it. Iterate over the result only once."""
+    if isinstance(data, bytes):
+        return [data]
+    if isinstance(data, list):
+        return data
+    return data.chunks()
 
 
 class Snapshot(NamedTuple):
@@ -127,7 +142,9 @@ class Snapshot(NamedTuple):
     @property
     def size_bytes(self) -> int:
         """Size of the data."""
-        return sum(map(len, chunks_of(self.data)))
+        if isinstance(self.data, (bytes, list)):
+            return sum(map(len, chunks_of(self.data)))
+        return self.data.size_bytes
 
 
 class ReadState(NamedTuple):

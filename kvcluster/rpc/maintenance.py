@@ -94,8 +94,17 @@ class MaintenanceService:
         self._member.leadership.move(request.targetID, done)
 
     def defragment(self, call: ServiceCall, request: pb.DefragmentRequest) -> None:
-        """Does nothing: a store in memory is not fragmented. The response has no header, as in etcd."""
-        call.respond(b"")
+        """Frees the disk space of compacted data on this member. The response has no header, as in etcd."""
+
+        def done(error: EtcdError | OSError | None) -> None:
+            if error is None:
+                call.respond(b"")
+            elif isinstance(error, EtcdError):
+                call.fail(*status_of(error))
+            else:
+                call.fail(codes.UNKNOWN, f"failed to defragment: {error}")
+
+        self._member.defragment(done)
 
     def hash(self, call: ServiceCall, request: pb.HashRequest) -> None:
         self._respond(call, pb.HashResponse(hash=self._member.store.hash()).SerializeToString())

@@ -2,7 +2,7 @@
 
 As in etcd, each member checks the quota before a request enters the log, so requests in flight may exceed the limit
 slightly. Writes through members with a higher limit, or without a limit, activate the alarm once they are applied here.
-The alarm stays active until an administrator disarms it, unless a full disk has raised it (server/disk_writer.py). As
+The alarm stays active until an administrator disarms it, unless a full disk has raised it (server/disk_space.py). As
 in etcd, the cost of a request is the maximum number of bytes that it may add.
 
 Upstream: server/storage/quota.go.

@@ -5,8 +5,7 @@ sync ──▶ written and synced ──▶ done()
       └─ the disk is full    ──▶ retried after RETRY_S; nothing is acknowledged until there is space
       └─ fsync has failed    ──▶ failed(error): the state on disk is unknown, so the member must stop
 
-A full disk raises the member's NOSPACE alarm. The member disarms it when there is space again, even after a restart. An alarm
-that the quota or an administrator has raised stays active, as in etcd.
+disk_space.py keeps the disk from filling up.
 
 Upstream: server/storage/storage.go.
 """
@@ -20,7 +19,7 @@ from collections.abc import Callable
 from queue import SimpleQueue
 from threading import Thread
 
-from kvcluster.member import Applied, Member, estimate_snapshot_cost
+from kvcluster.member import Member, estimate_snapshot_cost
 from kvcluster.timing.histogram import DISK_BUCKETS_S, Histogram
 from kvcluster.wal import DiskStorage
 
@@ -44,6 +43,8 @@ class DiskWriter:
         self.fast_s, self.retry_s = FAST_S, RETRY_S
         self.sync_times = Histogram(DISK_BUCKETS_S)
         self.snapshot_times = Histogram(DISK_BUCKETS_S)
+        self.save_error: OSError | None = None
+        """The last error in saving a snapshot or removing old files. A caller that waits for them clears it first."""
         storage.snapshot_cost_bytes = lambda: estimate_snapshot_cost(member.applier.state)
         self._storage = storage
         self._member = member
@@ -52,9 +53,8 @@ class DiskWriter:
         self._requests: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
         self._thread = Thread(target=self._work, name="disk writer", daemon=True)  # an executor takes twice as long
         self._thread.start()
-        self._is_stopped = False
-        self._is_disarming = False
-        self._saving: asyncio.Future[float] | None = None
+        self._next_removal_s = 0.0
+        self._saving: asyncio.Future[None] | None = None
         self._recent_s: deque[float] = deque(maxlen=RECENT)
 
     def try_sync(self) -> bool:
@@ -65,7 +65,7 @@ class DiskWriter:
             self._sync()
         except OSError:
             return False  # `sync` retries, and handles the error
-        return not self._storage.is_full
+        return True
 
     def sync(self, done: Callable[[], object]) -> None:
         """Calls done() in the event loop once all changes so far are durable. Do not call `sync` again before that."""
@@ -86,13 +86,6 @@ class DiskWriter:
     def _finish(self, done: Callable[[], object], error: OSError | None) -> None:
         if error is None:
             self._member.disk_problem = ""
-            if self._storage.is_full and self._member.has_disk_space:
-                log.error("the disk is full: writes are rejected until there is space")
-                self._member.has_disk_space = False
-                if not self._member.has_no_space_alarm:
-                    self._storage.set_disk_alarm(True)
-                self._member.raise_no_space()
-                self._loop.call_later(self.retry_s, self.poll_for_space)
             done()
         elif self._storage.has_failed:
             self._failed(OSError(f"the log can no longer be written: {error}"))
@@ -102,52 +95,35 @@ class DiskWriter:
             self._member.disk_problem = str(error)
             self._loop.call_later(self.retry_s, self.sync, done)
 
-    def poll_for_space(self) -> None:
-        """Polls every `retry_s` until the disk has space again."""
-        if self._is_stopped:
-            return
-
-        def finish(reserving: asyncio.Future[bool]) -> None:
-            if reserving.result():
-                log.warning("the disk has space again")
-                self._member.has_disk_space = True
-            else:
-                self._loop.call_later(self.retry_s, self.poll_for_space)
-
-        self._loop.run_in_executor(None, self._storage.try_reserve).add_done_callback(finish)
-
-    def disarm_if_recovered(self) -> None:
-        """Disarms the alarm of a disk that is no longer full. A proposal that fails is retried by the next call."""
-        if self._storage.has_disk_alarm and self._has_space and self._member.leader and not self._is_disarming:
-            self._is_disarming = True
-            self._member.disarm_no_space(self._on_alarm_disarmed)
-
-    def _on_alarm_disarmed(self, applied: Applied) -> None:
-        self._is_disarming = False
-        if applied.error is None and self._has_space:  # otherwise the disk is full again, and so the alarm will return
-            self._storage.set_disk_alarm(False)
-
     @property
-    def _has_space(self) -> bool:
-        return self._member.has_disk_space and not self._storage.is_full
+    def is_saving(self) -> bool:
+        """Whether a snapshot is being written or old files are being removed, or `save_snapshot` would begin that."""
+        if self._saving is not None or self._storage.has_unsaved_snapshot:
+            return True
+        return self._storage.has_old_files and self._loop.time() >= self._next_removal_s
 
     def save_snapshot(self) -> None:
-        """Writes the newest snapshot to its file, unless it is there already. The log can be written at the same time."""
-        if self._storage.has_unsaved_snapshot and (self._saving is None or self._saving.done()):
-            self._saving = self._loop.run_in_executor(None, self.snapshot_times.measure, self._storage.save_snapshot)
-            self._saving.add_done_callback(_log_saved)
+        """Writes the newest snapshot and removes the files that it replaces, if needed. The log can be written meanwhile."""
+        if self._saving is None and self.is_saving:
+            self._saving = self._loop.run_in_executor(None, self._save)
+            self._saving.add_done_callback(self._on_saved)
+
+    def _save(self) -> None:
+        if self._storage.has_unsaved_snapshot:
+            log.info("saved snapshot to disk in %.3f s", self.snapshot_times.measure(self._storage.save_snapshot))
+        else:
+            self._storage.save_snapshot()
+
+    def _on_saved(self, saving: asyncio.Future[None]) -> None:
+        self._saving = None
+        if error := saving.exception():
+            log.error("a snapshot cannot be written, so the log grows: %s", error)
+            self.save_error = OSError(str(error))  # without the traceback, which would keep the snapshot in memory
+            self._next_removal_s = self._loop.time() + self.retry_s
 
     async def stop(self) -> None:
         """Returns when nothing is being written any more."""
-        self._is_stopped = True
         self._requests.put(None)
         await asyncio.to_thread(self._thread.join)
         if self._saving is not None:
             await asyncio.wait({self._saving})
-
-
-def _log_saved(saving: asyncio.Future[float]) -> None:
-    if error := saving.exception():
-        log.error("a snapshot cannot be written, so the log grows: %s", error)
-    else:
-        log.info("saved snapshot to disk in %.3f s", saving.result())

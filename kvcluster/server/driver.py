@@ -41,6 +41,7 @@ from kvcluster.server.event_log import EventLog
 
 if TYPE_CHECKING:
     from kvcluster.rpc import RpcServices
+    from kvcluster.server.disk_space import DiskSpace
     from kvcluster.server.disk_writer import DiskWriter
 
 log = logging.getLogger(__name__)
@@ -48,7 +49,7 @@ log = logging.getLogger(__name__)
 MAX_READIES = 64
 """Limit on Readies per turn; the rest waits for the next turn, so that sockets are served in between.
 
-A request needs only a few, so the limit matters only for long chains, such as revocations or a replay.
+A request needs only a few, so the limit matters only for long chains, such as revocations.
 """
 SMALL_BYTES = 64 << 10
 """Maximum size of new log entries that are synced in the event loop if the disk is fast.
@@ -94,7 +95,10 @@ class Driver:
         self.loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self.loop.create_future()
         """Future with the error that stopped the member. A `stop` without an error cancels it."""
-        self.disk = None if isinstance(storage, MemoryStorage) else _build_disk_writer(storage, member, self.fail)
+        self.disk: DiskWriter | None = None
+        self._disk_space: DiskSpace | None = None
+        if not isinstance(storage, MemoryStorage):
+            self._open_disk()
         self._is_syncing = False
         """Whether a Ready is being written to the disk. The member returns no other Ready before `advance`."""
         self._durable: Ready | None = None
@@ -112,6 +116,23 @@ class Driver:
         self._timer: asyncio.TimerHandle | None = None
         self._dirty: list[Flushable] = []
         self._changed: list[asyncio.Future[None]] = []
+
+    def _open_disk(self) -> None:
+        from kvcluster.server.disk_space import DiskSpace  # noqa: PLC0415 - a member in memory needs no WAL
+        from kvcluster.server.disk_writer import DiskWriter  # noqa: PLC0415 - likewise
+        from kvcluster.wal import DiskStorage  # noqa: PLC0415 - likewise
+
+        if isinstance(self.storage, DiskStorage):
+            self.disk = DiskWriter(self.storage, self.member, self.fail)
+            self._disk_space = DiskSpace(self.storage, self.member, self.disk, self.until, self.wake)
+            self.member.defragment = self._disk_space.defragment
+
+    async def close_disk(self) -> None:
+        """Returns when the member's files are no longer used. Call it after `stop`."""
+        if self._disk_space is not None:
+            await self._disk_space.stop()
+        if self.disk is not None:
+            await self.disk.stop()
 
     @property
     def is_running(self) -> bool:
@@ -270,8 +291,10 @@ class Driver:
             self._finish(ready)
         rounds = 0
         while not self._is_syncing and rounds < MAX_READIES and member.has_ready():
-            rounds += 1
             ready = member.ready()
+            # The replay after a restart is not interrupted, because clients would see revisions of the past.
+            if not (ready.committed and member.is_replaying):
+                rounds += 1
             # The entries follow the snapshot, and the commit index in the hard state may refer to both.
             if ready.snapshot is not None:
                 self.events.on_snapshot_received(ready.snapshot)
@@ -293,8 +316,8 @@ class Driver:
     def _do_background(self) -> None:
         """Runs background work after the turn's responses are written."""
         member = self.member
-        if self.disk is not None:
-            self.disk.disarm_if_recovered()
+        if self._disk_space is not None:
+            self._disk_space.observe()
         # A Ready may be left after MAX_READIES. During a sync it has to wait, and `_on_synced` starts the next turn.
         if member.background() or (not self._is_syncing and member.has_ready()):
             self.wake()
@@ -353,10 +376,3 @@ class Driver:
             except Exception:
                 log.exception("closing a connection that raised an exception")
                 connection.abort()
-
-
-def _build_disk_writer(storage: LogStorage, member: Member, fail: Callable[[Exception], None]) -> DiskWriter | None:
-    from kvcluster.server.disk_writer import DiskWriter  # noqa: PLC0415 - a member in memory needs no WAL
-    from kvcluster.wal import DiskStorage  # noqa: PLC0415 - likewise
-
-    return DiskWriter(storage, member, fail) if isinstance(storage, DiskStorage) else None

@@ -208,6 +208,7 @@ class Server:
             unreachable=driver.unreachable,
             reachable=driver.reachable,
             failed=driver.fail,
+            chunk_arrived=driver.wake,
             describe=lambda: describe_membership(self.member),
             client_context=self._peer_context,
             secret=self._peer_secret,
@@ -315,7 +316,7 @@ class Server:
         if self._grpcio is not None:
             await self._grpcio.stop()  # type: ignore[attr-defined]
         if self._directory is not None:
-            if self._driver is not None and self._driver.disk is not None:
-                await self._driver.disk.stop()
+            if self._driver is not None:
+                await self._driver.close_disk()
             self._directory.close()
             self._directory = None

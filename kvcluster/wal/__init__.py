@@ -4,10 +4,12 @@ files       the file operations that the WAL needs; the simulator has its own im
 frames      the format of a segment: checksummed frames, each written and synced as a whole
 records     the payload of a frame
 recovery    reads the files after a restart
+backlog     the recovered entries, which stay on the disk until they are replayed
+snapshot_file   writes and reads a snapshot in chunks
 storage     the log itself, which Raft reads and a member's driver writes
 """
 
 from kvcluster.wal.files import DirFiles, Files
 from kvcluster.wal.frames import SECTOR_BYTES
-from kvcluster.wal.recovery import find_snapshot
-from kvcluster.wal.storage import DiskStorage
+from kvcluster.wal.snapshot_file import find_snapshot
+from kvcluster.wal.storage import MAX_LOG_BYTES, RESERVE_BYTES, SEGMENT_BYTES, DiskStorage

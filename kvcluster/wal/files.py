@@ -6,8 +6,9 @@ Upstream: client/pkg/fileutil.
 from __future__ import annotations
 
 import os
+import shutil
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
@@ -27,6 +28,12 @@ PREALLOCATE_BYTES = 256 << 10
 
 A file that grows also needs a commit of the file system's metadata, which doubles the sync time. With this size, about
 one in 256 syncs of 1 KiB grows the file. A larger one makes that sync slower.
+"""
+
+MAX_UNSYNCED_BYTES = 16 << 20
+"""A large file is synced after each time this many bytes, because a sync of the log may have to wait for them.
+
+A disk with 160 MB/s writes them in one heartbeat interval.
 """
 
 
@@ -56,9 +63,13 @@ class Files(Protocol):
     def names(self) -> list[str]:
         """Returns the names of all files, sorted."""
 
-    def read(self, name: str) -> bytes: ...
+    def available_bytes(self) -> int:
+        """Returns the free space of the file system."""
 
-    def read_chunks(self, name: str, size_bytes: int) -> list[bytes]:
+    def read(self, name: str, offset: int = 0, size_bytes: int = -1) -> bytes:
+        """Reads `size_bytes` (-1: the rest) of a file from `offset` on."""
+
+    def read_chunks(self, name: str, size_bytes: int) -> Iterator[bytes]:
         """Reads a file in chunks of `size_bytes`. The last one may be shorter."""
 
     def append(self, name: str, data: bytes) -> None:
@@ -71,8 +82,11 @@ class Files(Protocol):
         succeed without it.
         """
 
-    def write(self, name: str, chunks: Iterable[bytes]) -> None:
-        """Atomically creates or replaces a file: after a crash it has either the old or the new content."""
+    def write(self, name: str, chunks: Iterable[bytes], header: Callable[[], bytes] = bytes) -> None:
+        """Atomically creates or replaces a file: after a crash it has either the old or the new content.
+
+        `header` is called after the last chunk, and its result replaces the first bytes. So it can be a checksum of the chunks.
+        """
 
     def overwrite(self, name: str, data: bytes) -> None:
         """Overwrites the start (less than a sector) of a file that `write` has created, without syncing.
@@ -80,7 +94,7 @@ class Files(Protocol):
         After a crash the file may have any of the contents that it has had since that `write`.
         """
 
-    def rewrite(self, name: str, data: bytes) -> None:
+    def rewrite(self, name: str, data: memoryview) -> None:
         """Rewrites the start of a file in place with the data read from it, and truncates the rest.
 
         This needs no free disk space.
@@ -139,12 +153,19 @@ class DirFiles:
     def names(self) -> list[str]:
         return sorted(entry.name for entry in os.scandir(self._directory) if entry.is_file())
 
-    def read(self, name: str) -> bytes:
-        return (self._directory / name).read_bytes()
+    def available_bytes(self) -> int:
+        usage = shutil.disk_usage(self._directory)
+        return usage.free if usage.total else sys.maxsize  # ramfs and some FUSE file systems report no size
 
-    def read_chunks(self, name: str, size_bytes: int) -> list[bytes]:
+    def read(self, name: str, offset: int = 0, size_bytes: int = -1) -> bytes:
         with open(self._directory / name, "rb") as file:
-            return list(iter(lambda: file.read(size_bytes), b""))
+            file.seek(offset)
+            return file.read(size_bytes)
+
+    def read_chunks(self, name: str, size_bytes: int) -> Iterator[bytes]:
+        with open(self._directory / name, "rb") as file:
+            while chunk := file.read(size_bytes):
+                yield chunk
 
     def append(self, name: str, data: bytes) -> None:
         file = self._open_files.get(name)
@@ -155,25 +176,34 @@ class DirFiles:
             if is_new:
                 self._sync_dir()
         end = file.end + len(data)
-        if end <= file.zeros_end:
-            _write_all(file.descriptor, data)
-        else:
-            _write_all(file.descriptor, data + bytes(PREALLOCATE_BYTES))
+        _write_all(file.descriptor, data)
+        if end > file.zeros_end:
+            try:
+                _write_all(file.descriptor, bytes(PREALLOCATE_BYTES))
+                file.zeros_end = end + PREALLOCATE_BYTES
+            except OSError:  # the last bytes of a disk are needed for the requests that free it
+                os.ftruncate(file.descriptor, end)
             os.lseek(file.descriptor, end, os.SEEK_SET)
-            file.zeros_end = end + PREALLOCATE_BYTES
         file.end = end
 
     def sync(self, name: str) -> None:
         self._sync(self._open_files[name].descriptor)
 
-    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+    def write(self, name: str, chunks: Iterable[bytes], header: Callable[[], bytes] = bytes) -> None:
         self._close_file(name)
         path = self._directory / name
         unfinished = self._directory / f"{name}{_UNFINISHED}"
         descriptor = os.open(unfinished, _WRITE | os.O_CREAT | os.O_TRUNC, 0o600)
         try:
+            unsynced_bytes = 0
             for chunk in chunks:
                 _write_all(descriptor, chunk)
+                unsynced_bytes += len(chunk)
+                if unsynced_bytes >= MAX_UNSYNCED_BYTES:
+                    self._sync(descriptor)
+                    unsynced_bytes = 0
+            os.lseek(descriptor, 0, os.SEEK_SET)
+            _write_all(descriptor, header())
             self._sync(descriptor)
         except OSError:
             unfinished.unlink()
@@ -190,7 +220,7 @@ class DirFiles:
         os.lseek(file.descriptor, 0, os.SEEK_SET)
         _write_all(file.descriptor, data)
 
-    def rewrite(self, name: str, data: bytes) -> None:
+    def rewrite(self, name: str, data: memoryview) -> None:
         self._close_file(name)
         with open(self._directory / name, "r+b", buffering=0) as file:
             _write_all(file.fileno(), data)
@@ -228,7 +258,7 @@ class DirFiles:
             os.close(descriptor)
 
 
-def _write_all(descriptor: int, data: bytes) -> None:
+def _write_all(descriptor: int, data: bytes | memoryview) -> None:
     """Writes all of `data`. The system may write less at once, for example just before the disk is full."""
     written = os.write(descriptor, data)
     while written < len(data):

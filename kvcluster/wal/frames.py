@@ -16,6 +16,7 @@ Upstream: server/storage/wal/encoder.go and decoder.go, which use a different fo
 from __future__ import annotations
 
 import zlib
+from collections.abc import Iterator
 from struct import Struct
 
 from kvcluster.errors import CorruptLogError
@@ -35,13 +36,12 @@ def encode_frame(payload: bytes, number: int, offset: int) -> bytes:
     return header + _checksum(header, number, offset) + body
 
 
-def decode_frames(data: bytes, name: str, number: int, *, is_last: bool) -> tuple[list[bytes], int]:
-    """Returns the payloads in segment `number`, and the size up to which it is complete.
+def find_complete_size(data: bytes, name: str, number: int, *, is_last: bool) -> int:
+    """Validates the frames of segment `number`, and returns the size up to which it is complete.
 
     `name` is the file name, for errors. `is_last` marks the newest segment, whose last frame may be incomplete. Raises
     CorruptLogError.
     """
-    payloads: list[bytes] = []
     offset = 0
     while offset < len(data):
         problem, end = _validate_frame(data, number, offset)
@@ -50,10 +50,18 @@ def decode_frames(data: bytes, name: str, number: int, *, is_last: bool) -> tupl
                 reason = problem or "a part was never written, but there is newer data after it"
                 raise CorruptLogError(name, f"is corrupt at byte {offset}: {reason}")
             break
-        start = offset + _HEADER.size
-        payloads.append(data[start : start + _HEADER.unpack_from(data, offset)[0]])
         offset = end
-    return payloads, offset
+    return offset
+
+
+def split_frames(data: bytes, size_bytes: int) -> Iterator[tuple[bytes, int]]:
+    """Yields the payload and the end of each frame in the first `size_bytes`, which must have been validated."""
+    offset = 0
+    while offset < size_bytes:
+        start = offset + _HEADER.size
+        end = start + _HEADER.unpack_from(data, offset)[0]
+        offset = end + -end % SECTOR_BYTES
+        yield data[start:end], offset
 
 
 def _validate_frame(data: bytes, number: int, offset: int) -> tuple[str | None, int]:

@@ -60,6 +60,18 @@ def encode_changes(hard_state: HardState, entries: Sequence[Entry]) -> bytes:
     return b"".join(chunks)
 
 
+def decode_terms(payload: bytes) -> tuple[HardState, list[tuple[int, int]]]:
+    """Decodes a payload without its entries. Returns the term and the number of entries of each record in their place."""
+    terms = []
+    offset = _STATE.size
+    while offset < len(payload):
+        _, term, count = _ENTRIES.unpack_from(payload, offset)
+        offset += _ENTRIES.size
+        offset += 4 * count + sum(unpack_from(f"<{count}I", payload, offset))
+        terms.append((term, count))
+    return HardState(*_STATE.unpack_from(payload)), terms
+
+
 def decode_changes(payload: bytes, next_index: int) -> tuple[HardState, list[Entry]]:
     """Decodes a payload whose first entry has `next_index`. The frame's checksum ensures that it is valid."""
     entries: list[Entry] = []

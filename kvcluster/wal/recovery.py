@@ -12,22 +12,17 @@ from __future__ import annotations
 import re
 import zlib
 from collections.abc import Sequence
+from itertools import chain
 
 from kvcluster.errors import ConfigError, CorruptLogError
-from kvcluster.raft import Entry, HardState, Snapshot, decode_snapshot
+from kvcluster.raft import Entry, HardState, Snapshot
+from kvcluster.wal.backlog import Backlog, Extent
 from kvcluster.wal.files import Files
-from kvcluster.wal.frames import decode_frames
-from kvcluster.wal.records import LogPosition, decode_changes, decode_segment_header
+from kvcluster.wal.frames import find_complete_size, split_frames
+from kvcluster.wal.records import LogPosition, decode_segment_header, decode_terms
+from kvcluster.wal.snapshot_file import open_snapshot
 
 SYNCED = "synced"
-CHECKSUM_BYTES = 4
-"""Size of the checksum before the data of a snapshot file."""
-
-SNAPSHOT_CHUNK_BYTES = 8 << 20
-"""A snapshot file is read in chunks of this size. The store keeps the chunks that contain slabs, without copying them.
-
-It shares them only within the bounds in mvcc/chunks.py: from 16 times a slab's size, up to 16 MiB.
-"""
 
 _SEGMENT_NAME = re.compile(r"(\d{8,})\.log")  # the directory may contain other logs and snapshots
 _SNAPSHOT_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snapshot")
@@ -52,28 +47,31 @@ class Recovery:
 
     Attributes:
         hard_state: The last hard state.
-        entries: The log.
-        previous: The entry before the log.
+        backlog: The start of the log, which is committed.
+        entries: The rest of the log.
+        previous: The entry before `entries`.
         segments: The number of each segment, and the index before its first entry.
         size_bytes: The size of the newest segment.
-        total_bytes: The size of all segments.
+        segment_sizes: The size of each segment, by number.
         snapshot: The newest snapshot that belongs to the log.
-        snapshot_bytes: The size of its file.
+        snapshot_bytes: The size of its data.
         saved: The positions of all snapshot files.
         newest_saved: The position of `snapshot`.
     """
 
-    def __init__(self, files: Files, names: Sequence[str], *, must_exist: bool) -> None:
+    def __init__(self, files: Files, names: Sequence[str], *, must_exist: bool, extent_bytes: int) -> None:
         """Recovers the log. `names` lists all files of the directory. With `must_exist`, a missing log is an error.
 
-        Raises CorruptLogError, ConfigError or OSError.
+        `extent_bytes` is the size at which an extent of the backlog ends. Raises CorruptLogError, ConfigError or OSError.
         """
         self._files = files
         self.hard_state = HardState()
-        self.previous = LogPosition(0, 0)
+        self._extent_bytes = extent_bytes
+        self.backlog = Backlog(files, LogPosition(0, 0))
         self.entries: list[Entry] = []
         self.segments: list[tuple[int, int]] = []
-        self.size_bytes = self.total_bytes = self.snapshot_bytes = 0
+        self.segment_sizes: dict[int, int] = {}
+        self.size_bytes = self.snapshot_bytes = 0
         self.snapshot: Snapshot | None = None
         segments = [int(name[1]) for name in map(_SEGMENT_NAME.fullmatch, names) if name]
         matches = [name for name in map(_SNAPSHOT_NAME.fullmatch, names) if name]
@@ -91,6 +89,13 @@ class Recovery:
         for number in segments:
             self._read_segment(number, synced, is_last=number == segments[-1])
         self._read_snapshot()
+        # Raft may replace uncommitted entries, so they are loaded. So is the last extent, which is all of a small log.
+        backlog = self.backlog
+        while backlog.extents and (not self.entries or backlog.last_index > self.hard_state.commit):
+            first_index = backlog.extents[-1].first_index
+            self.entries[:0] = backlog.read(first_index)
+            backlog.truncate(first_index - 1)
+        self.previous = LogPosition(backlog.last_index, backlog.term(backlog.last_index))
 
     @property
     def end(self) -> LogPosition:
@@ -109,60 +114,57 @@ class Recovery:
         if self.segments and number != self.segments[-1][0] + 1:
             raise CorruptLogError(segment_name(self.segments[-1][0] + 1), "is missing")
         data = self._files.read(name)
-        payloads, size = decode_frames(data, name, number, is_last=is_last)
+        size = find_complete_size(data, name, number, is_last=is_last)
         if number == synced[0] and size < synced[1]:
             raise CorruptLogError(name, f"is truncated: {synced[1]} bytes were written, and only {size} are readable")
-        if not payloads:
+        if not size:
             if not is_last:
                 raise CorruptLogError(name, "is empty")
             self._files.remove(name)  # begun just before a crash
             return
         # rewritten to make it durable: the process may have exited before the fsync, or the fsync may have failed
         if is_last:
-            self._files.rewrite(name, data[:size])
+            self._files.rewrite(name, memoryview(data)[:size])
+        self._index_frames(number, data, size)
+        self.size_bytes = self.segment_sizes[number] = size
+
+    def _index_frames(self, number: int, data: bytes, size_bytes: int) -> None:
+        """Adds the entries in the first `size_bytes` of a segment to the backlog."""
+        name = segment_name(number)
+        frames = split_frames(data, size_bytes)
+        payload, end = next(frames)
         try:
-            previous, payloads[0] = decode_segment_header(payloads[0])
+            previous, payload = decode_segment_header(payload)
         except ValueError as error:
             raise ConfigError(f"{name}: {error}") from None
-        if self._contains_entry(previous):
-            del self.entries[previous.index - self.previous.index :]
+        if self.backlog.contains(previous):
+            self.backlog.truncate(previous.index)
         else:
-            self.previous, self.entries = previous, []
-        for payload in payloads:
-            self.hard_state, entries = decode_changes(payload, self.end.index + 1)
-            self.entries += entries
+            self.backlog = Backlog(self._files, previous)
         self.segments.append((number, previous.index))
-        self.size_bytes = size
-        self.total_bytes += size
+        backlog = self.backlog
+        start = 0
+        first_index = previous.index + 1
+        all_frames = chain([(payload, end)], frames)
+        for payload, end in all_frames:
+            self.hard_state, terms = decode_terms(payload)
+            for term, count in terms:
+                backlog.add_entries(term, count)
+            is_extent_complete = end - start >= self._extent_bytes or end == size_bytes
+            if is_extent_complete and backlog.last_index >= first_index:
+                checksum = zlib.crc32(memoryview(data)[start:end])
+                backlog.extents.append(Extent(name, start, end - start, checksum, first_index, backlog.last_index))
+                start = end
+                first_index = backlog.last_index + 1
 
     def _read_snapshot(self) -> None:
-        usable = [position for position in self.saved if self._contains_entry(position)]
+        usable = [position for position in self.saved if self.backlog.contains(position)]
         if usable:
             self.newest_saved = usable[-1]
-            name = snapshot_name(usable[-1])
-            chunks = self._files.read_chunks(name, SNAPSHOT_CHUNK_BYTES)
-            self.snapshot, self.snapshot_bytes = find_snapshot(*chunks), sum(map(len, chunks))
-            if self.snapshot is None:
-                raise CorruptLogError(name, "is corrupt: the data does not match its checksum")
-        elif self.previous.index:
+            self.snapshot = open_snapshot(self._files, snapshot_name(usable[-1]))
+            self.snapshot_bytes = self.snapshot.size_bytes
+        elif self.backlog.previous_index:
             raise CorruptLogError(
                 segment_name(self.segments[0][0]),
-                f"begins after entry {self.previous.index}, and the snapshot of the earlier entries is missing",
+                f"begins after entry {self.backlog.previous_index}, and the snapshot of the earlier entries is missing",
             )
-
-    def _contains_entry(self, position: LogPosition) -> bool:
-        """Returns whether the log contains this entry, or begins immediately after it."""
-        count = position.index - self.previous.index
-        if not 0 < count <= len(self.entries):
-            return position == self.previous
-        return self.entries[count - 1].term == position.term
-
-
-def find_snapshot(first: bytes = b"", *following: bytes) -> Snapshot | None:
-    """Decodes a snapshot file, which may be split into chunks. Returns None if it is corrupt, or another type of file."""
-    checksum = zlib.crc32(memoryview(first)[CHECKSUM_BYTES:])
-    for chunk in following:
-        checksum = zlib.crc32(chunk, checksum)
-    if len(first) <= CHECKSUM_BYTES or checksum.to_bytes(CHECKSUM_BYTES, "little") != first[:CHECKSUM_BYTES]:
-        return None
-    return decode_snapshot(first, CHECKSUM_BYTES, following)

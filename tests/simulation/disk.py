@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
 from random import Random
 from typing import Any
 
@@ -57,12 +57,16 @@ class Disk:
     def names(self) -> list[str]:
         return sorted(self._files)
 
-    def read(self, name: str) -> bytes:
-        return bytes(self._files[name])
+    def available_bytes(self) -> int:
+        return 0 if self.is_full else 1 << 40
 
-    def read_chunks(self, name: str, size_bytes: int) -> list[bytes]:
+    def read(self, name: str, offset: int = 0, size_bytes: int = -1) -> bytes:
+        end = None if size_bytes < 0 else offset + size_bytes
+        return bytes(self._files[name][offset:end])
+
+    def read_chunks(self, name: str, size_bytes: int) -> Iterator[bytes]:
         data = self.read(name)
-        return [data[start : start + size_bytes] for start in range(0, len(data), size_bytes)]
+        return (data[start : start + size_bytes] for start in range(0, len(data), size_bytes))
 
     def append(self, name: str, data: bytes) -> None:
         file = self._files.setdefault(name, bytearray())
@@ -77,10 +81,11 @@ class Disk:
             raise OSError(errno.EIO, "input/output error")
         self._synced_bytes[name] = len(self._files[name])
 
-    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+    def write(self, name: str, chunks: Iterable[bytes], header: Callable[[], bytes] = bytes) -> None:
         if self.is_full:
             raise _no_space()
-        self._files[name] = b"".join(chunks)
+        data = b"".join(chunks)
+        self._files[name] = header() + data[len(header()) :]
         self._synced_bytes[name] = len(self._files[name])
         self._overwritten.pop(name, None)
 
@@ -89,7 +94,7 @@ class Disk:
         self._files[name] = data + before[len(data) :]
         self._overwritten.setdefault(name, [before]).append(self._files[name])
 
-    def rewrite(self, name: str, data: bytes) -> None:
+    def rewrite(self, name: str, data: memoryview) -> None:
         self._files[name] = bytearray(data)
         self._synced_bytes[name] = len(data)
 

@@ -35,6 +35,8 @@ from tests.simulation.history import ChangeHistory, EventSequence, Violation, de
 ALL_KEYS = b"\0"
 """The key and range_end that select all keys."""
 
+SEGMENT_BYTES = 128 << 10
+"""Small, so that a run removes segments, and a restart replays most of its log from the disk."""
 MAX_TURNS = 10_000
 """The maximum number of Readies and background steps per member and simulation step. More indicate a livelock."""
 
@@ -88,7 +90,13 @@ class SimulatedHost:
 
     def _open_log(self, *, must_exist: bool = True) -> DiskStorage:
         voters = () if self.config.joins_cluster_id else [record.id for record in self.config.members]
-        return DiskStorage(self.disk, voters, snapshot_entries=self.config.snapshot_entries, must_exist=must_exist)
+        return DiskStorage(
+            self.disk,
+            voters,
+            snapshot_entries=self.config.snapshot_entries,
+            segment_bytes=SEGMENT_BYTES,
+            must_exist=must_exist,
+        )
 
     def start(self) -> None:
         """Creates a new member from the data on disk, with a watcher of all keys. It stays down while the disk is full."""
@@ -161,7 +169,7 @@ class SimulatedHost:
             self._subscribe(self._resubscribe_from)
         if now >= self._decoded_at and all(member.background() for _ in range(MAX_TURNS)):
             raise Violation(f"member {self.id} does not finish its background work")
-        if now % 3 == 0 and self.storage.has_unsaved_snapshot:  # the log grows while a snapshot is being written
+        if now % 3 == 0:  # the log grows while a snapshot is being written
             with suppress(OSError):
                 self.storage.save_snapshot()
 

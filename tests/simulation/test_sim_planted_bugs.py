@@ -120,7 +120,7 @@ def lose_deletes_in_compactions(patch: pytest.MonkeyPatch) -> None:
 
 def forget_leases_in_snapshots(patch: pytest.MonkeyPatch) -> None:
     """A member that receives a snapshot keeps its old leases."""
-    patch.setattr(Lessor, "restore", lambda *_: None)
+    patch.setattr(Lessor, "adopt", lambda *_: None)
 
 
 def respond_for_others_without_what_they_have_seen(patch: pytest.MonkeyPatch) -> None:

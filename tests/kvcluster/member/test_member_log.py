@@ -11,7 +11,7 @@ from kvcluster import pb
 from kvcluster.apply import State
 from kvcluster.lease import Lessor
 from kvcluster.member import log_compactor, ops
-from kvcluster.member.snapshot import StateDecoder, StateEncoder, encode_state
+from kvcluster.member.snapshot import StateDecoder, begin_snapshot, encode_state
 from kvcluster.mvcc import Store
 from kvcluster.raft import MessageType, SnapshotUnavailable
 from kvcluster.watch import WatchHub
@@ -236,13 +236,13 @@ def _filled_state() -> State:
 def test_changes_do_not_affect_a_state_that_is_being_encoded() -> None:
     state = _filled_state()
     expected = encode_state(state)
-    encoder = StateEncoder(state)
+    encoder = begin_snapshot(state)
     while encoder.step(20):
         state.store.put(b"k1", b"later")
         state.attributes[9] = ("later", ())
-    chunks = encoder.chunks()
+    chunks = list(encoder.image().chunks())
     encoder.close()
-    assert b"".join(chunks) == expected and encoder.size_bytes <= len(expected) and len(chunks) > 20
+    assert b"".join(chunks) == expected and encoder.image().size_bytes == len(expected) and len(chunks) > 20
     store = Store()
     other = State(store, Lessor(), WatchHub(store))
     decoder = StateDecoder(chunks)

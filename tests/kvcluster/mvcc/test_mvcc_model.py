@@ -155,10 +155,10 @@ class StoreComparedWithModel(RuleBasedStateMachine):
     @rule(budget=st.integers(1, 20))
     def step_snapshot(self, budget: int) -> None:
         if self.encoder is not None and not self.encoder.step(budget):
-            written = b"".join(self.encoder.chunks)
+            written = b"".join(self.encoder.image.chunks())
             restored = Store.restore(written, self.store.limits)
             restored.check_invariants()
-            assert restored.snapshot() == self.expected_snapshot and self.encoder.size_bytes == len(written)
+            assert restored.snapshot() == self.expected_snapshot and self.encoder.image.size_bytes == len(written)
             self.end_snapshot()
 
     @rule()

@@ -117,7 +117,7 @@ def test_writes_do_not_change_a_snapshot_that_is_being_written(budget: int):
         assert store.compact_step(), "the compaction has not waited for the snapshot"
         number += 1
     store.end_snapshot()
-    assert b"".join(encoder.chunks) == expected
+    assert b"".join(encoder.image.chunks()) == expected
     while store.compact_step():
         pass
     store.check_invariants()

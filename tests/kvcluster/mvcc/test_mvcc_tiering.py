@@ -50,7 +50,7 @@ def _encode_in_steps(store: Store) -> list[bytes]:
     while encoder.step(10):
         pass
     store.end_snapshot()
-    return encoder.chunks
+    return list(encoder.image.chunks())
 
 
 def _filled(limits: TierLimits, count: int) -> Store:
@@ -143,7 +143,7 @@ class Twins:
         if self.encoder is None:
             self.encoder, self.expected_snapshot = self.tiered.begin_snapshot(), self.hot.snapshot()
         elif not self.encoder.step(self.random.randint(1, 150)):
-            restored = Store.restore(b"".join(self.encoder.chunks), self.random.choice([self.limits, ALL_HOT]))
+            restored = Store.restore(b"".join(self.encoder.image.chunks()), self.random.choice([self.limits, ALL_HOT]))
             restored.check_invariants()
             assert restored.snapshot() == self.expected_snapshot
             self.tiered.end_snapshot()

@@ -186,7 +186,8 @@ async def test_a_message_of_20_megabytes_arrives(net: Net):
     assert await two.inbox.get() == snapshot
 
 
-async def test_a_large_snapshot_arrives_in_chunks_and_before_later_messages(net: Net):
+async def test_a_snapshot_is_one_message_for_a_member_of_version_2(net: Net):
+    net.limits = net.limits._replace(versions=VERSIONS._replace(newest=2))
     one, two = await net.start(1), await net.start(2)
     await exchange(one, two, append(1, 2))
     data = [bytes([number]) * 1_000_003 for number in range(20)]

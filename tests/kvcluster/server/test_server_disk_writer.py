@@ -35,10 +35,10 @@ class Disk(DirFiles):
         self._use(len(data))
         super().append(name, data)
 
-    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+    def write(self, name: str, chunks: Iterable[bytes], header: Callable[[], bytes] = bytes) -> None:
         chunks = list(chunks)
         self._use(sum(map(len, chunks)))
-        super().write(name, chunks)
+        super().write(name, chunks, header)
 
     def remove(self, name: str) -> None:
         self.free_bytes += len(self.read(name))
@@ -74,7 +74,7 @@ async def running(disk: Disk, **settings: float) -> AsyncIterator[tuple[Any, Emb
         yield driver, EmbeddedClient(lambda: driver)
     finally:
         driver.stop()
-        await driver.disk.stop()
+        await driver.close_disk()
 
 
 async def test_requests_that_arrive_during_an_fsync_share_the_next_one(disk: Disk):
@@ -120,7 +120,7 @@ async def test_renewals_of_leases_do_not_wait_for_the_disk(disk: Disk):
         assert [type(message) for message in await sent_before.get()] == [LeaseRequest]
     finally:
         driver.stop()
-        await driver.disk.stop()
+        await driver.close_disk()
 
 
 async def test_full_disk_rejects_writes_until_there_is_space(disk: Disk, caplog: pytest.LogCaptureFixture):
@@ -179,10 +179,10 @@ async def test_alarm_with_another_cause_outlasts_a_full_disk(disk: Disk):
 
 async def test_stopped_member_does_not_poll_for_disk_space(disk: Disk):
     """Another one may use the directory by then."""
-    async with running(disk) as (driver, _):
-        pass
-    before = disk.free_bytes
-    driver.disk.poll_for_space()
+    async with running(disk, retry_s=0.0) as (driver, client):
+        await fill(disk, driver, client)
+    before = disk.free_bytes = 1 << 30
+    driver.wake()
     await asyncio.get_running_loop().shutdown_default_executor()
     assert disk.free_bytes == before
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
 import pytest
 
@@ -28,11 +28,16 @@ class MemoryFiles(dict[str, bytes]):
     def names(self) -> list[str]:
         return sorted(self)
 
-    def read(self, name: str) -> bytes:
-        return self[name]
+    def available_bytes(self) -> int:
+        return self.free_bytes
 
-    def read_chunks(self, name: str, size_bytes: int) -> list[bytes]:
-        return [self[name][start : start + size_bytes] for start in range(0, len(self[name]), size_bytes)]
+    def read(self, name: str, offset: int = 0, size_bytes: int = -1) -> bytes:
+        end = None if size_bytes < 0 else offset + size_bytes
+        return bytes(self[name][offset:end])
+
+    def read_chunks(self, name: str, size_bytes: int) -> Iterator[bytes]:
+        data = self.read(name)
+        return (data[start : start + size_bytes] for start in range(0, len(data), size_bytes))
 
     def append(self, name: str, data: bytes) -> None:
         self.growing.add(name)
@@ -47,8 +52,9 @@ class MemoryFiles(dict[str, bytes]):
             raise OSError(errno.EIO, "input/output error")
         self.synced[name] = len(self[name])
 
-    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+    def write(self, name: str, chunks: Iterable[bytes], header: Callable[[], bytes] = bytes) -> None:
         data = b"".join(chunks)
+        data = header() + data[len(header()) :]
         if self.free_bytes < len(data):
             raise OSError(errno.ENOSPC, "no space left on device")
         self.free_bytes += len(self.get(name, b"")) - len(data)
@@ -60,7 +66,7 @@ class MemoryFiles(dict[str, bytes]):
         self.overwritten.setdefault(name, [self[name]]).append(data)
         self[name] = data
 
-    def rewrite(self, name: str, data: bytes) -> None:
+    def rewrite(self, name: str, data: memoryview) -> None:
         self.truncate(name, len(data))
 
     def truncate(self, name: str, size_bytes: int) -> None:

@@ -25,7 +25,10 @@ def open_log(files: Any, voters: Sequence[int] = VOTERS, **options: Any) -> Disk
 
 
 def entries_of(storage: LogStorage) -> list[Entry]:
-    return storage.entries(storage.first_index(), storage.last_index() + 1, 1 << 40)
+    entries: list[Entry] = []
+    while batch := storage.entries(storage.first_index() + len(entries), storage.last_index() + 1, 1 << 40):
+        entries += batch
+    return entries
 
 
 def data_of(storage: LogStorage) -> list[bytes]:
@@ -79,6 +82,10 @@ class RandomMember:
     def save_snapshot(self) -> None:
         self.storage.save_snapshot()
 
+    def reclaim(self) -> None:
+        self.storage.start_segment()
+        self.storage.drop_backlog(self.storage.saved_index)
+
     def commit(self, index: int) -> None:
         self.committed = index
         self.storage.set_hard_state(HardState(self.term, self.pick(3), index))
@@ -116,6 +123,7 @@ class RandomMember:
 @pytest.mark.parametrize("length", [5, 10, 20, 40])
 def test_a_crash_loses_only_unsynced_changes(length: int, new_files: Any) -> None:
     steps = [*2 * ["append", "sync"], "receive_snapshot", "create_snapshot", "save_snapshot", "crash", "crash_in_sync"]
+    steps.append("reclaim")
     for seed in range(500):
         random = Random(seed)
         member = RandomMember(new_files(), random.randrange)
@@ -315,14 +323,14 @@ def test_other_files_in_the_directory_are_left_alone(tmp_path: Path) -> None:
 
 @pytest.mark.pure
 def test_a_large_snapshot_is_read_in_chunks_and_verified(tmp_path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("kvcluster.wal.recovery.SNAPSHOT_CHUNK_BYTES", 128 << 10)
+    monkeypatch.setattr("kvcluster.wal.snapshot_file.SNAPSHOT_CHUNK_BYTES", 128 << 10)
     data = bytes(range(251)) * 2000
     files = DirFiles(tmp_path, is_synced=False)
     storage = open_log(files)
     append_and_sync(storage, 1, b"a", b"b")
     storage.create_snapshot(1, data)
     storage.save_snapshot()
-    chunks = chunks_of(open_log(files).snapshot().data)
+    chunks = list(chunks_of(open_log(files).snapshot().data))
     assert len(chunks) > 1 and b"".join(chunks) == data
     (path,) = tmp_path.glob("*.snapshot")
     path.write_bytes(path.read_bytes()[:-1] + b"!")

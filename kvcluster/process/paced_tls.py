@@ -97,7 +97,21 @@ class PacedTls(asyncio.Protocol):
             self._send_queued()
 
     def writelines(self, pieces: Iterable[Data]) -> None:
-        self.write(b"".join(pieces))
+        """Joins the pieces that are encrypted now, to save TLS records. Those that have to wait are not copied."""
+        batch: list[Data] = []
+        batch_bytes = 0
+        for piece in pieces:
+            if batch and batch_bytes + len(piece) > CHUNK_BYTES:
+                self.write(b"".join(batch))
+                batch.clear()
+                batch_bytes = 0
+            if self._is_full or len(piece) > CHUNK_BYTES:
+                self.write(piece)
+            else:
+                batch.append(piece)
+                batch_bytes += len(piece)
+        if batch:
+            self.write(b"".join(batch))
 
     def get_write_buffer_size(self) -> int:
         return self._queued_bytes + self._transport.get_write_buffer_size()

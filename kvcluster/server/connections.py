@@ -251,9 +251,12 @@ class ClientProtocol(asyncio.Protocol):
         if output:
             if data_bytes > SHARED_BYTES * len(output):
                 size = sum(map(len, output))
-                # not `writelines`, which never returns in Python 3.12's asyncio if a piece is empty
-                for piece in output:
-                    transport.write(piece)
+                # One system call for many frames. In Python 3.12's asyncio, `writelines` never returns if a piece is
+                # empty, and only `write` calls `pause_writing`.
+                *pieces, last = filter(None, output)
+                transport.writelines(pieces)
+                if not transport.is_closing():
+                    transport.write(last)
             else:
                 data = b"".join(output)
                 size = len(data)

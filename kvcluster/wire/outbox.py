@@ -5,7 +5,7 @@
 
 Invariant: while the connection's window is open, the socket writable and `output` is not full, every stream with queued data
 has an empty window of its own. So an event of one stream only releases data of that stream; events of the connection serve all
-streams in turn, one frame each.
+streams in turn, one burst of frames each.
 
 Only DATA is flow-controlled. HEADERS and control frames go to `output` at once; a stream's trailers wait for its queue.
 
@@ -46,6 +46,12 @@ MAX_SHARED_BYTES: Final = 4096
 """The size of the largest message that shares a frame. Larger chunks of a message are not copied.
 
 Four of them fill a frame of the default size, so sharing would save few frames above it.
+"""
+
+BURST_BYTES: Final = 256 * 1024
+"""The amount of queued data that a stream sends before it is the turn of the next one.
+
+The bookkeeping costs several times as much as cutting a frame, so it is done once for sixteen frames of the default size.
 """
 
 _MESSAGE_PREFIX: Final = struct.Struct(">BI").pack
@@ -319,7 +325,7 @@ class Outbox:
         stream.queued_bytes = 0
 
     def pump(self) -> None:
-        """Sends queued data as far as the windows allow, one frame per stream in turn."""
+        """Sends queued data as far as the windows allow, one burst per stream in turn."""
         drained: list[Http2Stream] = []
         progress = True
         while progress and self.waiting and self.can_send:
@@ -328,7 +334,7 @@ class Outbox:
                 if stream.send_window > 0 and self.can_send:
                     # It moves to the end, or the first streams would use up every small WINDOW_UPDATE.
                     self.waiting[stream.id] = self.waiting.pop(stream.id)
-                    self._pump_frame(stream, drained)
+                    self._pump_burst(stream, drained)
                     progress = True
         for stream in drained:
             self._on_drain(stream)
@@ -340,37 +346,26 @@ class Outbox:
         self.waiting[stream.id] = stream
         drained: list[Http2Stream] = []
         while stream.queue and stream.send_window > 0 and self.can_send:
-            self._pump_frame(stream, drained)
+            self._pump_burst(stream, drained)
         if drained:
             self._on_drain(stream)
 
-    def _pump_frame(self, stream: Http2Stream, drained: list[Http2Stream]) -> None:
-        capacity = min(stream.send_window, self.window, self.max_frame)
-        pieces: list[bytes | memoryview] = []
-        taken = 0
+    def _pump_burst(self, stream: Http2Stream, drained: list[Http2Stream]) -> None:
+        """Sends up to BURST_BYTES of a stream's queue. Adds the stream to `drained` if its sender should resume."""
         queue = stream.queue
         assert queue
         if stream.frame:
             self._close_frame(stream)  # queued data follows it
-        while queue and taken < capacity:
-            piece = queue[0]
-            if len(piece) <= capacity - taken:
-                queue.popleft()
-            else:  # a view, not a copy, because a large message is split many times
-                view = memoryview(piece)
-                queue[0] = view[capacity - taken :]
-                piece = view[: capacity - taken]
-            pieces.append(piece)
-            taken += len(piece)
+        share = max(self.window // len(self.waiting), DEFAULT_FRAME_SIZE)  # a small window is for all streams
+        taken = min(stream.queued_bytes, stream.send_window, self.window, self.capacity, share, BURST_BYTES)
+        ends_here = taken == stream.queued_bytes and stream.end == b""
+        self._put_data(stream.id, queue, taken, END_STREAM if ends_here else 0)
         stream.send_window -= taken
         self.window -= taken
         self.capacity -= taken
         stream.is_stalled = False
         stream.queued_bytes -= taken
         self.queued_bytes -= taken
-        ends_here = not queue and stream.end == b""
-        self.put(frame_header(DATA, END_STREAM if ends_here else 0, stream.id, taken))
-        self.output += pieces
         if stream.is_slow and stream.queued_bytes < LOW_WATER_BYTES:
             stream.is_slow = False
             drained.append(stream)
@@ -380,3 +375,27 @@ class Outbox:
                 self._on_ended(stream)
             elif stream.end is not None:
                 self.headers(stream, stream.end, end_stream=True)
+
+    def _put_data(self, stream_id: int, queue: deque[bytes | memoryview], size_bytes: int, last_flags: int) -> None:
+        """Moves `size_bytes` from a queue to the output, as DATA frames. Chunks are split into views, never copied."""
+        output = self.output
+        if not output:
+            self._on_output()
+        max_frame = self.max_frame
+        full_header = frame_header(DATA, 0, stream_id, max_frame)
+        while size_bytes:
+            if size_bytes > max_frame:
+                missing = max_frame
+                output.append(full_header)
+            else:
+                missing = size_bytes
+                output.append(frame_header(DATA, last_flags, stream_id, size_bytes))
+            size_bytes -= missing
+            while missing:
+                chunk = queue.popleft()
+                if len(chunk) > missing:
+                    view = memoryview(chunk)
+                    queue.appendleft(view[missing:])
+                    chunk = view[:missing]
+                output.append(chunk)
+                missing -= len(chunk)

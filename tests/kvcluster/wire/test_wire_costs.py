@@ -67,3 +67,13 @@ def test_large_message_is_split_without_copying(new_client: NewClient, toy: Toy)
         sent += sum(len(piece) for piece in pieces)
         assert all(isinstance(piece, memoryview) for piece in pieces if len(piece) > 100)
     assert sent > 600_000
+
+
+def test_huge_response_is_framed_over_several_turns_without_a_call_for_each_frame(new_client: NewClient, toy: Toy):
+    client = new_client().start({frames.INITIAL_WINDOW_SIZE: 2**30})
+    client.send(frames.window_update(0, 2**30), headers_frame(1, "/toy/Never"), message(1))
+    chunk = bytes(1_000_000)
+    names = calls_of(lambda: toy.calls[0].respond(*[chunk] * 500), "kvcluster.wire")
+    pieces = client.server.take_output()
+    assert len(names) < 150 and sum(map(len, pieces)) < 5_000_000
+    assert all(isinstance(piece, memoryview) and piece.obj is chunk for piece in pieces if len(piece) > 100)

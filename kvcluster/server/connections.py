@@ -62,7 +62,13 @@ class ClientPort:
     """State shared by all connections of a member's client port."""
 
     def __init__(
-        self, driver: Driver, methods: Methods, http1: Http1, limits: WireLimits, keepalive: KeepalivePolicy
+        self,
+        driver: Driver,
+        methods: Methods,
+        http1: Http1,
+        limits: WireLimits,
+        keepalive: KeepalivePolicy,
+        backlog: ServerBacklog,
     ) -> None:
         self.driver = driver
         self.methods = methods
@@ -75,7 +81,7 @@ class ClientPort:
         self.sent_bytes = 0
         self.calls = CallCounts()
         self.is_empty = asyncio.Event()
-        self.backlog = ServerBacklog()
+        self.backlog = backlog
         self.sniff_s = SNIFF_S
         self._read_bytes: dict[ClientProtocol | asyncio.Transport, int] = {}
         """The bytes that each client had read at `_read_at_s`. It is empty below the backlog's limit."""
@@ -109,12 +115,10 @@ class ClientPort:
             self._close_stalled(unread_bytes - self.backlog.limit_bytes // 2)
 
     def clients(self) -> Iterator[tuple[ClientProtocol | asyncio.Transport, int, int]]:
-        """Yields (connection, buffered bytes, a counter that grows when the client reads), including HTTP/1.1."""
+        """Yields (connection, buffered bytes, a count that changes while the client reads), including HTTP/1.1."""
         for connection in self.connections:
             yield connection, connection.unread_bytes, connection.read_bytes
-        for transport in self.http1.transports():
-            unread_bytes = transport.get_write_buffer_size()
-            yield transport, unread_bytes, -unread_bytes
+        yield from self.http1.clients()
 
     def _close_stalled(self, excess_bytes: int) -> None:
         """Drops connections, then single streams, that were not read since `_read_at_s`, until excess_bytes are free."""

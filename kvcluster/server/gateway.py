@@ -11,14 +11,14 @@ Upstream: api/etcdserverpb/gw.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from aiohttp import WSMsgType, web
 from google.protobuf.message import Message
 
 from kvcluster import pb
-from kvcluster.process.thread_pool import TransientThreadPool
 from kvcluster.server.driver import Driver
 from kvcluster.server.gateway_json import (
     MAX_STREAM_DOCUMENT_BYTES,
@@ -30,21 +30,17 @@ from kvcluster.server.gateway_json import (
     first_document,
     parse_request,
 )
+from kvcluster.server.gateway_pieces import encode_pieces
 from kvcluster.server.queued_call import QueuedCall
-from kvcluster.wire import Metadata, Methods, ServerStreamHandler, parse_timeout
+from kvcluster.wire import Backlog, Metadata, Methods, ServerBacklog, ServerStreamHandler, parse_timeout
 from kvcluster.wire import codes as grpc_codes
 
 PREFIXES = ("/v3/", "/v3beta/")
 LARGE_BYTES = 64 * 1024
-"""Larger responses are converted to JSON on a thread, because that takes milliseconds.
-
-For small ones, the switch to a thread would cost more than it saves.
-"""
-_encoder = TransientThreadPool(1, "json")
-"""The JSON encoder's pool: one thread, because threads compete for the GIL. A disconnect drops a queued request."""
+"""Larger responses are converted to JSON in pieces, as fast as the client reads them. Smaller ones take milliseconds."""
 DEADLINE_EXCEEDED = (grpc_codes.DEADLINE_EXCEEDED, "context deadline exceeded")
 MAX_UNREAD_BYTES = 16 * 1024 * 1024
-"""Limit on a stream's responses that the client has not read. A further request then closes the stream.
+"""Limit on a stream's responses that the client has not read. Further requests then wait.
 
 It is far above what backpressure leaves in the buffer (HIGH_WATER_BYTES and one delivery).
 """
@@ -162,15 +158,23 @@ class Gateway:
 
     Args:
         max_message_bytes: The maximum size of a request as protobuf.
+        backlog: The unsent responses of the server, to which those of the gateway are added.
         body_s: The timeout for receiving the body of a unary request.
     """
 
-    def __init__(self, driver: Driver, methods: Methods, max_message_bytes: int, *, body_s: float = 30.0) -> None:
+    def __init__(
+        self, driver: Driver, methods: Methods, max_message_bytes: int, backlog: ServerBacklog, *, body_s: float = 30.0
+    ) -> None:
         self._body_s = body_s
         self._driver = driver
         self._methods = methods
         self._max_message_bytes = max_message_bytes
         self._routes = build_routes()
+        self._backlog = backlog
+        self._converting = asyncio.Lock()
+        """Held for a turn by the response that converts a piece, so that the turn converts no other."""
+        self.calls: dict[asyncio.Transport | None, QueuedCall] = {}
+        """The current call of each connection."""
 
     def handles(self, path: str) -> bool:
         return path.startswith(PREFIXES)
@@ -182,7 +186,8 @@ class Gateway:
             return _error(grpc_codes.NOT_FOUND, "Not Found")
         is_upgrade = request.method == "GET" and request.headers.get("Upgrade", "").lower() == "websocket"
         if is_upgrade and route.server_streams:
-            return await self._websocket(request, route)
+            with self._open_call(request) as call:
+                return await self._websocket(request, route, call)
         if request.method != "POST":
             return _error(grpc_codes.UNIMPLEMENTED, "Method Not Allowed")
         try:
@@ -190,34 +195,74 @@ class Gateway:
             timeout_s = None if timeout is None else parse_timeout(timeout.encode())
         except ValueError:
             return _error(grpc_codes.INVALID_ARGUMENT, f"invalid grpc-timeout: {timeout}")
-        call = QueuedCall(extract_metadata(request), request.remote or "", transport=request.transport)
         try:
-            if route.server_streams:
-                return await self._stream(request, route, call, headers, timeout_s)
-            async with asyncio.timeout(timeout_s):
-                return await self._unary(request, route, call)
+            with self._open_call(request) as call:
+                if route.server_streams:
+                    return await self._stream(request, route, call, headers, timeout_s)
+                return await self._unary(request, route, call, headers, timeout_s)
         except BadRequest as error:
             return _error(error.code, str(error))
         except TimeoutError:
             return _error(*DEADLINE_EXCEEDED)
 
+    @contextmanager
+    def _open_call(self, request: web.BaseRequest) -> Iterator[QueuedCall]:
+        transport = request.transport
+        call = self.calls[transport] = QueuedCall(extract_metadata(request), request.remote or "", transport=transport)
+        try:
+            yield call
+        finally:
+            self.calls.pop(transport, None)
+
+    async def _write_pieces(
+        self, route: GatewayRoute, call: QueuedCall, chunks: tuple[bytes, ...], write: Callable[[str], Awaitable[None]]
+    ) -> None:
+        """Converts a large response to JSON and writes it, one piece in a turn."""
+        pieces = encode_pieces(route.response_class.DESCRIPTOR, chunks)
+        while True:
+            async with self._converting:
+                piece = next(pieces, None)
+                await asyncio.sleep(0)
+            if piece is None:
+                return
+            await write(piece)
+            call.written_pieces += 1
+
     # ---- unary ----
 
-    async def _unary(self, request: web.BaseRequest, route: GatewayRoute, call: QueuedCall) -> web.Response:
-        payload = await self._read_request(request, route)
-        self._methods[route.path].handler(call, payload)
-        self._driver.wake()
-        try:
-            chunks = await call.responses.get()
-        finally:
-            self._abandon(call, None)
+    async def _unary(
+        self,
+        request: web.BaseRequest,
+        route: GatewayRoute,
+        call: QueuedCall,
+        headers: Mapping[str, str],
+        timeout_s: float | None,
+    ) -> web.StreamResponse:
+        # A connection has one call at a time, so only the limit of the server matters.
+        backlog = call.backlog = Backlog(self._backlog, self._backlog.limit_bytes)
+        async with asyncio.timeout(timeout_s):
+            payload = await self._read_request(request, route)
+            self._methods[route.path].handler(call, payload)
+            self._driver.wake()
+            try:
+                chunks = await call.responses.get()
+            finally:
+                self._abandon(call, None)
         if chunks is None:
             return _error(*call.status)
-        if sum(map(len, chunks)) > LARGE_BYTES:
-            encoded = await _encoder.run(lambda: encode_response(route.response_class, chunks).encode())
-        else:
-            encoded = encode_response(route.response_class, chunks).encode()
-        return web.Response(body=encoded, headers=RESPONSE_HEADERS)
+        size_bytes = call.buffered_bytes
+        if size_bytes <= LARGE_BYTES:
+            return web.Response(body=encode_response(route.response_class, chunks).encode(), headers=RESPONSE_HEADERS)
+        response = web.StreamResponse(headers={**headers, **RESPONSE_HEADERS})
+        backlog.add(size_bytes)
+        try:
+            with suppress(ConnectionError):  # the client has disconnected
+                await response.prepare(request)
+                await self._write_pieces(route, call, chunks, lambda piece: response.write(piece.encode()))
+        finally:
+            backlog.remove(size_bytes)
+            self._driver.wake()  # reads may have waited for the room
+        return response
 
     async def _read_request(self, request: web.BaseRequest, route: GatewayRoute) -> bytes:
         """Returns the only request of a call as protobuf bytes. Raises BadRequest or TimeoutError."""
@@ -300,10 +345,17 @@ class Gateway:
         call: QueuedCall,
         write: Callable[[str], Awaitable[None]],
     ) -> None:
-        """Writes responses, one per line, until the call completes."""
+        """Writes responses, one per line, until the call completes. `write` gets a large line in several pieces."""
         while (chunks := await call.responses.get()) is not None:
-            await write(f'{{"result":{encode_response(route.response_class, chunks)}}}\n')
-            if call.record_written(sum(map(len, chunks))) and call.is_active:
+            size_bytes = sum(map(len, chunks))
+            if size_bytes <= LARGE_BYTES:
+                await write(f'{{"result":{encode_response(route.response_class, chunks)}}}\n')
+            else:
+                await write('{"result":')
+                await self._write_pieces(route, call, chunks, write)
+                await write("}\n")
+            call.written_pieces += 1
+            if call.record_written(size_bytes) and call.is_active:
                 handler.on_drain()
                 self._driver.wake()
 
@@ -318,10 +370,10 @@ class Gateway:
                 for document in splitter.feed(chunk):
                     payload = parse_request(route.request_class, document)
                     self._check_size(payload)
+                    if call.buffered_bytes > MAX_UNREAD_BYTES:
+                        await call.is_drained.wait()
                     if not call.is_active:
                         return
-                    if call.buffered_bytes > MAX_UNREAD_BYTES:
-                        raise BadRequest("the client does not read its responses", grpc_codes.RESOURCE_EXHAUSTED)
                     count += 1
                     if count == 1 or route.client_streams:
                         handler.on_message(payload)
@@ -355,15 +407,24 @@ class Gateway:
 
     # ---- websockets ----
 
-    async def _websocket(self, request: web.BaseRequest, route: GatewayRoute) -> web.StreamResponse:
+    async def _websocket(self, request: web.BaseRequest, route: GatewayRoute, call: QueuedCall) -> web.StreamResponse:
         """Serves a stream over a websocket, for browsers: one document per message, in both directions."""
         socket = web.WebSocketResponse(max_msg_size=MAX_STREAM_DOCUMENT_BYTES)
         await socket.prepare(request)
-        call = QueuedCall(extract_metadata(request), request.remote or "", transport=request.transport)
         handler: ServerStreamHandler = self._methods[route.path].handler(call)
         reading = asyncio.ensure_future(self._feed_socket(socket, route, handler, call))
+        pieces: list[str] = []
+
+        async def write(piece: str) -> None:
+            """Collects the pieces of a line, because aiohttp sends only whole messages."""
+            pieces.append(piece)
+            if piece.endswith("\n"):
+                line = "".join(pieces)
+                pieces.clear()
+                await socket.send_str(line)
+
         try:
-            await self._write(route, handler, call, socket.send_str)
+            await self._write(route, handler, call, write)
             if call.status[0] != grpc_codes.OK:
                 await socket.send_str(_stream_error(*call.status))
         except ConnectionError:

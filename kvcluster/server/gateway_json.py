@@ -75,7 +75,7 @@ def _resolve_value(value: Any, field: Any) -> Any:
         raise BadRequest(f"invalid value for bytes field {field.json_name}: expected a string in base64")
     is_fraction = isinstance(value, float) and not value.is_integer()
     if field.enum_type is not None and (is_fraction or isinstance(value, bool)):
-        raise BadRequest(f"invalid value for enum field {field.json_name}: {_dumps(value)}")
+        raise BadRequest(f"invalid value for enum field {field.json_name}: {encode_json(value)}")
     return value
 
 
@@ -120,21 +120,15 @@ def _build_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 def encode_response(response_class: type[Message], chunks: Sequence[bytes]) -> str:
     """Converts a protobuf response, given as chunks, to JSON."""
     message = response_class.FromString(b"".join(chunks))
-    fields = MessageToDict(message, preserving_proto_field_name=True)
-    return f"{{{','.join(f'{_dumps(name)}:{_encode_field(value)}' for name, value in fields.items())}}}"
+    return encode_json(MessageToDict(message, preserving_proto_field_name=True))
 
 
-_dumps = json.JSONEncoder(separators=(",", ":")).encode
-
-
-def _encode_field(value: Any) -> str:
-    """Encodes the elements of a list one by one, because the encoder holds the GIL for a whole call."""
-    return f"[{','.join(map(_dumps, value))}]" if isinstance(value, list) else _dumps(value)
+encode_json = json.JSONEncoder(separators=(",", ":")).encode
 
 
 def encode_error(code: int, message: str) -> str:
     """Converts a gRPC status to JSON."""
-    return _dumps({"code": code, "message": message})
+    return encode_json({"code": code, "message": message})
 
 
 _DELIMITERS = re.compile(r'["\\{}]')

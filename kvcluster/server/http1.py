@@ -20,7 +20,7 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from importlib import import_module
 from typing import Any, cast
 
@@ -28,7 +28,7 @@ from kvcluster.process.listening import open_files_limit
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION
 from kvcluster.server.driver import Driver
 from kvcluster.server.origin_check import OriginPolicy
-from kvcluster.wire import Methods
+from kvcluster.wire import Methods, ServerBacklog
 
 FIRST_REQUEST_S = 30.0
 """Timeout for the headers of a connection's first request.
@@ -48,6 +48,7 @@ class Http1:
     """The protocol factory for HTTP/1.1 connections.
 
     Args:
+        backlog: The unsent responses of the server.
         serves_gateway: etcd's --enable-grpc-gateway.
         max_message_bytes: The maximum size of a gateway request as protobuf.
     """
@@ -59,12 +60,14 @@ class Http1:
         metrics: Callable[[], tuple[bytes, str]],
         origin_policy: OriginPolicy = OriginPolicy(),  # noqa: B008 - an immutable value
         *,
+        backlog: ServerBacklog,
         serves_gateway: bool = True,
         max_message_bytes: int = 2 * 1024 * 1024,
     ) -> None:
         self._driver = driver
         self._methods = methods
         self._metrics = metrics
+        self._backlog = backlog
         self._origin_policy = origin_policy
         self._serves_gateway = serves_gateway
         self._max_message_bytes = max_message_bytes
@@ -101,6 +104,17 @@ class Http1:
         handlers = () if self._server is None else self._server.connections
         return [handler.transport for handler in handlers if handler.transport is not None]
 
+    def clients(self) -> Iterator[tuple[asyncio.Transport, int, int]]:
+        """Yields (transport, unsent bytes, a count that changes while the client reads) for each connection."""
+        calls = {} if self._gateway is None else self._gateway.calls
+        for transport in self.transports():
+            buffered_bytes = transport.get_write_buffer_size()
+            call = calls.get(transport)
+            if call is None:
+                yield transport, buffered_bytes, -buffered_bytes
+            else:
+                yield transport, buffered_bytes + call.unread_bytes, call.written_pieces - buffered_bytes
+
     async def load(self) -> None:
         """Loads aiohttp. Returns when requests can be handled."""
         if self._server is None:
@@ -117,7 +131,9 @@ class Http1:
 
         self._health = HealthChecks(self._driver)
         if self._serves_gateway:
-            self._gateway = Gateway(self._driver, self._methods, self._max_message_bytes, body_s=self.body_s)
+            self._gateway = Gateway(
+                self._driver, self._methods, self._max_message_bytes, self._backlog, body_s=self.body_s
+            )
         stop_timer = self._stop_timer
 
         class Server(web.Server):

@@ -27,7 +27,7 @@ from kvcluster.server.driver import Driver
 from kvcluster.server.http1 import Http1
 from kvcluster.server.keepalive import KeepalivePolicy
 from kvcluster.server.origin_check import OriginPolicy
-from kvcluster.wire import WireLimits
+from kvcluster.wire import ServerBacklog, WireLimits
 
 log = logging.getLogger(__name__)
 
@@ -195,8 +195,15 @@ class ClientListener:
             services = RpcServices(driver.member)
             driver.on_tick.append(services.tick)
         self._services = services
+        backlog = ServerBacklog()
         build = partial(
-            Http1, driver, services.methods, self._metrics, origin_policy, max_message_bytes=max_message_bytes(driver)
+            Http1,
+            driver,
+            services.methods,
+            self._metrics,
+            origin_policy,
+            backlog=backlog,
+            max_message_bytes=max_message_bytes(driver),
         )
         self._http1 = build(serves_gateway=serves_gateway)
         self._http1_without_gateway = build(serves_gateway=False)
@@ -204,7 +211,7 @@ class ClientListener:
         if max_concurrent_streams:
             limits = replace(limits, max_concurrent_streams=max_concurrent_streams)
         self._tls = tls
-        self.port = ClientPort(driver, services.methods, self._http1, limits, keepalive)
+        self.port = ClientPort(driver, services.methods, self._http1, limits, keepalive, backlog)
         self._servers: list[asyncio.Server | MixedServer] = []
         self._socket_paths: list[str] = []
         driver.on_tick.append(self._tick)

@@ -31,12 +31,21 @@ class QueuedCall:
         """The backlog for which a unary call waits, if its transport keeps one."""
         self.status: tuple[int, str] = (codes.OK, "")
         self.responses: asyncio.Queue[tuple[bytes, ...] | None] = asyncio.Queue()
-        self._is_slow = False
+        self.written_pieces = 0
+        """The number of writes to the client so far, if the transport counts them to tell whether it reads."""
+        self.is_drained = asyncio.Event()
+        """Cleared above HIGH_WATER_BYTES, and set again below LOW_WATER_BYTES."""
+        self.is_drained.set()
         self._on_cancel: Callable[[], object] | None = None
 
     @property
     def code(self) -> int:
         return self.status[0]
+
+    @property
+    def unread_bytes(self) -> int:
+        """The bytes that count towards the server's limit on unsent responses."""
+        return self.buffered_bytes if self.backlog is None else self.backlog.server_bytes
 
     def disconnect(self) -> None:
         """Closes the connection of a call that has one of its own."""
@@ -63,7 +72,8 @@ class QueuedCall:
     def send(self, *chunks: bytes) -> None:
         if self.is_active:
             self.buffered_bytes += sum(map(len, chunks))
-            self._is_slow = self._is_slow or self.buffered_bytes > HIGH_WATER_BYTES
+            if self.buffered_bytes > HIGH_WATER_BYTES:
+                self.is_drained.clear()
             self.responses.put_nowait(chunks)
 
     def finish(self, code: int = codes.OK, details: str = "") -> None:
@@ -77,9 +87,9 @@ class QueuedCall:
     def record_written(self, size: int) -> bool:
         """Records that `size` bytes were written. Returns whether the handler should resume sending."""
         self.buffered_bytes -= size
-        if not self._is_slow or self.buffered_bytes >= LOW_WATER_BYTES:
+        if self.is_drained.is_set() or self.buffered_bytes >= LOW_WATER_BYTES:
             return False
-        self._is_slow = False
+        self.is_drained.set()
         return True
 
     def abandon(self, handler: ServerStreamHandler | None = None) -> bool:

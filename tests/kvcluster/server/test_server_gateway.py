@@ -12,7 +12,7 @@ import aiohttp
 import pytest
 
 from kvcluster.server import Server
-from kvcluster.server.gateway import Gateway, build_routes
+from kvcluster.server.gateway import MAX_UNREAD_BYTES, Gateway, build_routes
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.watch import WatcherState
 from kvcluster.wire import codes
@@ -83,17 +83,22 @@ async def test_watch_that_is_not_read_becomes_unsynced(server: Server, session: 
     writer.transport.abort()
 
 
-async def test_stream_ends_if_its_client_sends_on_without_reading(server: Server):
+async def test_requests_of_a_stream_wait_if_its_client_sends_on_without_reading(server: Server):
     call = QueuedCall({}, "")
-    handler = SimpleNamespace(on_message=lambda payload: call.send(bytes(10_000)), on_cancel=lambda: None)
+    handler = SimpleNamespace(on_message=lambda payload: call.send(bytes(10_000)), on_half_close=lambda: None)
 
     async def requests() -> AsyncIterator[bytes]:
         for _ in range(2000):
             yield b'{"ID":"1"}'
 
-    gateway = Gateway(server.driver, {}, max_message_bytes=1000)
-    await gateway._feed(requests(), build_routes()["lease/keepalive"], handler, call)  # type: ignore[arg-type]
-    assert call.status == (codes.RESOURCE_EXHAUSTED, "the client does not read its responses")
+    gateway = Gateway(server.driver, {}, 1000, server.client_port.backlog)
+    feed = gateway._feed(requests(), build_routes()["lease/keepalive"], handler, call)  # type: ignore[arg-type]
+    feeding = asyncio.ensure_future(feed)
+    await asyncio.sleep(0)
+    assert call.is_active and MAX_UNREAD_BYTES < call.buffered_bytes <= MAX_UNREAD_BYTES + 10_000
+    call.record_written(call.buffered_bytes)
+    await feeding
+    assert call.responses.qsize() == 2000
 
 
 async def test_lock_request_is_withdrawn_when_its_client_disconnects(server: Server, session: aiohttp.ClientSession):

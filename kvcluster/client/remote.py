@@ -16,7 +16,8 @@ Upstream: client/v3/client.go.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import aclosing
 
 from kvcluster import pb
 from kvcluster.client.calls import UnaryCalls
@@ -163,32 +164,42 @@ class RemoteClient(UnaryCalls, Watch):
 
 
 class _ChunkReceiver:
-    """A StreamReceiver that queues a snapshot's chunks, followed by the stream's error or None."""
+    """A StreamReceiver that queues a stream's messages, followed by the stream's error or None."""
 
     def __init__(self) -> None:
         self.queue: asyncio.Queue[bytes | Exception | None] = asyncio.Queue()
+        self.on_queued: Callable[[], None] = lambda: None
 
     def on_message(self, payload: bytes) -> None:
-        self.queue.put_nowait(pb.SnapshotResponse.FromString(payload).blob)
+        self.queue.put_nowait(payload)
+        self.on_queued()
 
     def on_end(self, error: Exception | None) -> None:
         self.queue.put_nowait(error)
 
 
 async def receive_snapshot(channel: Channel) -> AsyncIterator[bytes]:
-    """Yields the chunks of a snapshot, whose last 32 bytes are the SHA-256 of the rest. Raises EtcdError, ConnectionLostError.
+    """Yields the chunks of a snapshot, whose last 32 bytes are the SHA-256 of the rest. Raises as `receive_stream`."""
+    async with aclosing(receive_stream(channel, _SNAPSHOT, b"")) as messages:
+        async for message in messages:
+            yield pb.SnapshotResponse.FromString(message).blob
 
-    At most one flow-control window of unread chunks is in memory: the server may only send more when all have been read.
+
+async def receive_stream(channel: Channel, path: str, *requests: bytes) -> AsyncGenerator[bytes, None]:
+    """Sends the requests of a streaming call, and yields its responses. Raises EtcdError, ConnectionLostError.
+
+    While the caller does not ask for the next response, the server may send at most one more flow-control window.
     """
     receiver = _ChunkReceiver()
-    stream = channel.open_stream(_SNAPSHOT, receiver, {})
-    stream.send(b"")
+    stream = channel.open_stream(path, receiver, {})
+    receiver.on_queued = stream.hold  # not earlier, because a message may be larger than the window
+    for request in requests:
+        stream.send(request)
     stream.half_close()
     try:
         while True:
             if receiver.queue.empty():
                 stream.release()
-                stream.hold()
             chunk = await receiver.queue.get()
             if not isinstance(chunk, bytes):
                 break

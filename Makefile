@@ -16,7 +16,7 @@ TEST_STAMP := $(VENV)/.installed-test
 # Python keeps its bytecode, whatever the shell says: tests start hundreds of Python processes.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up demo quick test fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-knee bench-ordinary bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
+.PHONY: help up demo quick test fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-knee bench-large bench-ordinary bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -107,6 +107,9 @@ bench: $(TEST_STAMP)  ## Measure ours against etcd in paired runs (ETCD=path of 
 
 bench-ordinary: $(TEST_STAMP)  ## Measure twelve phases of ordinary work against etcd and an older commit; needs Go (PAIRS=3 BEFORE=977b393b)
 	$(BIN)/python -m benchmarks.ordinary --pairs $(or $(PAIRS),3) $(if $(BEFORE),--before $(BEFORE))
+
+bench-large: $(TEST_STAMP)  ## Check that large requests on three members cause no election (KEYS=1000000)
+	$(BIN)/python -m benchmarks.large_requests $(if $(KEYS),--keys $(KEYS))
 
 bench-store: $(TEST_STAMP)  ## Measure restart, catch-up, memory, watched puts, three members and the knee against etcd (PAIRS=5 ROWS='restart knee')
 	$(BIN)/python -m benchmarks.store --pairs $(or $(PAIRS),5) $(ROWS)

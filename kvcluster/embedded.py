@@ -74,6 +74,7 @@ from kvcluster.member import (
 from kvcluster.mvcc import DELETE
 from kvcluster.mvcc import Event as StoredEvent
 from kvcluster.mvcc import KeyValue as StoredKeyValue
+from kvcluster.steps import Steps, T
 from kvcluster.watch import Subscription, WatcherState
 
 if TYPE_CHECKING:
@@ -214,7 +215,7 @@ class EmbeddedClient(UnaryCalls, Watch):
             await asyncio.sleep(0)
         host = self._host()
         member = host.member
-        if serializable or (member.is_leader and member.is_only_voter):
+        if serializable or (member.is_leader and member.is_only_voter and not member.is_write_paused):
             return member
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + self._timeout_s
@@ -261,8 +262,7 @@ class EmbeddedClient(UnaryCalls, Watch):
             raise EmptyKeyError
         store = (await self._wait_readable(serializable)).store
         if revision > 0:
-            kvs = store.range(key, revision=revision).kvs
-            kv = kvs[0] if kvs else None
+            kv = store.view().get(key, revision)
         else:
             kv = store.get(key)
         return GetResult(None if kv is None else _to_key_value(kv), store.revision)
@@ -270,10 +270,18 @@ class EmbeddedClient(UnaryCalls, Watch):
     async def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
         request = codec.build_range(key, range_end, options)
         check_range(request)
-        selection = select_range((await self._wait_readable(request.serializable)).store, request)
-        return RangeResult(
-            [_to_key_value(kv) for kv in selection.kvs], selection.count, selection.more, selection.revision
-        )
+        member = await self._wait_readable(request.serializable)
+        selected: list[KeyValue] = []
+
+        def collect(kvs: list[StoredKeyValue]) -> int:
+            if request.keys_only:
+                kvs = [kv.without_value() for kv in kvs]
+            selected.extend(map(_to_key_value, kvs))
+            return 0  # the values are shared with the store
+
+        with member.store.view() as view:
+            count, more = await _run_steps(select_range(view, request, collect), member.config.turn_cost)
+        return RangeResult(selected, count, more, view.revision)
 
     # -- writes -----------------------------------------------------------------------------------------------------
 
@@ -313,7 +321,7 @@ class EmbeddedClient(UnaryCalls, Watch):
         if not request.key:
             raise EmptyKeyError
         applied = await self._propose(ops.DELETE_RANGE, request.SerializeToString(), request)
-        return codec.decode_delete(pb.DeleteRangeResponse.FromString(applied.body), applied.revision)
+        return codec.decode_delete(pb.DeleteRangeResponse.FromString(applied.whole_body()), applied.revision)
 
     async def put_if(self, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0) -> PutIfResult:
         if not (type(key) is type(value) is bytes and _is_int64(mod_revision) and _is_int64(lease)):
@@ -325,7 +333,7 @@ class EmbeddedClient(UnaryCalls, Watch):
         applied = await self._propose(ops.TXN, payload, plan_put_if(fields, mod_revision))
         if applied.body.startswith(_SUCCEEDED):
             return _new_tuple(PutIfResult, (True, applied.revision, None))
-        return codec.decode_put_if(pb.TxnResponse.FromString(applied.body), applied.revision)
+        return codec.decode_put_if(pb.TxnResponse.FromString(applied.whole_body()), applied.revision)
 
     async def _txn(self, request: pb.TxnRequest) -> pb.TxnResponse:
         payload = request.SerializeToString()
@@ -336,7 +344,7 @@ class EmbeddedClient(UnaryCalls, Watch):
             return await super()._txn(request)
         check_txn(plan, MAX_TXN_OPS)
         applied = await self._propose(ops.TXN, payload, plan)
-        response = pb.TxnResponse.FromString(applied.body)
+        response = pb.TxnResponse.FromString(applied.whole_body())
         response.header.revision = applied.revision
         return response
 
@@ -568,6 +576,19 @@ class _Call:
 def _is_int64(number: object) -> bool:
     """Returns whether an argument is a plain int that protobuf's int64 can hold."""
     return type(number) is int and _MIN_INT64 <= number <= _MAX_INT64
+
+
+async def _run_steps(steps: Steps[T], turn_cost: int) -> T:
+    """Runs steps to their end. Whenever they have cost `turn_cost`, the event loop gets a turn."""
+    budget = turn_cost
+    while True:
+        try:
+            budget -= next(steps)
+        except StopIteration as stop:
+            return stop.value
+        if budget <= 0:
+            await asyncio.sleep(0)
+            budget = turn_cost
 
 
 def _settle(future: asyncio.Future[Any], result: Any) -> None:

@@ -6,7 +6,7 @@ requests    requests as plain objects, with fast parsers
 txn_plan    a parsed transaction, for checking and executing it
 put_if      the compare-and-swap transaction, built without protobuf
 kv, txn, lease, attributes, alarm, auth, membership    implement the operations
-ranges      reads, on the store or inside a transaction
+ranges      reads, on a view of the store
 wire        encodes response bodies
 state       the replicated state
 """
@@ -15,12 +15,13 @@ from kvcluster.apply import ops, txn_plan
 from kvcluster.apply.alarm import NOSPACE, alarms_body, has_puts
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.applier import Applier, check_forwarded
-from kvcluster.apply.auth import check_access, check_lease_keys, check_txn_access, encode_identity
+from kvcluster.apply.auth import check_access, check_keys, check_lease_keys, check_txn_access, encode_identity
 from kvcluster.apply.checks import MAX_TXN_OPS, check_delete_range, check_put, check_range, check_txn, is_serializable
 from kvcluster.apply.kv import encode_put
 from kvcluster.apply.membership import Membership, MembershipChange, RaftAttributes, check_urls, encode_change
 from kvcluster.apply.put_if import encode_put_if, plan_put_if
-from kvcluster.apply.ranges import has_filters, select_range
+from kvcluster.apply.ranges import has_filters, scan_limit, select_range
 from kvcluster.apply.requests import KeyRead, PutFields, parse_put, parse_range
 from kvcluster.apply.state import State
 from kvcluster.apply.txn_plan import Op, TxnPlan, parse_txn, plan_txn
+from kvcluster.apply.wire import encode_field, range_totals

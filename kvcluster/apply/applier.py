@@ -26,16 +26,17 @@ from kvcluster.apply.checks import check_delete_range, check_put, check_txn
 from kvcluster.apply.kv import apply_compact, apply_delete_range, apply_put
 from kvcluster.apply.lease import apply_lease_grant, apply_lease_revoke
 from kvcluster.apply.membership import apply_membership, decode_change
-from kvcluster.apply.ranges import range_body
+from kvcluster.apply.ranges import key_body, range_body
 from kvcluster.apply.requests import KeyRead, parse_put
 from kvcluster.apply.state import State
-from kvcluster.apply.txn import apply_txn
+from kvcluster.apply.txn import apply_txn, read_txn
 from kvcluster.apply.txn_plan import TxnPlan, parse_txn
 from kvcluster.auth import ANONYMOUS, AuthInfo
 from kvcluster.errors import EtcdError, UnreadableEntryError
+from kvcluster.steps import Steps, finish
 
 # op → (payload parser, handler)
-_TABLE: Final[dict[int, tuple[Callable[[bytes], Any], Callable[[State, Any], Applied]]]] = {
+_TABLE: Final[dict[int, tuple[Callable[[bytes], Any], Callable[..., Applied | Steps[Applied]]]]] = {
     ops.PUT: (parse_put, apply_put),
     ops.DELETE_RANGE: (pb.DeleteRangeRequest.FromString, apply_delete_range),
     ops.TXN: (parse_txn, apply_txn),
@@ -48,6 +49,12 @@ _TABLE: Final[dict[int, tuple[Callable[[bytes], Any], Callable[[State, Any], App
     ops.MEMBERSHIP: (decode_change, apply_membership),
     **AUTH_TABLE,
 }
+
+_OPS_IN_STEPS: Final = (ops.TXN, ops.DELETE_RANGE, ops.LEASE_REVOKE)
+"""The operations that may touch any number of keys. Their handlers take `needs_response`, and may return steps.
+
+Steps return a rejection as their result, instead of raising it.
+"""
 
 
 _CHECKS: Final[dict[int, Callable[[Any], None]]] = {
@@ -91,19 +98,9 @@ class Applier:
         self.state = state
 
     def apply(self, op: int, payload: bytes, parsed: Any = None) -> Applied:
-        """Applies one entry. An invalid request yields a result with an error, the same on all members."""
-        state = self.state
-        if op >= ops.AUTHORIZED or state.auth.is_enabled or state.alarms:
-            return self._apply_guarded(op, payload, parsed)
-        try:
-            parse, handler = _TABLE[op]
-            request = parsed if parsed is not None else parse(payload)
-        except Exception:  # a parse error depends only on the bytes, so it is deterministic
-            return Applied(state.store.revision, b"", UnreadableEntryError())
-        try:
-            return handler(state, request)
-        except EtcdError as error:
-            return Applied(state.store.revision, b"", error)
+        """Applies one entry without a pause. A running member uses `begin`."""
+        outcome = self.begin(op, payload, parsed, True)
+        return outcome if isinstance(outcome, Applied) else finish(outcome)
 
     def find_no_space_error(self, op: int, payload: bytes, parsed: Any, auth_info: AuthInfo | None) -> EtcdError | None:
         """Returns the error that `apply` would return now for a valid request that the alarm NOSPACE forbids, or None."""
@@ -119,51 +116,57 @@ class Applier:
             return error
         return alarm_error(state, op, request)
 
-    def _apply_guarded(self, op: int, payload: bytes, parsed: Any) -> Applied:
-        """Applies an entry while alarms or authentication are active.
+    def begin(self, op: int, payload: bytes, parsed: Any, needs_response: bool) -> Applied | Steps[Applied]:
+        """Applies one entry, or returns the steps that apply it. They must end before the next entry begins.
 
-        If the entry contains a user, `parsed` is (user, message).
+        An invalid request yields a result with an error, the same on all members.
+
+        Args:
+            op: The operation code.
+            payload: The request's bytes. They are not needed if `parsed` is given.
+            parsed: The decoded request, or None. If the entry contains a user, it is (user, request).
+            needs_response: False if no client waits here. The entry's reads are then skipped, and the body is incomplete.
         """
         state, auth_info = self.state, ANONYMOUS
         try:
             if op >= ops.AUTHORIZED:
                 op -= ops.AUTHORIZED
-                auth_info, payload, parsed = (
-                    (parsed[0], b"", parsed[1]) if parsed is not None else (*split_identity(payload), None)
-                )
+                if parsed is None:
+                    auth_info, payload = split_identity(payload)
+                else:
+                    auth_info, parsed = parsed
             parse, handler = _TABLE[op]
             request = parsed if parsed is not None else parse(payload)
-        except Exception:  # deterministic, as in `apply`
+        except Exception:  # a parse error depends only on the bytes, so it is deterministic
             return Applied(state.store.revision, b"", UnreadableEntryError())
         try:
-            check_access(state, op, auth_info, request)
-            error = alarm_error(state, op, request)
-            if error is not None:
-                raise error
-            return handler(state, request)
+            if state.auth.is_enabled:
+                check_access(state, op, auth_info, request)
+            if state.alarms:
+                rejection = alarm_error(state, op, request)
+                if rejection is not None:
+                    raise rejection
+            if op not in _OPS_IN_STEPS:
+                return handler(state, request)
+            return handler(state, request, needs_response)
         except EtcdError as error:
             return Applied(state.store.revision, b"", error)
 
-    def range(self, request: KeyRead | pb.RangeRequest) -> Applied:
-        """Reads this member's own state: serializable, or linearizable after a read barrier."""
-        try:
-            revision, pieces = self.range_chunks(request)
-        except EtcdError as error:
-            return Applied(self.state.store.revision, b"", error)
-        return Applied(revision, b"".join(pieces))
-
-    def range_chunks(self, request: KeyRead | pb.RangeRequest) -> tuple[int, list[bytes]]:
-        """Like `range`, but does not copy large values: returns (revision, chunks of the body).
-
-        Raises CompactedError or FutureRevisionError.
-        """
-        store = self.state.store
+    def range(self, request: KeyRead | pb.RangeRequest) -> Steps[Applied]:
+        """Reads this member's own state as it is at the first step: serializable, or linearizable after a read barrier."""
         self.state.range_count += 1
-        return store.revision, range_body(store, request, store.wire_cache)
+        with self.state.store.view() as view:
+            try:
+                pieces = yield from range_body(view, request)
+            except EtcdError as error:
+                return Applied(view.revision, b"", error)
+        return Applied.from_pieces(view.revision, pieces)
 
-    def read_txn(self, request: pb.TxnRequest | TxnPlan) -> Applied:
-        """Runs a read-only transaction, without a log entry."""
-        try:
-            return apply_txn(self.state, request)
-        except EtcdError as error:
-            return Applied(self.state.store.revision, b"", error)
+    def get(self, key: bytes) -> list[bytes]:
+        """The fast path of `range` for a KeyRead. Returns the pieces of the body."""
+        self.state.range_count += 1
+        return key_body(self.state.store.get(key))
+
+    def read_txn(self, plan: TxnPlan) -> Steps[Applied]:
+        """Runs a read-only transaction, without a log entry, on the state at its first step."""
+        return read_txn(self.state, plan)

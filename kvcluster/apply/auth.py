@@ -9,7 +9,7 @@ Upstream: server/etcdserver/apply.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from kvcluster import pb
@@ -18,7 +18,7 @@ from kvcluster.apply.applied import Applied
 from kvcluster.apply.state import State
 from kvcluster.apply.txn_plan import DELETE_RANGE, PUT, RANGE, TXN, Op, TxnPlan, plan_txn
 from kvcluster.auth import AuthInfo, AuthStore, KeyPermission
-from kvcluster.errors import InvalidAuthManagementError, PermissionNotGivenError
+from kvcluster.errors import InvalidAuthManagementError, PermissionDeniedError, PermissionNotGivenError
 
 _IDENTITY_HEADER: Final = struct.Struct(">QH")
 
@@ -84,8 +84,26 @@ def _check_op(state: State, auth_info: AuthInfo, op: Op) -> None:
 def check_lease_keys(state: State, auth_info: AuthInfo, lease: int) -> None:
     """Checks that `auth_info` may write all keys of a lease. Does nothing if the lease does not exist."""
     stored_lease = state.lessor.find(lease)
-    for key in stored_lease.keys if stored_lease is not None else ():
-        state.auth.check_put(auth_info, key)
+    if stored_lease is not None:
+        check_keys(state.auth.check_put, auth_info, stored_lease.keys)
+
+
+def check_keys(check: Callable[[AuthInfo, bytes, bytes], None], auth_info: AuthInfo, keys: Sequence[bytes]) -> None:
+    """Checks a permission for each of some sorted keys. `check` is AuthStore.check_put or AuthStore.check_range.
+
+    A lease may have a million keys, but a user has few permitted ranges. So this checks the range from the first key to the
+    last, and looks at its halves only if that is denied.
+    """
+    spans = [(0, len(keys) - 1)] if keys else []
+    while spans:
+        first, last = spans.pop()
+        try:
+            check(auth_info, keys[first], keys[last] + b"\0")
+        except PermissionDeniedError:
+            if first == last:
+                raise
+            middle = (first + last) // 2
+            spans += [(first, middle), (middle + 1, last)]
 
 
 def _check_authenticated(state: State, auth_info: AuthInfo, request: Any) -> None:

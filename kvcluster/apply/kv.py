@@ -1,7 +1,7 @@
 """Applies puts, deletes and compactions.
 
-Every change to the store is published to the watch hub in the same call, and the leases are updated: a put attaches its key to
-the given lease (0: to none), a delete detaches it. A rejected request changes nothing.
+Every change to the store is published to the watch hub in the step that commits it, and the leases are updated: a put
+attaches its key to the given lease (0: to none), a delete detaches it. A rejected request changes nothing.
 
 Upstream: server/etcdserver/apply.
 """
@@ -15,10 +15,11 @@ from kvcluster import pb
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.requests import PutFields
 from kvcluster.apply.state import State
-from kvcluster.apply.wire import delete_body, put_body
+from kvcluster.apply.wire import delete_total, put_body
 from kvcluster.encoding.varints import encode_varint
 from kvcluster.errors import KeyNotFoundError
-from kvcluster.mvcc import DELETE, Event
+from kvcluster.mvcc import DELETED_KVS, KeyValue, Txn, encode_pairs
+from kvcluster.steps import RECORD_COST, Steps, batched
 
 
 # A workload repeats few sizes. The limit only bounds the memory if they vary; a miss encodes the prefix again.
@@ -51,16 +52,13 @@ def encode_put(fields: PutFields) -> bytes:
     return b"".join(chunks)
 
 
-def update_lease_keys(state: State, events: Sequence[Event]) -> None:
-    """Attaches and detaches the keys of a revision's events, in order."""
+def _update_lease_keys(state: State, kvs: Sequence[KeyValue]) -> None:
+    """Attaches and detaches the keys of a revision's records, in order. A tombstone has no lease."""
     lessor = state.lessor
-    for event in events:
-        kv = event.kv
-        if event.type == DELETE:
-            lessor.detach(kv.key)
-        elif kv.lease:
+    for kv in kvs:
+        if kv.lease:
             lessor.attach(kv.key, kv.lease)
-        elif event.prev is not None and event.prev.lease:
+        elif kv.version != 1:  # a key that has just been created was not attached before
             lessor.detach(kv.key)
 
 
@@ -86,18 +84,37 @@ def apply_put(state: State, request: PutFields) -> Applied:
         state.put_count += 1
     prev = event.prev
     if lease or (prev is not None and prev.lease):
-        update_lease_keys(state, (event,))
+        _update_lease_keys(state, (event.kv,))
     revision = store.revision
     state.hub.publish(revision, (event,))
     return Applied(revision, put_body(prev) if prev_kv else b"")
 
 
-def apply_delete_range(state: State, request: pb.DeleteRangeRequest) -> Applied:
-    txn = state.store.begin()
-    prevs = txn.delete_range(request.key, request.range_end)
+def apply_delete_range(state: State, request: pb.DeleteRangeRequest, needs_response: bool) -> Steps[Applied]:
     state.count(ranges=int(request.prev_kv), deletes=1)
-    publish(state, txn.commit())
-    return Applied(state.store.revision, delete_body(len(prevs), prevs if request.prev_kv else ()))
+    txn = state.store.begin()
+    pieces = yield from delete_range(txn, request, needs_response)
+    yield from commit(state, txn)
+    return Applied.from_pieces(state.store.revision, pieces)
+
+
+def delete_range(txn: Txn, request: pb.DeleteRangeRequest, needs_response: bool) -> Steps[list[bytes]]:
+    """Deletes a range within a transaction. Returns the body of the DeleteRangeResponse, as pieces to concatenate."""
+    step_records = txn.view.step_records
+    pieces: list[bytes] = []
+    deleted = 0
+    while True:
+        prevs = txn.delete_range(request.key, request.range_end, step_records)
+        deleted += len(prevs)
+        cost = RECORD_COST * len(prevs)
+        if request.prev_kv and needs_response:
+            encoded = encode_pairs(prevs, DELETED_KVS)
+            pieces += encoded
+            cost += sum(map(len, encoded))
+        if request.range_end:  # like a put, the deletion of one key never pauses
+            yield cost
+        if len(prevs) < step_records:
+            return [delete_total(deleted), *pieces]
 
 
 def apply_compact(state: State, request: pb.CompactionRequest) -> Applied:
@@ -109,8 +126,18 @@ def apply_compact(state: State, request: pb.CompactionRequest) -> Applied:
     return Applied(state.store.revision)
 
 
-def publish(state: State, events: Sequence[Event]) -> None:
-    """Updates leases and watchers after a revision was committed. Does nothing for a transaction without changes."""
-    if events:
-        update_lease_keys(state, events)
-        state.hub.publish(state.store.revision, events)
+def commit(state: State, txn: Txn) -> Steps[None]:
+    """Commits a transaction, and updates leases and watchers. The changes become visible in the last step."""
+    has_leases = len(state.lessor) > 0
+    if not txn.is_large:
+        if has_leases:
+            _update_lease_keys(state, txn.records)
+        state.hub.publish(txn.revision, txn.commit())
+        return
+    if has_leases:
+        for kvs in batched(txn.records, txn.view.step_records):
+            _update_lease_keys(state, kvs)
+            yield RECORD_COST * len(kvs)
+    deliveries = yield from state.hub.prepare_large(txn)
+    txn.commit()
+    state.hub.publish_large(txn.revision, deliveries)

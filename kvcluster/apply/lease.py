@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from kvcluster import pb
 from kvcluster.apply.applied import Applied
-from kvcluster.apply.kv import publish
+from kvcluster.apply.kv import commit
 from kvcluster.apply.state import State
 from kvcluster.apply.wire import lease_grant_body
+from kvcluster.errors import LeaseNotFoundError
+from kvcluster.steps import RECORD_COST, Steps, batched
 
 
 def apply_lease_grant(state: State, request: pb.LeaseGrantRequest) -> Applied:
@@ -18,12 +20,18 @@ def apply_lease_grant(state: State, request: pb.LeaseGrantRequest) -> Applied:
     return Applied(state.store.revision, lease_grant_body(request.ID, ttl_s))
 
 
-def apply_lease_revoke(state: State, request: pb.LeaseRevokeRequest) -> Applied:
-    """Revokes a lease and deletes its keys, sorted, in one revision. Raises LeaseNotFoundError."""
-    keys = state.lessor.revoke(request.ID)
+def apply_lease_revoke(state: State, request: pb.LeaseRevokeRequest, needs_response: bool) -> Steps[Applied]:
+    """Revokes a lease and deletes its keys, sorted, in one revision. The error may be LeaseNotFoundError."""
+    lease = state.lessor.find(request.ID)
+    if lease is None:
+        return Applied(state.store.revision, b"", LeaseNotFoundError())
+    state.count(deletes=len(lease.keys))
     txn = state.store.begin()
-    for key in keys:
-        txn.delete_range(key)
-    state.count(deletes=len(keys))
-    publish(state, txn.commit())
+    for keys in batched(lease.keys, txn.view.step_records):
+        for key in keys:
+            txn.delete_range(key)
+        yield RECORD_COST * len(keys)
+    yield from commit(state, txn)
+    # In the same step as the commit, so that no client finds the lease gone while its keys exist.
+    state.lessor.revoke(request.ID)
     return Applied(state.store.revision)

@@ -7,6 +7,8 @@
 So a rejected transaction changes nothing. The results of the compares are kept as a list, in the order in which the transactions
 are visited.
 
+A compare or an operation on a range runs in steps (kvcluster/steps.py).
+
 Upstream: server/etcdserver/txn.
 """
 
@@ -18,22 +20,22 @@ from typing import Any, Final
 
 from kvcluster import pb
 from kvcluster.apply.applied import Applied
-from kvcluster.apply.kv import apply_put, publish
+from kvcluster.apply.kv import apply_put, commit, delete_range
 from kvcluster.apply.ranges import range_body
 from kvcluster.apply.requests import ParsedCompare, PutFields
 from kvcluster.apply.state import State
-from kvcluster.apply.txn_plan import DELETE_RANGE, PUT, RANGE, TXN, Op, TxnPlan, plan_txn
+from kvcluster.apply.txn_plan import PUT, RANGE, TXN, Op, TxnPlan, plan_txn
 from kvcluster.apply.wire import (
     EMPTY_HEADER,
-    delete_body,
-    encode_response,
+    SUCCEEDED,
     put_body,
-    put_txn_body,
+    response_prefix,
     revision_header,
-    txn_body,
+    swap_body,
 )
-from kvcluster.errors import CompactedError, FutureRevisionError, KeyNotFoundError
-from kvcluster.mvcc import KeyValue, Store, Txn, WireCache
+from kvcluster.errors import CompactedError, EtcdError, FutureRevisionError, KeyNotFoundError
+from kvcluster.mvcc import KeyValue, ReadView, Txn
+from kvcluster.steps import Steps
 
 # Compare.target
 VERSION_TARGET: Final = 0
@@ -71,33 +73,40 @@ def _compare_kv(kv: KeyValue | None, condition: ParsedCompare) -> bool:
     return _OPERATORS[result](actual, expected) if 0 <= result <= 3 else True
 
 
-def evaluate_compare(store: Store, condition: ParsedCompare) -> bool:
-    """Evaluates a compare. It must hold for all keys of a range; an empty range counts as one missing key."""
-    key, range_end, _, _, _ = condition
-    if not range_end:
-        return _compare_kv(store.get(key), condition)
-    kvs = store.range(key, range_end).kvs
-    return all(_compare_kv(kv, condition) for kv in kvs) if kvs else _compare_kv(None, condition)
+def _compare_range(view: ReadView, condition: ParsedCompare) -> Steps[bool]:
+    """Evaluates a compare that must hold for all keys of a range. An empty range counts as one missing key."""
+    operand_bytes = len(condition.expected) if isinstance(condition.expected, bytes) else 0
+    cursor = view.cursor(condition.key, condition.range_end)
+    while not cursor.is_done:
+        kvs = cursor.read()
+        holds = all(_compare_kv(kv, condition) for kv in kvs)
+        yield cursor.cost + operand_bytes * len(kvs)
+        if not holds:
+            return False
+    return cursor.count > 0 or _compare_kv(None, condition)
 
 
-def _choose_branch(store: Store, plan: TxnPlan, choices: list[bool]) -> list[Op]:
+def _choose_branch(view: ReadView, plan: TxnPlan, choices: list[bool]) -> Steps[list[Op]]:
     """Appends the compare results of a transaction and its nested ones to `choices`. Returns the branch that runs."""
     succeeded = True
     for compare in plan.compares:
-        if not evaluate_compare(store, compare):
-            succeeded = False
+        if compare.range_end:
+            succeeded = yield from _compare_range(view, compare)
+        else:
+            succeeded = _compare_kv(view.get(compare.key), compare)
+        if not succeeded:
             break
     choices.append(succeeded)
     branch = plan.success if succeeded else plan.failure
     if plan.has_nested:
         for kind, request in branch:
             if kind == TXN:
-                _choose_branch(store, request, choices)
+                yield from _choose_branch(view, request, choices)
     return branch
 
 
-def _check(state: State, path: list[Op]) -> None:
-    """Validates and counts the operations that will run.
+def _check(state: State, path: list[Op], revision: int, compacted_revision: int) -> None:
+    """Validates and counts the operations that will run on a store with these revisions.
 
     Puts are checked before ranges, as in etcd, so that a transaction with two errors gets the same response.
     """
@@ -115,7 +124,11 @@ def _check(state: State, path: list[Op]) -> None:
     if reads:
         for kind, request in path:
             if kind == RANGE and request.revision:
-                _check_range(state.store, request.revision)
+                if request.revision > revision:
+                    raise FutureRevisionError
+                # Unlike a Range, a transaction rejects a negative revision once the store has been compacted, as in etcd.
+                if request.revision < compacted_revision:
+                    raise CompactedError(compact_revision=compacted_revision)
     state.count(ranges=reads, puts=puts, deletes=deletes)
 
 
@@ -136,75 +149,96 @@ def _check_put(state: State, request: PutFields) -> None:
         state.lessor.get(lease)
 
 
-def _check_range(store: Store, revision: int) -> None:
-    if revision > store.revision:
-        raise FutureRevisionError
-    if revision < store.compacted_revision:
-        raise CompactedError(compact_revision=store.compacted_revision)
-
-
 def _put(txn: Txn, request: PutFields) -> bytes:
     key, value, lease, prev_kv, ignore_value, ignore_lease = request
-    prev = txn.get(key)
+    prev = txn.get(key) if prev_kv or ignore_value or ignore_lease else None
     if prev is not None:
         value = prev.value if ignore_value else value
         lease = prev.lease if ignore_lease else lease
     txn.put(key, value, lease)
-    return put_body(prev if prev_kv else None)
+    return put_body(prev) if prev_kv else b""
 
 
-def _delete_range(txn: Txn, request: pb.DeleteRangeRequest) -> bytes:
-    prevs = txn.delete_range(request.key, request.range_end)
-    return delete_body(len(prevs), prevs if request.prev_kv else ())
-
-
-def _execute(txn: Txn, plan: TxnPlan, choices: Iterator[bool], cache: WireCache) -> bytes:
-    """Executes the chosen branch and returns the TxnResponse body. Nested response headers hold only the revision."""
+def _execute(
+    view: ReadView, txn: Txn | None, plan: TxnPlan, choices: Iterator[bool], needs_response: bool
+) -> Steps[list[bytes]]:
+    """Executes the chosen branch, and returns the pieces of the TxnResponse body. `txn` is None if the plan only reads."""
     succeeded = next(choices)
-    responses = []
-    revision = 0
+    pieces = [SUCCEEDED] if succeeded else []
+    header_revision = 0
     header = b""
     for kind, request in plan.success if succeeded else plan.failure:
-        if kind == RANGE:
-            tag, body = b"\x0a", b"".join(range_body(txn, request, cache))
-        elif kind == PUT:
-            tag, body = b"\x12", _put(txn, request)
-        elif kind == DELETE_RANGE:
-            tag, body = b"\x1a", _delete_range(txn, request)
+        if kind == PUT:
+            assert txn is not None
+            tag, body = b"\x12", [_put(txn, request)]
+        elif kind == RANGE:
+            if not needs_response:
+                continue
+            tag = b"\x0a"
+            body = yield from range_body(view, request)
+        elif kind == TXN:
+            tag = b"\x22"
+            body = yield from _execute(view, txn, request, choices, needs_response)
         else:
-            responses.append(encode_response(b"\x22", EMPTY_HEADER, _execute(txn, request, choices, cache)))
+            assert txn is not None
+            tag = b"\x1a"
+            body = yield from delete_range(txn, request, needs_response)
+        if not needs_response:
             continue
-        if txn.revision != revision:
-            revision = txn.revision
+
+        # The header of a nested response holds only the revision, and that of a nested transaction is empty.
+        revision = view.revision if txn is None else txn.revision
+        if revision != header_revision:
+            header_revision = revision
             header = revision_header(revision)
-        responses.append(encode_response(tag, header, body))
-    return txn_body(succeeded, responses)
+        body_bytes = 0
+        for piece in body:
+            body_bytes += len(piece)
+        pieces.append(response_prefix(tag, EMPTY_HEADER if kind == TXN else header, body_bytes))
+        pieces += body
+    return pieces
 
 
-def apply_txn(state: State, request: pb.TxnRequest | TxnPlan) -> Applied:
-    """Applies a transaction, or runs a read-only one that bypasses the log. Raises the errors of its operations."""
+def apply_txn(state: State, request: pb.TxnRequest | TxnPlan, needs_response: bool) -> Applied | Steps[Applied]:
+    """Applies a transaction. It raises or returns the errors of its operations."""
     plan = request if isinstance(request, TxnPlan) else plan_txn(request)
-    store = state.store
     state.range_count += len(plan.compares)
-    if plan.is_swap and evaluate_compare(store, plan.compares[0]):
-        applied = apply_put(state, plan.success[0][1])
-        applied.body = put_txn_body(True, applied.revision, applied.body)
-        return applied
-    choices: list[bool] = []
-    branch = _choose_branch(store, plan, choices)
-    if len(branch) == 1 and branch[0][0] == PUT:
-        _check_put(state, branch[0][1])
-        # A single put does not need a store transaction.
-        applied = apply_put(state, branch[0][1])
-        applied.body = put_txn_body(choices[0], applied.revision, applied.body)
-        return applied
-    path = list(_chosen_ops(plan, iter(choices))) if plan.has_nested else branch
-    _check(state, path)
+    # Kubernetes sends a compare-and-swap for every write, so it does without the cost of steps.
+    if plan.is_swap:
+        compare = plan.compares[0]
+        if not compare.range_end and _compare_kv(state.store.get(compare.key), compare):
+            applied = apply_put(state, plan.success[0][1])
+            applied.body = swap_body(applied.revision, applied.body)
+            return applied
+    return _apply_in_steps(state, plan, needs_response)
+
+
+def _apply_in_steps(state: State, plan: TxnPlan, needs_response: bool) -> Steps[Applied]:
+    store = state.store
     txn = store.begin()
+    choices: list[bool] = []
+    branch = yield from _choose_branch(txn.view, plan, choices)
+    path = list(_chosen_ops(plan, iter(choices))) if plan.has_nested else branch
     try:
-        body = _execute(txn, plan, iter(choices), store.wire_cache)
-    except BaseException:
+        _check(state, path, store.revision, store.compacted_revision)
+    except EtcdError as error:
         txn.rollback()
-        raise
-    publish(state, txn.commit())
-    return Applied(store.revision, body)
+        return Applied(store.revision, b"", error)
+    pieces = yield from _execute(txn.view, txn, plan, iter(choices), needs_response)
+    yield from commit(state, txn)
+    return Applied.from_pieces(store.revision, pieces)
+
+
+def read_txn(state: State, plan: TxnPlan) -> Steps[Applied]:
+    """Runs a transaction without writes, which bypasses the log. The error may be CompactedError or FutureRevisionError."""
+    assert not plan.writes
+    state.range_count += len(plan.compares)
+    with state.store.view() as view:
+        choices: list[bool] = []
+        yield from _choose_branch(view, plan, choices)
+        try:
+            _check(state, list(_chosen_ops(plan, iter(choices))), view.revision, view.compacted_revision)
+        except EtcdError as error:
+            return Applied(view.revision, b"", error)
+        pieces = yield from _execute(view, None, plan, iter(choices), True)
+    return Applied.from_pieces(view.revision, pieces)

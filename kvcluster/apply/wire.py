@@ -5,7 +5,6 @@ Field numbers are etcd's (proto/rpc.proto); tests compare with the messages of k
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 from kvcluster.encoding.varints import encode_varint
@@ -22,41 +21,46 @@ def put_body(prev: KeyValue | None) -> bytes:
     return b"" if prev is None else encode_field(b"\x12", prev.wire)
 
 
-def delete_body(deleted: int, prevs: Sequence[KeyValue]) -> bytes:
-    """Encodes a DeleteRangeResponse: 2 deleted, 3 prev_kvs."""
-    chunks = [b"\x10" + encode_varint(deleted)] if deleted else []
-    chunks += [encode_field(b"\x1a", prev.wire) for prev in prevs]
-    return b"".join(chunks)
+def range_totals(count: int, more: bool) -> bytes:
+    """Encodes the fields of a RangeResponse that follow the pairs: 3 more, 4 count."""
+    encoded = b"\x18\x01" if more else b""
+    if count:
+        encoded += b"\x20" + encode_varint(count)
+    return encoded
 
 
-def txn_body(succeeded: bool, responses: Sequence[bytes]) -> bytes:
-    """Encodes a TxnResponse: 2 succeeded, 3 responses (results of `encode_response`)."""
-    return b"".join((b"\x10\x01", *responses) if succeeded else responses)
+def delete_total(deleted: int) -> bytes:
+    """Encodes the field of a DeleteRangeResponse that precedes the pairs: 2 deleted."""
+    return b"\x10" + encode_varint(deleted) if deleted else b""
 
 
-def encode_response(tag: bytes, header: bytes, body: bytes) -> bytes:
-    """Encodes an element of TxnResponse.responses: a ResponseOp whose field `tag` holds header + body."""
-    size = len(header) + len(body)
+SUCCEEDED: Final = b"\x10\x01"
+"""The field of a successful TxnResponse that precedes the responses: 2 succeeded."""
+
+
+def response_prefix(tag: bytes, header: bytes, body_bytes: int) -> bytes:
+    """Encodes an element of TxnResponse.responses up to its body: a ResponseOp whose field `tag` holds header + body."""
+    size = len(header) + body_bytes
     length = encode_varint(size)
-    return b"".join((b"\x1a", encode_varint(1 + len(length) + size), tag, length, header, body))
+    return b"".join((b"\x1a", encode_varint(1 + len(length) + size), tag, length, header))
 
 
 _PUT_RESPONSES: Final = [b"\x1a%c\x12%c\x0a%c\x18" % (size + 5, size + 3, size + 1) for size in range(11)]
 """The bytes that precede the revision in the TxnResponse of a single put, indexed by the encoded revision's size."""
 
 
-def put_txn_body(succeeded: bool, revision: int, put: bytes) -> bytes:
-    """Encodes the TxnResponse of a transaction that ran a single put, whose PutResponse body is `put`."""
+def swap_body(revision: int, put: bytes) -> bytes:
+    """Encodes the TxnResponse of a successful compare-and-swap, whose PutResponse body is `put`."""
     if put:
-        return txn_body(succeeded, (encode_response(b"\x12", revision_header(revision), put),))
+        return SUCCEEDED + response_prefix(b"\x12", revision_header(revision), len(put)) + put
     number = encode_varint(revision)
-    response = _PUT_RESPONSES[len(number)] + number
-    return b"\x10\x01" + response if succeeded else response
+    return SUCCEEDED + _PUT_RESPONSES[len(number)] + number
 
 
 def revision_header(revision: int) -> bytes:
     """Encodes field 1 of the responses inside a TxnResponse: a ResponseHeader with only the revision (3)."""
-    return encode_field(b"\x0a", b"\x18" + encode_varint(revision))
+    number = encode_varint(revision)
+    return b"\x0a%c\x18%b" % (1 + len(number), number)
 
 
 EMPTY_HEADER: Final = b"\x0a\x00"

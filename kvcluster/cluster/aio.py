@@ -232,6 +232,7 @@ class AsyncCluster:
         """
         self._members.check_loop()
         local_member = self._members[member]
+        local_member.running.member.finish_applying()
         local_member.running.member.log.snapshot_now()
         await self._stop(local_member)
 

@@ -53,6 +53,7 @@ class Snapshots:
     async def create(self) -> Snapshot:
         """Takes a snapshot of the whole state for `restore`: keys, history, revision, leases and users."""
         leader = self._members[await self._cluster.wait_leader()]
+        leader.running.member.finish_applying()
         leader.running.member.log.snapshot_now()
         return leader.storage.snapshot()
 

@@ -24,12 +24,17 @@ later than the lease's expiry; a follower has none.
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Iterator
 from heapq import heapify, heappop, heappush, heapreplace
 from math import ceil
 from typing import Final
 
+from sortedcontainers import SortedList
+
 from kvcluster.errors import LeaseExistsError, LeaseNotFoundError, LeaseTtlTooLargeError, NotLeaderError
 from kvcluster.lease.snapshot import LeaseRecord, encode_snapshot, read_snapshot, receive_from
+from kvcluster.steps import RECORD_COST, Steps, batched, merge_runs
 
 # lease.MaxLeaseTTL, in seconds: about 285 years.
 MAX_TTL_S: Final = 9_000_000_000
@@ -45,22 +50,22 @@ _DEAD_ENTRIES_MIN: Final = 64
 class Lease:
     """One lease, read-only for callers. `expiry_tick` is None on a follower, where leases do not expire."""
 
-    __slots__ = ("id", "ttl_s", "expiry_tick", "_keys", "_order")
+    __slots__ = ("id", "ttl_s", "expiry_tick", "keys", "_order")
 
     def __init__(self, id: int, ttl_s: int, order: int) -> None:
         self.id = id
         self.ttl_s = ttl_s
         self.expiry_tick: int | None = None
-        self._keys: dict[bytes, None] = {}
+        self.keys: SortedList = SortedList()
+        """The attached keys. They are kept in order, because sorting a million keys would stop the member."""
         self._order = order
 
-    @property
-    def keys(self) -> list[bytes]:
-        """The attached keys, sorted."""
-        return sorted(self._keys)
-
     def __repr__(self) -> str:
-        return f"Lease({self.id:x}, ttl_s={self.ttl_s}, keys={len(self._keys)})"
+        return f"Lease({self.id:x}, ttl_s={self.ttl_s}, keys={len(self.keys)})"
+
+
+def _expiry_order(lease: Lease) -> int:
+    return lease.expiry_tick or 0
 
 
 class Lessor:
@@ -121,12 +126,12 @@ class Lessor:
         return lease.ttl_s
 
     def revoke(self, id: int) -> list[bytes]:
-        """Revokes a lease. Returns its keys, sorted; the caller deletes them. Raises LeaseNotFoundError."""
+        """Revokes a lease. Returns the keys that were still attached, sorted. Raises LeaseNotFoundError."""
         lease = self.get(id)
-        keys = lease.keys
+        keys = list(lease.keys)
         for key in keys:
             del self._lease_of[key]
-        lease._keys = {}
+        lease.keys.clear()
         del self._leases[id]
         self._drop_dead_entries()
         return keys
@@ -137,9 +142,9 @@ class Lessor:
         previous = self._lease_of.get(key)
         if previous is not lease:
             if previous is not None:
-                del previous._keys[key]
+                previous.keys.remove(key)
             self._lease_of[key] = lease
-            lease._keys[key] = None
+            lease.keys.add(key)
 
     def detach(self, key: bytes, id: int = 0) -> None:
         """Detaches a key from lease `id`, or from any lease if `id` is 0.
@@ -149,7 +154,7 @@ class Lessor:
         lease = self._lease_of.get(key)
         if lease is not None and (not id or lease.id == id):
             del self._lease_of[key]
-            del lease._keys[key]
+            lease.keys.remove(key)
 
     # -- on the leader only -----------------------------------------------------------------------------------------
 
@@ -249,7 +254,15 @@ class Lessor:
 
         Leases with an equal or unknown expiry are in grant order, or in ID order if they were restored from a snapshot.
         """
-        return sorted(self._leases.values(), key=lambda lease: lease.expiry_tick or 0)
+        return sorted(self._leases.values(), key=_expiry_order)
+
+    def leases_in_steps(self, step_records: int) -> Steps[Iterator[Lease]]:
+        """Sorts the leases that exist at the first step, like `leases`. Read the result in steps too."""
+        runs: list[deque[Lease]] = []
+        for leases in batched(list(self._leases.values()), step_records):
+            runs.append(deque(sorted(leases, key=_expiry_order)))
+            yield RECORD_COST * len(leases)
+        return (yield from merge_runs(runs, _expiry_order, step_records))
 
     def __len__(self) -> int:
         return len(self._leases)
@@ -267,9 +280,9 @@ class Lessor:
         return encode_snapshot([(lease.id, lease.ttl_s, lease.keys) for lease in by_id])
 
     def records(self) -> list[LeaseRecord]:
-        """Returns a copy of the replicated state, by ID. The keys are not sorted, which would take much longer."""
+        """Returns a copy of the replicated state, by ID."""
         leases = self._leases
-        return [(id, leases[id].ttl_s, tuple(leases[id]._keys)) for id in sorted(leases)]
+        return [(id, leases[id].ttl_s, tuple(leases[id].keys)) for id in sorted(leases)]
 
     def restore(self, snapshot: bytes) -> None:
         """Restores a snapshot. On a primary every TTL restarts.
@@ -313,9 +326,9 @@ class Lessor:
 
     def check_invariants(self) -> None:
         """Raises AssertionError if an invariant is violated. It is meant for tests."""
-        attached = {key: lease for lease in self._leases.values() for key in lease._keys}
+        attached = {key: lease for lease in self._leases.values() for key in lease.keys}
         assert attached == self._lease_of
-        assert len(attached) == sum(len(lease._keys) for lease in self._leases.values())
+        assert len(attached) == sum(len(lease.keys) for lease in self._leases.values())
         entries = [entry for entry in self._heap if self._leases.get(entry[2].id) is entry[2]]
         assert len(entries) == (len(self._leases) if self.is_primary else 0)
         assert len(self._heap) <= 2 * len(self._leases) + 2 * _DEAD_ENTRIES_MIN

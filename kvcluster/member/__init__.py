@@ -17,11 +17,13 @@ from kvcluster.apply import (
     alarms_body,
     check_access,
     check_delete_range,
+    check_keys,
     check_lease_keys,
     check_put,
     check_range,
     check_txn,
     check_txn_access,
+    encode_field,
     encode_put,
     encode_put_if,
     has_filters,
@@ -33,6 +35,8 @@ from kvcluster.apply import (
     parse_txn,
     plan_put_if,
     plan_txn,
+    range_totals,
+    scan_limit,
     select_range,
     txn_plan,
 )
@@ -43,6 +47,8 @@ from kvcluster.member.incoming_snapshot import IncomingSnapshot
 from kvcluster.member.keyspace import Keyspace, read_keyspace, replace_keyspace
 from kvcluster.member.member import Member
 from kvcluster.member.peer_messages import (
+    TIME_TO_LIVE,
+    TIME_TO_LIVE_AND_KEYS,
     LeaseRequest,
     LeaseResponse,
     PeerMessage,

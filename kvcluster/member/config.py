@@ -12,6 +12,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from kvcluster.mvcc import DEFAULT_LIMITS, TierLimits
+from kvcluster.steps import STEP_RECORDS, TURN_COST
 
 
 class MemberRecord(NamedTuple):
@@ -87,6 +88,9 @@ class MemberConfig:
     # How long a snapshot is kept in memory if no member seems to need it. Two election timeouts, in which a lagging
     # member can show up. After them the snapshot must be encoded again.
     snapshot_hold_ticks: int = 20
+    # The records in one step of a large request, and the budget of a turn of the event loop (kvcluster/steps.py).
+    step_records: int = STEP_RECORDS
+    turn_cost: int = TURN_COST
     # Which records the store keeps in slabs instead of as objects.
     tier_limits: TierLimits = DEFAULT_LIMITS
     # Expired leases: the check interval, the batch size, and the limit of revocations in flight (etcd: 500 ms, 500,
@@ -106,7 +110,7 @@ class MemberConfig:
         for name in ("request_timeout_ticks", "max_request_bytes", "max_pending_requests", "snapshot_entries",
                      "max_catch_up_bytes", "max_log_bytes", "snapshot_step_records", "snapshot_hold_ticks",
                      "read_retry_ticks", "lease_check_ticks", "max_expired_leases", "max_lease_revokes",
-                     "max_silent_ticks"):  # fmt: skip
+                     "max_silent_ticks", "step_records", "turn_cost"):  # fmt: skip
             if getattr(self, name) < 1:
                 raise ValueError(f"{name} must be at least 1")
         if self.max_log_bytes < 2 * self.max_catch_up_bytes:

@@ -130,6 +130,9 @@ class LeaderRequests:
         elif request.sender == self._member and request.type == RENEW:
             respond(None)
         else:
+            # A large write may delay the response for seconds. The lease must not expire because of that.
+            if request.type == RENEW and not self._lessor.is_expired(request.lease):
+                self._lessor.renew(request.lease)
             self._when_applied(respond)
 
     def _send_response(self, request: LeaseRequest, error: EtcdError | None) -> None:
@@ -195,4 +198,5 @@ class LeaderRequests:
             return build(ttl_s, ttl_s)
         if stored_lease is None:
             return build(-1, 0)
-        return build(lessor.remaining_s(lease), stored_lease.ttl_s, tuple(stored_lease.keys))
+        keys = () if kind == TIME_TO_LIVE else tuple(stored_lease.keys)
+        return build(lessor.remaining_s(lease), stored_lease.ttl_s, keys)

@@ -64,7 +64,7 @@ class LogCompactor:
 
     __slots__ = ("applied_index", "log_bytes", "created_index", "_config", "_storage", "_state", "_spans", "_encoder",
                  "_encoder_index", "_encoder_members", "_leadership", "_snapshot_bytes", "_is_retaining",
-                 "_snapshot_index", "_snapshot_tick", "_idle_until_tick")  # fmt: skip
+                 "_snapshot_index", "_snapshot_tick", "_idle_until_tick", "is_write_paused")  # fmt: skip
 
     def __init__(
         self, config: MemberConfig, storage: LogStorage, state: State, snapshot: Snapshot, leadership: Leadership
@@ -75,6 +75,8 @@ class LogCompactor:
         """Size of the applied entries that are kept. Read only."""
         self.created_index = 0
         """Index of the last snapshot that this member has created since its start, or 0. Read only."""
+        self.is_write_paused = False
+        """Set by the member. While an entry is applied in part, the state belongs to no index, so no snapshot can begin."""
         self._config = config
         self._storage = storage
         self._state = state
@@ -130,10 +132,10 @@ class LogCompactor:
         return has_more
 
     def snapshot_now(self) -> None:
-        """Takes a snapshot of the applied state at once, and drops the log before it."""
+        """Takes a snapshot of the applied state at once, and drops the log before it. Does nothing during a large write."""
         self._abort_snapshot()
         self._idle_until_tick = 0
-        if self._is_being_replaced:
+        if self._is_being_replaced or self.is_write_paused:
             return
         if self.applied_index > self._snapshot_index:
             snapshot = self._storage.create_snapshot(self.applied_index, encode_state(self._state))
@@ -153,7 +155,7 @@ class LogCompactor:
 
     def _start_or_release_snapshot(self, now_tick: int) -> None:
         if self._storage.wants_snapshot:
-            if self.applied_index > self._snapshot_index:
+            if self.applied_index > self._snapshot_index and not self.is_write_paused:
                 self._begin()
         elif (
             self._snapshot_index

@@ -9,22 +9,23 @@ of inputs:
         storage: apply_snapshot, append, set_hard_state        # before anything is sent or applied
         send(ready.messages)                                   # may be lost
         member.advance(ready)                                  # applies committed entries and calls their `done`
-    while member.background(): pass                            # unsynced watchers, compaction; in small steps
+    while member.background(): pass                            # large requests, unsynced watchers, compaction; in steps
 
-Results are passed to `done` callbacks, each called exactly once: from `advance` (applied), `tick` (timed out) or `stop`, or at
-once (rejected; on the leader also lease requests). So code that retries a request in `done` must use a loop, not recursion. A
-`done` callback may propose, read and subscribe.
+Results are passed to `done` callbacks, each called exactly once: from `advance` or `background` (applied), `tick` (timed out)
+or `stop`, or at once (rejected; on the leader also lease requests). So code that retries a request in `done` must use a loop,
+not recursion. A `done` callback may propose, read and subscribe.
 
 A `done` that raises has a bug, which must not affect other requests. `on_bug` gets the exception, and the `done` is called once
 more, with an InternalError, so that its client gets a response. By default `on_bug` raises the exception again, for tests. If
 applying an entry raises, the member must be stopped, because its state may differ from that of its peers.
 
 No request waits longer than `request_timeout_ticks`. A write that was not applied by then fails with "request timed out"; it may
-still be applied later.
+still be applied later. The ticks during which the member applies a large write (apply_loop.py) do not count.
 """
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
@@ -54,6 +55,7 @@ from kvcluster.errors import (
     TooManyRequestsError,
 )
 from kvcluster.lease import Lessor
+from kvcluster.member.apply_loop import ApplyLoop
 from kvcluster.member.config import MemberConfig, MemberRecord
 from kvcluster.member.header import HeaderCache
 from kvcluster.member.leader_requests import LeaderRequests
@@ -61,7 +63,7 @@ from kvcluster.member.leadership import Leadership
 from kvcluster.member.lease_revoker import LeaseRevoker
 from kvcluster.member.log_compactor import LogCompactor
 from kvcluster.member.peer_messages import LeaseRequest, LeaseResponse, PeerMessage
-from kvcluster.member.proposals import ENTRY_HEADER_BYTES, Done, Proposals, check_proposals
+from kvcluster.member.proposals import Done, Proposals, check_proposals
 from kvcluster.member.reads import Done as ReadDone
 from kvcluster.member.reads import Reads
 from kvcluster.member.snapshot import load_state
@@ -83,7 +85,7 @@ from kvcluster.raft import (
     StepRejected,
     chunks_of,
 )
-from kvcluster.watch import WatchHub
+from kvcluster.watch import CatchUpLimits, WatchHub
 
 LEASE_SLACK_TICKS: Final = 2
 """Leases last this much longer than their TTL, so that they never expire early.
@@ -121,11 +123,11 @@ class Member:
         self.id = config.id
         self.cluster_id = config.cluster_id
         self.name = config.record.name
-        self.store = Store(config.tier_limits)
+        self.store = Store(config.tier_limits, config.step_records)
         self.lessor = Lessor(
             ticks_per_second=1000 / config.tick_ms, min_ttl_s=config.min_lease_ttl_s, slack_ticks=LEASE_SLACK_TICKS
         )
-        self.hub = WatchHub(self.store)
+        self.hub = WatchHub(self.store, limits=CatchUpLimits(max_round_events=8 * config.step_records))
         self.applier = Applier(State(self.store, self.lessor, self.hub))
         self.auth = self.applier.state.auth
         self.membership = self.applier.state.membership
@@ -145,6 +147,8 @@ class Member:
         self.defragment: Callable[[Callable[[EtcdError | OSError | None], object]], object] = lambda done: done(None)
         """Set by the driver. Frees the disk space of compacted data, and calls done(None) or done(error)."""
         self.now_tick = 0
+        self._timeout_tick = 0
+        """The clock of request timeouts. It stands still during a large write, which delays requests without failing them."""
         self._storage = storage
         snapshot = storage.snapshot()
         if snapshot.index:
@@ -164,8 +168,9 @@ class Member:
             )
         )
         self._proposals = Proposals(config.id, config.incarnation)
-        self._forwarded: dict[bytes, Any] = {}
-        """Requests that other members forwarded, decoded when they were checked; removed when they are applied."""
+        self._apply_loop = ApplyLoop(self.applier, self._proposals, config.turn_cost)
+        self.is_write_paused = False
+        """Whether a large write is applied in part. `background` continues it. Read only."""
         self._reads = Reads(config.incarnation)
         self._header = HeaderCache(self.cluster_id, self.id)
         self.header = self._header.encode
@@ -188,7 +193,8 @@ class Member:
         self._is_raising_alarm = False
         self._rejected_tick = -1
         self._change_tick = 0
-        self._compaction_waiters: list[Done] = []
+        self._compaction_waiters: list[tuple[int, Done]] = []
+        """Requests for a physical compaction, each with the revision that it waits for, in order."""
         self._stopped: EtcdError | None = None
         self.membership.on_change = self._apply_conf_change
         # No other member can be the leader, so waiting for an election timeout would only delay the start.
@@ -288,7 +294,7 @@ class Member:
                 op += ops.AUTHORIZED
                 payload = encode_identity(auth_info) + payload
                 parsed = None if parsed is None else (auth_info, parsed)
-            self._proposals.add(op, payload, done, parsed, self.now_tick + self.config.request_timeout_ticks)
+            self._proposals.add(op, payload, done, parsed, self._timeout_tick + self.config.request_timeout_ticks)
 
     def _reject_or_propose(
         self, op: int, payload: bytes, done: Done, parsed: Any, auth_info: AuthInfo | None, error: EtcdError | None
@@ -330,14 +336,14 @@ class Member:
         elif self._reads.waiting_count >= self.config.max_pending_requests:
             done(TooManyRequestsError())
         else:
-            self._reads.add(done, self.now_tick + self.config.request_timeout_ticks)
+            self._reads.add(done, self._timeout_tick + self.config.request_timeout_ticks)
 
     def _when_applied(self, done: ReadDone) -> None:
         """Calls done(None) once this member has applied up to its current commit index, which may be at once."""
         if self.applied_index >= self.commit_index:
             done(None)
         else:
-            self._reads.hold(self.commit_index, done, self.now_tick + self.config.request_timeout_ticks)
+            self._reads.hold(self.commit_index, done, self._timeout_tick + self.config.request_timeout_ticks)
 
     def new_lease_id(self) -> int:
         """Returns an unused lease id, for clients that have not chosen one."""
@@ -351,7 +357,7 @@ class Member:
         if self._stopped is not None:
             done(Applied(self.store.revision, b"", self._stopped))
         else:
-            deadline_tick = self.now_tick + self.config.request_timeout_ticks
+            deadline_tick = self._timeout_tick + self.config.request_timeout_ticks
             self._proposals.add_change(ops.MEMBERSHIP, encode_change(change), done, change, deadline_tick)
 
     def _apply_conf_change(self) -> None:
@@ -373,20 +379,22 @@ class Member:
         if self._stopped is not None:
             done(Applied(self.store.revision, b"", self._stopped))
         else:
-            self._compaction_waiters.append(done)
+            self._compaction_waiters.append((self.store.compacted_revision, done))
 
     # ---- called by the driver ----
 
     def tick(self, lease_ticks: int = 1) -> None:
         """Advances the time by one tick, and the lease clock, which a test may control, by `lease_ticks`."""
         self.now_tick += 1
+        if not self.is_write_paused:
+            self._timeout_tick += 1
         self._node.tick()
         self._mirror_raft()
         self.lessor.tick(lease_ticks)
         self._reads.retry(self.now_tick)
-        for done in self._proposals.expire(self.now_tick):
+        for done in self._proposals.expire(self._timeout_tick):
             self._respond(done, Applied(self.store.revision, b"", RequestTimeoutError()))
-        for read_done in self._reads.expire(self.now_tick):
+        for read_done in self._reads.expire(self._timeout_tick):
             self._respond(read_done, RequestTimeoutError())
         self.leader_requests.tick(self.now_tick)
         self._snapshot_receiver.tick(self.applied_index)
@@ -424,9 +432,10 @@ class Member:
         elif message.type is MessageType.PROP:
             # Checked before Raft appends them: a committed entry that cannot be applied would stop every member.
             decoded = check_proposals(message.entries)
-            if len(self._forwarded) > MAX_FORWARDED:
-                self._forwarded.clear()
-            self._forwarded.update(decoded)
+            forwarded = self._apply_loop.forwarded
+            if len(forwarded) > MAX_FORWARDED:
+                forwarded.clear()
+            forwarded.update(decoded)
             self._step(message)
         elif not self._snapshot_receiver.is_early(message):
             self._step(message)
@@ -516,16 +525,28 @@ class Member:
         self._node.advance(ready)
         self._mirror_raft()
         if ready.snapshot is not None:
+            assert not self.is_write_paused
             # The snapshot comes first, because the committed entries follow it in the log.
             self._snapshot_receiver.load(self.applier.state, ready.snapshot)
             self.applied_index, self.applied_term = ready.snapshot.index, ready.snapshot.term
             self.log.on_restored(ready.snapshot)
             self._notify_membership()
-        dones, responses = self._apply(ready.committed) if ready.committed else ([], [])
-        # After applying, because a leader takes over the leases only with an entry of its own term.
-        self._observe_leadership()
         for state in ready.read_states:
             self._reads.on_response(state.context, state.index)
+        self._apply_and_respond(ready.committed)
+
+    def finish_applying(self) -> None:
+        """Applies the rest of a paused write, and of its batch, without a further pause."""
+        if self.is_write_paused:
+            self._apply_loop.budget = sys.maxsize
+            self._apply_and_respond(self._apply_loop.unapplied)
+            self._apply_loop.budget = 0
+
+    def _apply_and_respond(self, entries: list[Entry]) -> None:
+        """Applies as many of the entries as the budget allows, and completes the requests that have waited for them."""
+        dones, responses = self._apply(entries) if entries else ([], [])
+        # After applying, because a leader takes over the leases only with an entry of its own term.
+        self._observe_leadership()
         # The callbacks run after the whole batch, because they may read and subscribe: the store, the hub and
         # `applied_index` must agree by then.
         for done, applied in zip(dones, responses, strict=True):
@@ -547,39 +568,49 @@ class Member:
     def background(self) -> bool:
         """Does a bounded amount of background work, and returns whether there is more.
 
-        The work is: unsynced watchers, physical compaction, moving cold records, sending and receiving snapshots, dropping
-        log entries, and `deferred_calls`.
+        The work is: a paused write, unsynced watchers, physical compaction, moving cold records, sending and receiving
+        snapshots, dropping log entries, and `deferred_calls`.
         """
         # Every kind of work gets a step in each call, so that none can starve the others.
+        # The write comes first, so that the work which waits for its end can begin before the next large write does.
+        self._apply_loop.budget = self.config.turn_cost
+        if self.is_write_paused:
+            self._apply_and_respond(self._apply_loop.unapplied)
         more_watchers = self.hub.catch_up()
-        more_compaction = self.store.compact_step()
         more_tiering = self._is_tiering_due = self._is_tiering_due and self.store.tier_step()
         more_log = self.log.step(self.now_tick)
+        # A snapshot waits for the committed entries, so that it never replaces the state in the middle of a large write.
+        may_read = self.applied_index == self.commit_index
         try:
-            received = self._snapshot_receiver.step()
+            received = self._snapshot_receiver.step() if may_read else None
         except CorruptSnapshotError as error:  # this member stays behind until it gets another snapshot
             self.on_bug(error)
             received = None
         if received is not None:
             self._step(received)
         # The last step gives Raft a message, which needs another turn too.
-        is_reading = received is not None or self._snapshot_receiver.has_work
-        if not more_compaction and self._compaction_waiters:
-            waiters, self._compaction_waiters = self._compaction_waiters, []
-            for done in waiters:
-                self._respond(done, Applied(self.store.revision))
+        is_reading = received is not None or (may_read and self._snapshot_receiver.has_work)
         if self.deferred_calls:
             # A call that adds itself again must wait for the next `background`, or the work would be unbounded.
             deferred_calls, self.deferred_calls = self.deferred_calls, []
             for call in deferred_calls:
                 self._run(call)
-        return more_watchers or more_compaction or more_tiering or more_log or is_reading or bool(self.deferred_calls)
+        # Compaction comes last, because a read or a snapshot that has held it back may just have ended.
+        more_compaction = self.store.compact_step(self.config.step_records)
+        while self._compaction_waiters and self._compaction_waiters[0][0] <= self.store.freed_revision:
+            _, done = self._compaction_waiters.pop(0)
+            self._respond(done, Applied(self.store.revision))
+        more_requests = self.is_write_paused or bool(self.deferred_calls)
+        return more_requests or more_watchers or more_compaction or more_tiering or more_log or is_reading
 
     def stop(self, error: EtcdError | None = None) -> None:
         """Fails all pending and future requests with `error` (default: server stopped)."""
         # Set first, so that a callback which retries its request is rejected instead of queued forever.
         self._stopped = error or StoppedError()
-        waiters, self._compaction_waiters = self._compaction_waiters, []
+        waiters = [done for _, done in self._compaction_waiters]
+        self._compaction_waiters = []
+        if (paused_done := self._apply_loop.pop_paused_done()) is not None:
+            waiters.append(paused_done)
         for done in self._proposals.pop_all() + waiters:
             self._respond(done, Applied(self.store.revision, b"", self._stopped))
         for read_done in self._reads.pop_all():
@@ -675,36 +706,17 @@ class Member:
         self._is_publishing = False
 
     def _apply(self, entries: list[Entry]) -> tuple[list[Done], list[Applied]]:
-        """Applies entries in order.
-
-        Returns the `done` callbacks and results of the entries that this member proposed. These are two lists, not one list of
-        pairs, because the garbage collector would visit every pair.
-        """
-        dones: list[Done] = []
-        responses: list[Applied] = []
-        applier = self.applier
-        proposals = self._proposals
-        forwarded = self._forwarded
-        size = 0
-        for entry in entries:
-            data = entry[3]
-            # A new leader appends an empty entry, to commit the entries of earlier terms.
-            if not data:
-                continue
-            size += len(data)
-            waiter = proposals.pop(data)
-            if waiter is None:
-                # Another member proposed it, or its request has timed out. It is committed, so it is applied in any case.
-                applier.apply(data[0], data[ENTRY_HEADER_BYTES:], forwarded.pop(data, None) if forwarded else None)
-            else:
-                done, parsed, _ = waiter
-                responses.append(
-                    applier.apply(data[0], b"" if parsed is not None else data[ENTRY_HEADER_BYTES:], parsed)
-                )
-                dones.append(done)
+        """Applies entries up to the end or a pause. Returns the callbacks and results of those that this member proposed."""
+        count, size_bytes, dones, responses = self._apply_loop.run(entries)
+        is_paused = count < len(entries)
+        if is_paused or self.is_write_paused:
+            self.is_write_paused = self.log.is_write_paused = is_paused
+            self._node.report_applied(entries[0].index + count - 1, is_paused=is_paused)
+        if not count:
+            return dones, responses
         # Once for the batch, so that a watcher gets one delivery for all of its entries (decision 0003).
         self.hub.flush()
-        self.applied_term, self.applied_index = entries[-1][:2]
+        self.applied_term, self.applied_index = entries[count - 1][:2]
         if self._replay_end:
             self.applier.state.reset_counts()
             self.store.finish_compaction()  # otherwise data that was compacted long ago would count against the quota
@@ -712,7 +724,7 @@ class Member:
             if self.applied_index >= self._replay_end:
                 self._replay_end = 0
                 self.auth.tokens.clear()  # tokens created by replayed entries may have expired long ago
-        self.log.on_applied(self.applied_index, len(entries), size)
+        self.log.on_applied(self.applied_index, count, size_bytes)
         return dones, responses
 
     def check_invariants(self) -> None:
@@ -724,5 +736,7 @@ class Member:
         assert len(self._proposals.queued) <= len(self._proposals.waiting)
         self.store.check_invariants()
         self.lessor.check_invariants()
+        if self.is_write_paused:
+            return
         attached = {kv.key: kv.lease for kv in self.store.range(b"\0", b"\0").kvs if kv.lease}
         assert attached == {key: lease.id for lease in self.lessor.leases() for key in lease.keys}

@@ -15,8 +15,10 @@ from typing import Final, NamedTuple
 from kvcluster.raft import Message, check_message, decode_message, encode_message_chunks
 
 RENEW: Final = 1
-TIME_TO_LIVE: Final = 2
+TIME_TO_LIVE_AND_KEYS: Final = 2
+"""Only for peers that do not know TIME_TO_LIVE (peer/protocol.py). Its response is built in one piece."""
 IN_SYNC: Final = 3
+TIME_TO_LIVE: Final = 4
 
 NOT_LEADER: Final = -2
 """The `ttl_s` in the response of a member that is not the leader: the request must be retried."""
@@ -90,7 +92,7 @@ def decode_peer_message(data: bytes, following: Sequence[bytes] = ()) -> PeerMes
 
 def _decode_request(body: bytes) -> LeaseRequest:
     request = LeaseRequest(*_REQUEST_FORMAT.unpack(body))
-    if request.type not in (RENEW, TIME_TO_LIVE, IN_SYNC):
+    if request.type not in (RENEW, TIME_TO_LIVE_AND_KEYS, IN_SYNC, TIME_TO_LIVE):
         raise ValueError(f"unknown type of lease request: {request.type}")
     return request
 

@@ -10,11 +10,13 @@ Read store.py first. The semantics are those of etcd's API (etcd.io/docs: "KV AP
 """
 
 from kvcluster.mvcc.chunks import END_OF_STEP, ChunkReader, Image, Part
+from kvcluster.mvcc.hashing import hash_all, hash_at
 from kvcluster.mvcc.history import Batch
 from kvcluster.mvcc.index import FROM_KEY
 from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits
-from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue, RangeResult, WireCache, encode_range_body
+from kvcluster.mvcc.records import DELETE, DELETED_KVS, PUT, Event, KeyValue, RangeResult, WireCache, encode_pairs
 from kvcluster.mvcc.snapshot import SnapshotDecoder, SnapshotEncoder, encode_versions
 from kvcluster.mvcc.store import FIRST_REVISION, Store
 from kvcluster.mvcc.txn import Txn
+from kvcluster.mvcc.view import Cursor, ReadView
 from kvcluster.mvcc.walk import HistoryWalk

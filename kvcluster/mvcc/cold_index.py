@@ -84,7 +84,7 @@ class ColdIndex:
     """
 
     __slots__ = ("count", "live_bytes", "slab_records", "slab_bytes", "_leaf_keys", "_bounds", "_leaves", "_slabs",
-                 "_slab_number", "_sparse", "_newest_revision", "_is_shared", "_cache", "_cache_by_key",
+                 "_slab_number", "_sparse", "_is_shared", "_cache", "_cache_by_key",
                  "_cache_bytes")  # fmt: skip
 
     def __init__(self, leaf_keys: int) -> None:
@@ -95,7 +95,6 @@ class ColdIndex:
         self._slabs: dict[int, Slab] = {}
         self._slab_number = 0  # numbers are never reused, so a location always means the same record
         self._sparse: deque[int] = deque()  # the slabs in which at most half of the records are still cold
-        self._newest_revision = 0  # no record is newer, except base records, which every read sees
         self._is_shared = False
         self._cache: dict[int, KeyValue] = {}  # by location
         self._cache_by_key: dict[bytes, KeyValue] = {}  # those of its records that `find` has returned
@@ -156,7 +155,6 @@ class ColdIndex:
         self.count += slab.count - len(slab.promoted)
         self.slab_records += slab.count
         self.slab_bytes += slab.size_bytes
-        self._newest_revision = max(self._newest_revision, slab.revisions[-1])
 
     def _insert_leaves(self, number: int, keys: list[bytes], locations: list[int]) -> None:
         """Inserts as few leaves of equal size as possible before leaf `number`. The keys are in order."""
@@ -183,22 +181,40 @@ class ColdIndex:
         position = self._position_in(leaf, key)
         if position < 0:
             return None
+        return self._pop_from_leaf(number, position, position + 1)[0]
+
+    def pop_between(self, key: bytes, end: bytes) -> list[KeyValue]:
+        """Removes the keys of a range that is not inverted. Returns their records, in any order."""
+        first, start = self._rank(key)
+        last, stop = self._rank(end)
+        kvs: list[KeyValue] = []
+        for number in range(last, first - 1, -1):  # backwards, because an empty leaf is removed
+            kvs += self._pop_from_leaf(number, start if number == first else 0, stop if number == last else None)
+        return kvs
+
+    def _pop_from_leaf(self, number: int, start: int, stop: int | None) -> list[KeyValue]:
+        """Removes the keys at some positions of a leaf, and returns their records."""
+        leaf = self._leaves[number]
         if self._is_shared:
             leaf = self._leaves[number] = Leaf(leaf.locations[:], leaf.fingerprints[:], leaf.is_sorted)
-        location = leaf.locations.pop(position)
-        del leaf.fingerprints[position]
+        locations = leaf.locations[start:stop]
+        del leaf.locations[start:stop]
+        del leaf.fingerprints[start:stop]
         if number and not leaf.locations:
             del self._leaves[number]
             del self._bounds[number]
-        self.count -= 1
-        self._cache_by_key.pop(key, None)
-        slab = self._slabs[location >> _POSITION_BITS]
-        insort(slab.promoted, location & _POSITION_MASK)
-        if len(slab.promoted) == (slab.count + 1) // 2:
-            self._sparse.append(location >> _POSITION_BITS)
-        kv = slab.record_at(location & _POSITION_MASK)
-        self.live_bytes -= len(key) + kv.size_bytes
-        return kv
+        self.count -= len(locations)
+        kvs: list[KeyValue] = []
+        for location in locations:
+            slab = self._slabs[location >> _POSITION_BITS]
+            insort(slab.promoted, location & _POSITION_MASK)
+            if len(slab.promoted) == (slab.count + 1) // 2:
+                self._sparse.append(location >> _POSITION_BITS)
+            kv = self._cache.pop(location, None) or slab.record_at(location & _POSITION_MASK)
+            self._cache_by_key.pop(kv.key, None)
+            self.live_bytes -= len(kv.key) + kv.size_bytes
+            kvs.append(kv)
+        return kvs
 
     def sparse_slab(self) -> Slab | None:
         """Returns a slab in which at most half of the records are still cold."""
@@ -236,26 +252,24 @@ class ColdIndex:
         self._cache_by_key[kv.key] = kv
         return kv
 
-    def count_between(self, key: bytes, end: bytes | None, revision: int = 0) -> int:
-        """Returns the number of keys in a range that exist at `revision` (0: the newest)."""
-        if 0 < revision < self._newest_revision:
-            return len(self._locations(key, end, 0, revision))
+    def count_between(self, key: bytes, end: bytes | None) -> int:
+        """Returns the number of keys in a range."""
         if end is not None and key >= end:
             return 0
         first, start = self._rank(key)
         last, stop = self._rank(end)
         return sum(map(len, map(_fingerprints_of, self._leaves[first:last]))) - start + stop
 
-    def keys_between(self, key: bytes, end: bytes | None) -> list[bytes]:
-        """Returns the keys of a range, in order."""
-        return self._keys_at(self._locations(key, end, 0, 0))
+    def keys_between(self, key: bytes, end: bytes | None, limit: int) -> list[bytes]:
+        """Returns the first `limit` keys of a range, in order."""
+        return self._keys_at(self._locations(key, end, limit))
 
-    def select(self, key: bytes, end: bytes | None, limit: int = 0, revision: int = 0) -> list[KeyValue]:
-        """Returns the first `limit` (<= 0: all) records of a range that exist at `revision` (0: the newest), in order."""
+    def select(self, key: bytes, end: bytes | None, limit: int = 0) -> list[KeyValue]:
+        """Returns the first `limit` (<= 0: all) records of a range, in order."""
         cached = self._cache.get
-        return [cached(location) or self._decode(location) for location in self._locations(key, end, limit, revision)]
+        return [cached(location) or self._decode(location) for location in self._locations(key, end, limit)]
 
-    def _locations(self, key: bytes, end: bytes | None, limit: int, revision: int) -> list[int]:
+    def _locations(self, key: bytes, end: bytes | None, limit: int) -> list[int]:
         if end is not None and key >= end:
             return []
         first, start = self._rank(key)
@@ -263,10 +277,7 @@ class ColdIndex:
         collected: list[int] = []
         for number in range(first, last + 1):
             leaf = self._sorted_leaf(number)
-            locations = leaf.locations[start if number == first else 0 : stop if number == last else None].tolist()
-            if 0 < revision < self._newest_revision:
-                locations = [location for location in locations if self._revision_at(location) <= revision]
-            collected += locations
+            collected += leaf.locations[start if number == first else 0 : stop if number == last else None].tolist()
             if 0 < limit <= len(collected):
                 return collected[:limit]
         return collected
@@ -298,9 +309,6 @@ class ColdIndex:
     def _keys_at(self, locations: Sequence[int]) -> list[bytes]:
         slabs = self._slabs
         return [slabs[location >> _POSITION_BITS].key_at(location & _POSITION_MASK) for location in locations]
-
-    def _revision_at(self, location: int) -> int:
-        return self._slabs[location >> _POSITION_BITS].revisions[location & _POSITION_MASK]
 
     def _decode(self, location: int) -> KeyValue:
         """Decodes a record, and caches it."""

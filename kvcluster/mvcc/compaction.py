@@ -28,26 +28,36 @@ from kvcluster.mvcc.slabs import Slab
 MAX_STEP_BYTES: Final = 16 << 20
 """Maximum step size, in bytes of values. One record is always processed, however large.
 
-Freeing large values takes time too. With 500 records in a step, this limit applies to values above 33 kB.
+Freeing large values takes time too. With 512 records in a step, this limit applies to values above 33 kB.
 """
 
 
 class Compaction:
-    """The progress of a store's physical compactions. A new one may begin before the last one has finished."""
+    """The progress of a store's physical compactions. A new one may begin before the last one has finished.
 
-    __slots__ = ("is_done", "_cut_at_target")
+    Attributes:
+        revision: The target. It is below the store's compacted revision while a reader needs the history in between.
+        done_revision: The last target that was reached.
+        is_done: Whether the target is reached.
+    """
 
-    def __init__(self) -> None:
+    __slots__ = ("revision", "done_revision", "is_done", "_cut_at_target")
+
+    def __init__(self, revision: int) -> None:
+        self.revision = self.done_revision = revision
         self.is_done = True
         self._cut_at_target = 0  # number of records at the compacted revision itself that are done
 
-    def begin(self) -> None:
-        """Starts a physical compaction. Call it after each logical compaction."""
+    def begin(self, revision: int) -> None:
+        """Starts a physical compaction up to a higher revision."""
+        assert revision > self.revision
+        self.revision = revision
         self.is_done = False
         self._cut_at_target = 0
 
-    def step(self, index: KeyIndex, history: EventHistory, compacted_revision: int, budget: int) -> bool:
+    def step(self, index: KeyIndex, history: EventHistory, budget: int) -> bool:
         """Frees up to `budget` (>= 1) records. Returns whether there is more to do."""
+        compacted_revision = self.revision
         remaining = budget
         end = min(compacted_revision, history.last + 1)
         if history.first < end:
@@ -68,6 +78,8 @@ class Compaction:
             self.is_done = self._cut_at_target >= len(kvs)
         else:
             self.is_done = True  # compacted at 0 or 1, which have no changes
+        if self.is_done:
+            self.done_revision = compacted_revision
         return not self.is_done
 
 

@@ -51,7 +51,7 @@ def _free_index(index: KeyIndex, budget: int) -> bool:
                 versions[key] = kept
                 return True
     for keys in (index.live, index.dead):
-        while keys and budget > 0:
-            keys.pop()
-            budget -= 1
+        count = min(len(keys), budget)
+        keys.remove_run(b"", count)
+        budget -= count
     return index.cold.free(budget) <= 0

@@ -8,41 +8,56 @@ Upstream: server/storage/mvcc/hash.go.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from itertools import chain
 from struct import Struct
 from typing import Final
 from zlib import crc32
 
-from kvcluster.mvcc.history import EventHistory
-from kvcluster.mvcc.index import KeyIndex
-from kvcluster.mvcc.keyindex import version_at
+from kvcluster.mvcc.index import FROM_KEY
 from kvcluster.mvcc.records import KeyValue
+from kvcluster.mvcc.view import ReadView
+from kvcluster.steps import RECORD_COST, STEP_BYTES, Steps
 
 _FIELDS: Final = Struct("<IIIqqqq")
 
 
-def hash_at(index: KeyIndex, revision: int) -> int:
-    """Hashes the key-value pairs that a read at `revision` returns, in key order."""
+def hash_at(view: ReadView, revision: int) -> Steps[int]:
+    """Returns the CRC-32 of the pairs at `revision` (<= 0: the view's), in key order.
+
+    A compaction at that revision does not change it. Raises CompactedError or FutureRevisionError.
+    """
     crc = crc32(b"store")  # not 0, which clients mistake for a missing field
-    versions = (version_at(versions, revision) for versions in index.walk())
-    return _update_crc(crc, (kv for kv in versions if kv is not None))
+    cursor = view.cursor(b"", FROM_KEY, revision)
+    while not cursor.is_done:
+        crc = yield from _update_crc(crc, cursor.read())
+        yield cursor.cost
+    return crc
 
 
-def hash_all(index: KeyIndex, history: EventHistory, compacted_revision: int) -> int:
-    """Hashes the pairs last changed below the compacted revision, in key order, then all changes from there on."""
+def hash_all(view: ReadView) -> Steps[int]:
+    """Returns the CRC-32 of the pairs last changed below the compacted revision, and of all changes from there on."""
+    compacted_revision = view.compacted_revision
     crc = crc32(b"%d" % compacted_revision)
     if compacted_revision > 0:
-        versions = (version_at(versions, compacted_revision) for versions in index.walk())
-        crc = _update_crc(crc, (kv for kv in versions if kv is not None and kv.mod_revision < compacted_revision))
-    first = max(compacted_revision, history.first)
-    return _update_crc(crc, chain.from_iterable(history.records(first, max(0, history.last - first + 1))))
+        cursor = view.cursor(b"", FROM_KEY, compacted_revision)
+        while not cursor.is_done:
+            crc = yield from _update_crc(crc, [kv for kv in cursor.read() if kv.mod_revision < compacted_revision])
+            yield cursor.cost
+    for kvs in view.changes(compacted_revision, view.revision):
+        crc = yield from _update_crc(crc, kvs)
+        yield RECORD_COST * len(kvs)
+    return crc
 
 
-def _update_crc(crc: int, kvs: Iterable[KeyValue]) -> int:
+def _update_crc(crc: int, kvs: list[KeyValue]) -> Steps[int]:
     pack = _FIELDS.pack
+    step_bytes = 0
     for kv in kvs:
-        key = kv.key
-        revisions = kv.create_revision, kv.mod_revision, kv.version
-        crc = crc32(key, crc32(pack(len(key), kv.size_bytes, kv.checksum, *revisions, kv.lease), crc))
+        key, size_bytes = kv.key, kv.size_bytes
+        fields = pack(len(key), size_bytes, kv.checksum, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
+        crc = crc32(key, crc32(fields, crc))
+        step_bytes += len(key) + size_bytes
+        if step_bytes >= STEP_BYTES:
+            yield step_bytes
+            step_bytes = 0
+    yield step_bytes
     return crc

@@ -51,11 +51,13 @@ FindBefore = Callable[[KeyValue], KeyValue | None]
 class EventHistory:
     """The changes of revisions `first` .. `last` (read only); empty if last == first - 1."""
 
-    __slots__ = ("first", "last", "_blocks", "_newest", "_start", "_size", "_replaced")
+    __slots__ = ("first", "last", "uncommitted", "_blocks", "_newest", "_start", "_size", "_replaced")
 
     def __init__(self, first: int) -> None:
         self.first = first
         self.last = first - 1
+        self.uncommitted: list[KeyValue] = []
+        """The records of the open transaction, which are in the index already. They will be revision last + 1."""
         self._size = BLOCK
         self._newest: list[Slot] = []
         self._blocks: list[list[Slot]] = [self._newest]
@@ -73,11 +75,12 @@ class EventHistory:
             self._condense_old_revisions(len(newest))
 
     def append_records(self, kvs: KeyValue | list[KeyValue]) -> None:
-        """Adds a past revision as its record, or a list of several. Events are created when a watcher needs them."""
-        self._newest.append(kvs)
+        """Adds a past or a large revision as its record, or a list of several. Events are created when a watcher needs them."""
+        newest = self._newest
+        newest.append(kvs)
         self.last += 1
-        if len(self._newest) == self._size:
-            self._condense_old_revisions(self._size)
+        if not len(newest) % STEP or len(newest) == self._size:
+            self._condense_old_revisions(len(newest))
 
     def append_slab(self, slab: Slab, revision_count: int) -> None:
         """Adds past revisions whose records are in a slab."""
@@ -129,6 +132,18 @@ class EventHistory:
             number += 1
             slots += self._blocks[number][: limit - len(slots)]
         return slots
+
+    def sizes(self, from_revision: int, limit: int) -> list[int]:
+        """Returns the number of records in each of up to `limit` revisions, beginning with from_revision."""
+        sizes: list[int] = []
+        for revision, slot in enumerate(self.slots(from_revision, limit), from_revision):
+            if isinstance(slot, KeyValue):
+                sizes.append(1)
+            elif isinstance(slot, Slab):
+                sizes.append(len(slot.positions_of(revision)))
+            else:
+                sizes.append(len(slot or ()))
+        return sizes
 
     def records(self, from_revision: int, limit: int) -> list[list[KeyValue]]:
         """Returns the changed records of up to `limit` revisions from `from_revision` on, in order. Do not modify them."""

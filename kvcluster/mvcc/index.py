@@ -4,8 +4,8 @@ It contains the state that puts and deletes change. Current revision, transactio
 also determine the revision of each change.
 
     tables     TABLES dicts   key -> its versions: one record, or a list of them, oldest first (keyindex.py)
-    live       SortedList   keys whose newest version is a value
-    dead       SortedList   keys whose newest version is a tombstone, still needed for reads in the past
+    live       SortedKeys   keys whose newest version is a value
+    dead       SortedKeys   keys whose newest version is a tombstone, still needed for reads in the past
     cold       ColdIndex    further live keys, each with one version, which is in a slab (tiering.py)
 
 A key is either hot (in the tables) or cold. A change first promotes a cold key to the tables; a read looks at both.
@@ -27,24 +27,30 @@ and cold; `size_bytes` is the sum of `version_size_bytes` over all versions stor
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator
-from itertools import islice
 from operator import attrgetter
 from typing import Final
-
-from sortedcontainers import SortedList
 
 from kvcluster.mvcc.cold_index import ColdContent, ColdIndex
 from kvcluster.mvcc.keyindex import Versions, as_list, count_superseded, newest_of, version_at, version_before
 from kvcluster.mvcc.limits import TierLimits
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue
 from kvcluster.mvcc.slabs import Slab, build_slab, fits_in_slab
+from kvcluster.mvcc.sorted_keys import SortedKeys
 
 # A range_end of one zero byte means every key from `key` on (etcd: RangeRequest.range_end in rpc.proto).
 FROM_KEY: Final = b"\x00"
 
 # Size of a stored version besides its key and value: the 17-byte revision key and the fields, rounded up.
 VERSION_OVERHEAD_BYTES: Final = 64
+
+
+def end_of(key: bytes, range_end: bytes) -> bytes | None:
+    """Converts the `range_end` of a request to the first key after the range, or to None if there is no upper bound."""
+    if not range_end:
+        return key + b"\0"
+    return None if range_end == FROM_KEY else range_end
 
 
 def version_size_bytes(kv: KeyValue) -> int:
@@ -72,14 +78,15 @@ _key_of = attrgetter("key")
 class KeyIndex:
     """All stored versions by key."""
 
-    __slots__ = ("tables", "live", "dead", "cold", "size_bytes")
+    __slots__ = ("tables", "live", "dead", "cold", "size_bytes", "_deleted_revision")
 
     def __init__(self, limits: TierLimits) -> None:
         self.tables: tuple[dict[bytes, Versions], ...] = tuple({} for _ in range(TABLES))
-        self.live: SortedList = SortedList()
-        self.dead: SortedList = SortedList()
+        self.live = SortedKeys()
+        self.dead = SortedKeys()
         self.cold = ColdIndex(limits.leaf_keys)
         self.size_bytes = 0
+        self._deleted_revision = 0  # no tombstone is newer, so a read from this revision on can ignore the dead keys
 
     def _table_of(self, key: bytes) -> dict[bytes, Versions]:
         """Returns the table that holds the key if it is hot.
@@ -138,16 +145,54 @@ class KeyIndex:
             self.live.remove(key)
         self.dead.add(key)
         self.size_bytes += len(key) + VERSION_OVERHEAD_BYTES
+        self._deleted_revision = revision
         return Event(DELETE, tombstone, prev)
 
-    def undo(self, event: Event) -> None:
-        """Reverts the newest change of a key. A transaction that is rolled back undoes its events in reverse order."""
-        key = event.kv.key
+    def delete_run(
+        self, key: bytes, end: bytes | None, limit: int, revision: int
+    ) -> tuple[list[KeyValue], list[KeyValue]]:
+        """Deletes the first `limit` live keys of [key, end). Returns their tombstones and their last versions, in order."""
+        tables = self.tables
+        keys = self.live.between(key, end, limit)
+        cold_count = 0
+        if self.cold.count:
+            cold_keys = self.cold.keys_between(key, end, limit)
+            if cold_keys:
+                keys = sorted(keys + cold_keys)[:limit]
+                for kv in self.cold.pop_between(key, keys[-1] + b"\0"):
+                    tables[hash(kv.key) & _MASK][kv.key] = kv
+                    cold_count += 1
+        self.live.remove_run(key, len(keys) - cold_count)
+
+        # The lookups have a loop of their own, because the CPU then waits for several cache misses at the same time.
+        stored = [tables[hash(live_key) & _MASK][live_key] for live_key in keys]
+        tombstones: list[KeyValue] = []
+        prevs: list[KeyValue] = []
+        for versions in stored:
+            if isinstance(versions, list):
+                prev = versions[-1]
+                tombstone = KeyValue(prev.key, b"", 0, revision, 0)
+                versions.append(tombstone)
+            else:
+                prev = versions
+                tombstone = KeyValue(prev.key, b"", 0, revision, 0)
+                tables[hash(prev.key) & _MASK][prev.key] = [prev, tombstone]
+            tombstones.append(tombstone)
+            prevs.append(prev)
+        self.dead.add_sorted([kv.key for kv in prevs])  # not `keys`, which has copies of the cold ones
+        self.size_bytes += sum(map(len, keys)) + len(keys) * VERSION_OVERHEAD_BYTES
+        if keys:
+            self._deleted_revision = revision
+        return tombstones, prevs
+
+    def undo(self, kv: KeyValue) -> None:
+        """Removes the newest version of a key. A transaction that is rolled back undoes its changes in reverse order."""
+        key = kv.key
         table = self._table_of(key)
         versions = table[key]
-        assert newest_of(versions) is event.kv, "only the newest change can be undone"
-        self.size_bytes -= version_size_bytes(event.kv)
-        if event.kv.version:
+        assert newest_of(versions) is kv, "only the newest change can be undone"
+        self.size_bytes -= version_size_bytes(kv)
+        if kv.version:
             self.live.remove(key)
         else:
             self.dead.remove(key)
@@ -191,6 +236,8 @@ class KeyIndex:
             table = self._table_of(key)
             if self.cold.count and key not in table:
                 self.promote(key)
+            if not kv.version:
+                self._deleted_revision = max(self._deleted_revision, kv.mod_revision)
             versions = table.setdefault(key, kv)
             if versions is kv:
                 if kv.version:
@@ -202,12 +249,12 @@ class KeyIndex:
             key = kv.key = before.key
             _append(table, versions, kv)
             if (before.version == 0) != (kv.version == 0):
-                self.live.update(created)  # the key may be in `created`
+                self.live.add_sorted(sorted(created))  # the key may be in `created`
                 created.clear()
                 source, target = (self.dead, self.live) if kv.version else (self.live, self.dead)
                 source.remove(key)
                 target.add(key)
-        self.live.update(created)
+        self.live.add_sorted(sorted(created))
         self.size_bytes += size_bytes
 
     # -- tiers ------------------------------------------------------------------------------------------------------
@@ -268,76 +315,64 @@ class KeyIndex:
 
     def find_at(self, key: bytes, revision: int) -> KeyValue | None:
         """Returns the version that a read at `revision` returns."""
-        versions = self._table_of(key).get(key) or self.cold.find(key)
+        versions = self.tables[hash(key) & _MASK].get(key)  # `_table_of`, inlined as in `find`
+        if versions is None and self.cold.count:
+            versions = self.cold.find(key)
         return None if versions is None else version_at(versions, revision)
 
     def versions_of(self, key: bytes) -> Versions:
         """Returns all versions of a hot key."""
-        return self.tables[hash(key) & _MASK][key]  # `_table_of`, inlined: 6 % of a range at a past revision
+        return self.tables[hash(key) & _MASK][key]
 
     def find_before(self, kv: KeyValue) -> KeyValue | None:
         """Returns the live version before `kv`, which must be a stored record unless it has created its key."""
         return None if kv.version == 1 else version_before(self.versions_of(kv.key), kv)
 
-    def live_keys(self, key: bytes, range_end: bytes) -> list[bytes]:
-        """Returns the live keys of [key, range_end), in order."""
-        keys = list(_between(self.live, key, range_end))
-        return sorted(keys + self.cold.keys_between(key, _end_of(range_end))) if self.cold.count else keys
-
-    def count(self, key: bytes, range_end: bytes) -> int:
-        """Returns the number of live keys in [key, range_end), without visiting them."""
-        if not range_end:
-            return 0 if self.find(key) is None else 1
-        stop = len(self.live) if range_end == FROM_KEY else self.live.bisect_left(range_end)
-        count = max(0, stop - self.live.bisect_left(key))
-        return count + self.cold.count_between(key, _end_of(range_end)) if self.cold.count else count
-
-    def select_newest(
-        self, key: bytes, range_end: bytes, limit: int, count_only: bool
-    ) -> tuple[list[KeyValue], int, bool]:
-        """Returns (pairs, count, more) of the newest state."""
-        if not range_end:
-            kv = self.find(key)
-            if kv is None:
-                return [], 0, False
-            return ([] if count_only else [kv]), 1, False
-        if count_only:
-            return [], self.count(key, range_end), False
-        keys = _between(self.live, key, range_end)
-        kvs = _newest(self.tables, islice(keys, limit) if limit > 0 else keys)
+    def count(self, key: bytes, end: bytes | None) -> int:
+        """Returns the number of live keys in [key, end), without visiting them."""
+        count = self.live.count_between(key, end)
         if self.cold.count:
-            kvs = _merge(kvs, self.cold.select(key, _end_of(range_end), limit), limit)
-        count = self.count(key, range_end) if 0 < limit <= len(kvs) else len(kvs)
-        return kvs, count, count > len(kvs)
+            count += self.cold.count_between(key, end)
+        return count
 
-    def select_at(
-        self, key: bytes, range_end: bytes, revision: int, limit: int, count_only: bool
-    ) -> tuple[list[KeyValue], int, bool]:
-        """Returns (pairs, count, more) at a past revision. Visits every key of the range, for the count."""
-        if not range_end:
-            kv = self.find_at(key, revision)
-            kvs = [] if kv is None else [kv]
-        else:
-            seen = (version_at(self.versions_of(hot_key), revision) for hot_key in self._hot_keys(key, range_end))
-            kvs = [kv for kv in seen if kv is not None]
-        count = len(kvs)
-        if range_end and self.cold.count:
-            count += self.cold.count_between(key, _end_of(range_end), revision)
-            if not count_only:
-                kvs = _merge(kvs, self.cold.select(key, _end_of(range_end), limit, revision), limit)
-        if count_only:
-            return [], count, False
-        if 0 < limit < count:
-            return kvs[:limit], count, True
-        return kvs, count, False
+    def scan(
+        self, key: bytes, end: bytes | None, revision: int, max_keys: int
+    ) -> tuple[list[KeyValue], int, bytes | None]:
+        """Reads the beginning of [key, end) at `revision`: up to `max_keys` hot keys, and as many cold ones.
 
-    def _hot_keys(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
-        """Returns the hot keys of the range, live and dead, in order."""
-        live = _between(self.live, key, range_end)
-        if not self.dead:
-            return live
-        # Two sorted runs, which the sort merges in one pass, in C.
-        return iter(sorted([*live, *_between(self.dead, key, range_end)]))
+        Returns:
+            The pairs in key order, the number of keys that were visited, and the key at which the next scan begins. That key
+            is None at the end of the range.
+        """
+        # Each tier is asked for one key too many. If it has that key, the scan ends before it.
+        next_key: bytes | None = None
+        keys = self.live.between(key, end, max_keys + 1)
+        if revision < self._deleted_revision:
+            keys = sorted(keys + self.dead.between(key, end, max_keys + 1))
+        if len(keys) > max_keys:
+            next_key = end = keys[max_keys]
+        cold = self.cold.select(key, end, max_keys + 1) if self.cold.count else []
+        if len(cold) > max_keys:
+            next_key = cold.pop().key
+        if next_key is not None:
+            del keys[bisect_left(keys, next_key) :]
+
+        tables = self.tables
+        stored = [tables[hash(hot_key) & _MASK][hot_key] for hot_key in keys]  # `_table_of`, inlined: 20 % of a range
+        kvs: list[KeyValue] = []
+        for versions in stored:
+            newest = versions[-1] if isinstance(versions, list) else versions
+            if newest.mod_revision > revision:
+                older = version_at(versions, revision)
+                if older is not None:
+                    kvs.append(older)
+            elif newest.version:
+                kvs.append(newest)
+        if cold:
+            kvs += [kv for kv in cold if kv.mod_revision <= revision]
+            if keys:
+                kvs.sort(key=_key_of)  # two sorted runs, which the sort merges in one pass
+        return kvs, len(keys) + len(cold), next_key
 
     def walk(self, *, only_hot: bool = False) -> Iterator[Versions]:
         """Yields the versions of all keys, or of the hot ones, in key order.
@@ -351,7 +386,7 @@ class KeyIndex:
 
     def _versions_from(self, key: bytes, only_hot: bool) -> list[Versions]:
         """Returns the versions of the next STRIDE keys from `key` on."""
-        keys = sorted([*islice(self.live.irange(key), STRIDE), *islice(self.dead.irange(key), STRIDE)])[:STRIDE]
+        keys = sorted(self.live.between(key, None, STRIDE) + self.dead.between(key, None, STRIDE))[:STRIDE]
         if only_hot:
             return [self.versions_of(hot_key) for hot_key in keys]
         cold = {kv.key: kv for kv in self.cold.select(key, keys[-1] if len(keys) == STRIDE else None, STRIDE)}
@@ -385,26 +420,3 @@ def _append(table: dict[bytes, Versions], versions: Versions, kv: KeyValue) -> N
         versions.append(kv)
     else:
         table[kv.key] = [versions, kv]
-
-
-def _between(keys: SortedList, key: bytes, range_end: bytes) -> Iterator[bytes]:
-    if range_end == FROM_KEY:
-        return keys.irange(key)
-    if key >= range_end:
-        return iter(())
-    return keys.irange(key, range_end, inclusive=(True, False))
-
-
-def _end_of(range_end: bytes) -> bytes | None:
-    return None if range_end == FROM_KEY else range_end
-
-
-def _merge(hot: list[KeyValue], cold: list[KeyValue], limit: int) -> list[KeyValue]:
-    """Merges two lists in key order, and returns the first `limit` (<= 0: all) records."""
-    kvs = sorted(hot + cold, key=_key_of) if hot and cold else hot or cold
-    return kvs[:limit] if 0 < limit < len(kvs) else kvs
-
-
-def _newest(tables: tuple[dict[bytes, Versions], ...], keys: Iterable[bytes]) -> list[KeyValue]:
-    # `_table_of`, inlined: 20 % of a range
-    return [versions[-1] if isinstance(versions := tables[hash(key) & _MASK][key], list) else versions for key in keys]

@@ -10,7 +10,7 @@ again on the next use:
 
     for a watcher, small          cached in the event and its records for as long as the history keeps the event
     for a watcher, large          the same, but counted towards WIRE_CACHE_BYTES
-    for a range read              counted towards WIRE_CACHE_BYTES; beyond it the oldest are dropped
+    for a range read              only the fields before the value, in the record; the value is never copied into a cache
     for an unsynced watcher       cached only in the event, which is dropped after delivery
 
 Each store has its own `WireCache`, which does the counting. Callers pass it in, because a reference in every record would cost
@@ -31,7 +31,7 @@ from zlib import crc32
 
 from kvcluster.encoding.packed import MIN_BYTES, Packed
 from kvcluster.encoding.varints import encode_varint
-from kvcluster.mvcc.encoding import encode_key_value, splice_event
+from kvcluster.mvcc.encoding import FieldPrefixes, encode_head, encode_key_value, splice_event
 
 # mvccpb.Event.EventType
 PUT: Final = 0
@@ -40,7 +40,7 @@ DELETE: Final = 1
 WIRE_CACHE_BYTES: Final = 16 << 20
 """Limit on the cached encoded bytes of one store. Beyond it, the oldest are dropped, and encoded again on their next use.
 
-It holds a list of 4,096 values of SMALL_BYTES. The bytes are copies of the values, so a higher limit costs as much memory.
+It holds 4,096 events of SMALL_BYTES. The bytes are copies of the values, so a higher limit costs as much memory.
 """
 
 SMALL_BYTES: Final = 4096
@@ -50,11 +50,17 @@ At most two blocks of events (history.py) have such bytes. Responses to range re
 instead of copying them. So the value bounds the uncounted bytes to 8 MiB for each copy, if every revision has one event.
 """
 
+MAX_HEAD_BYTES: Final = 256
+"""A record that has been read keeps its encoded key and revisions, up to this size, which covers Kubernetes' keys.
+
+That halves the cost of the next read. For a key of 40 bytes it takes 96 bytes, a third of what a hot record takes anyway.
+"""
+
 
 class KeyValue:
     """One version of a key. `version` 0 marks a tombstone, which has only its key and mod_revision."""
 
-    __slots__ = ("key", "_value", "create_revision", "mod_revision", "version", "lease", "_wire")
+    __slots__ = ("key", "_value", "create_revision", "mod_revision", "version", "lease", "_wire", "_head")
 
     def __init__(
         self, key: bytes, value: bytes, create_revision: int, mod_revision: int, version: int, lease: int = 0
@@ -66,6 +72,7 @@ class KeyValue:
         self.version = version
         self.lease = lease
         self._wire: bytes | None = None
+        self._head: bytes | None = None  # the encoded fields before the value
 
     @property
     def value(self) -> bytes:
@@ -172,7 +179,7 @@ class Event:
         prev = self.prev
         if prev is None:
             return None
-        prev._wire = None
+        prev._wire = prev._head = None
         return prev if len(prev._value) >= MIN_BYTES else None
 
     def clear_wire_cache(self) -> None:
@@ -233,55 +240,47 @@ def _wire_for(event: Event, kv: KeyValue, cache: WireCache) -> bytes:
     return wire
 
 
-_pair_prefixes: dict[int, bytes] = {}
-"""Cache: size of a pair → tag and length of RangeResponse.kvs. Only small pairs, whose sizes repeat often.
-
-All stores can share it: it holds nothing of any store, and an entry never changes.
-"""
-
-
-def _pair_prefix(size: int) -> bytes:
-    prefix = b"\x12" + encode_varint(size)
-    if size < 0x4000:
-        _pair_prefixes[size] = prefix
-    return prefix
+RANGE_KVS: Final = FieldPrefixes(b"\x12")
+"""The field RangeResponse.kvs, for `encode_pairs`."""
+DELETED_KVS: Final = FieldPrefixes(b"\x1a")
+"""The field DeleteRangeResponse.prev_kvs, for `encode_pairs`."""
+_VALUE: Final = FieldPrefixes(b"\x2a")
 
 
-def encode_range_body(kvs: Iterable[KeyValue], cache: WireCache, *, more: bool, count: int) -> list[bytes]:
-    """Encodes a RangeResponse without its header (field 1), as pieces to concatenate.
+def encode_pairs(kvs: Iterable[KeyValue], field: FieldPrefixes = RANGE_KVS, *, keys_only: bool = False) -> list[bytes]:
+    """Encodes pairs as the elements of a repeated field. Returns pieces to concatenate.
 
-    Protobuf messages can be concatenated: header bytes + this body is the response. Values above SMALL_BYTES are pieces of their
-    own, so a response that nobody reads takes little memory.
+    Values above SMALL_BYTES are pieces of their own, which the response shares with the store. So a step copies a bounded number
+    of bytes, and a response that nobody reads takes little memory.
     """
     pieces: list[bytes] = []
     fields: list[bytes] = []
+    pair_prefixes, value_prefixes = field.known, _VALUE.known
     for kv in kvs:
-        if len(kv._value) > SMALL_BYTES:
-            before, after = _encode_around_value(kv)
-            fields += (_pair_prefix(len(before) + kv.size_bytes + len(after)), before)
-            pieces += (b"".join(fields), kv.value)
-            fields = [after]
+        head = kv._head
+        if head is None:
+            head = encode_head(kv.key, kv.create_revision, kv.mod_revision, kv.version)
+            if len(head) <= MAX_HEAD_BYTES:
+                kv._head = head
+        size = len(head)
+        lease = b""
+        if kv.lease:
+            lease = b"\x30" + encode_varint(kv.lease)
+            size += len(lease)
+        if keys_only or not kv._value:
+            fields += (pair_prefixes.get(size) or field.encode(size), head, lease)
             continue
-        wire = kv._wire
-        if wire is None:
-            wire = encode_key_value(kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
-            kv._wire = wire
-            cache.add(kv, len(wire))
-        size = len(wire)
-        prefix = _pair_prefixes.get(size)
-        if prefix is None:
-            prefix = _pair_prefix(size)
-        fields += (prefix, wire)
-    if more:
-        fields.append(b"\x18\x01")
-    if count:
-        fields += (b"\x20", encode_varint(count))
+        stored = kv._value
+        value = stored if isinstance(stored, bytes) else stored.unpack()
+        value_size = len(value)
+        value_prefix = value_prefixes.get(value_size) or _VALUE.encode(value_size)
+        size += len(value_prefix) + value_size
+        pair_prefix = pair_prefixes.get(size) or field.encode(size)
+        if value_size <= SMALL_BYTES:
+            fields += (pair_prefix, head, value_prefix, value, lease)
+        else:
+            fields += (pair_prefix, head, value_prefix)
+            pieces += (b"".join(fields), value)
+            fields = [lease]
     pieces.append(b"".join(fields))
     return pieces
-
-
-def _encode_around_value(kv: KeyValue) -> tuple[bytes, bytes]:
-    """Returns the bytes of an mvccpb.KeyValue before and after its value, which is not empty."""
-    without = encode_key_value(kv.key, b"", kv.create_revision, kv.mod_revision, kv.version, 0)
-    after = b"\x30" + encode_varint(kv.lease) if kv.lease else b""
-    return b"".join((without, b"\x2a", encode_varint(kv.size_bytes))), after

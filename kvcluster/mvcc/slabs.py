@@ -72,10 +72,13 @@ class Slab:
         create_revision, version, lease = self._details[3 * position : 3 * position + 3]
         return KeyValue(key, value, create_revision, revision, version, lease)
 
+    def positions_of(self, revision: int) -> range:
+        """Returns the positions of a revision's records."""
+        return range(bisect_left(self.revisions, revision), bisect_right(self.revisions, revision))
+
     def records_in(self, revision: int) -> list[KeyValue]:
         """Decodes the records of a revision."""
-        positions = range(bisect_left(self.revisions, revision), bisect_right(self.revisions, revision))
-        return [self.record_at(position) for position in positions]
+        return [self.record_at(position) for position in self.positions_of(revision)]
 
     def promoted_records(self, first: int, end: int) -> list[KeyValue]:
         """Decodes the promoted records of the revisions from `first` up to `end`."""

@@ -2,8 +2,10 @@
 
 `Store` serves reads at any revision that is not compacted, creates one revision for every write, and keeps the events of each
 revision for watchers that start in the past. It does not validate requests (empty keys, leases, quota: kvcluster/apply and rpc
-do), has no clock and does no I/O. It is synchronous, and used by one thread: apply writes, everything else reads. While a
-transaction is open, read only through it, because the store is in an intermediate state.
+do), has no clock and does no I/O. It is synchronous, and used by one thread: apply writes, everything else reads. Readers do
+not see the changes of an open transaction.
+
+`range`, `events`, `hash` and `snapshot` work without a pause, so they are for tools and tests. A server reads through `view`.
 
 Semantics: etcd.io/docs, "KV API guarantees" and "Data model". An empty store has revision 1 and compacted revision -1; the first
 write is revision 2. Reads at the compacted revision work; below it they raise CompactedError.
@@ -33,19 +35,19 @@ from kvcluster.mvcc.compaction import Compaction
 from kvcluster.mvcc.deferred_free import DeferredFree
 from kvcluster.mvcc.hashing import hash_all, hash_at
 from kvcluster.mvcc.history import Batch, EventHistory, events_of, records_of
-from kvcluster.mvcc.index import FROM_KEY, KeyIndex
+from kvcluster.mvcc.index import FROM_KEY, KeyIndex, end_of
 from kvcluster.mvcc.keyindex import as_list
 from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits
-from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue, RangeResult, WireCache
+from kvcluster.mvcc.records import Event, KeyValue, RangeResult, WireCache
 from kvcluster.mvcc.slabs import Slab
 from kvcluster.mvcc.snapshot import SnapshotDecoder, SnapshotEncoder, encode_snapshot
 from kvcluster.mvcc.tiering import Tiering
 from kvcluster.mvcc.txn import Txn
+from kvcluster.mvcc.view import ReadView
 from kvcluster.mvcc.walk import HistoryWalk
+from kvcluster.steps import STEP_RECORDS, finish
 
 FIRST_REVISION: Final = 1
-COMPACT_RECORDS: Final = 500
-"""Number of records that one step frees (compaction) or reads (loading): one or two milliseconds of work."""
 NEVER_COMPACTED: Final = -1
 COLD_PER_HOT_KEY: Final = 32
 """During a replay, one more key may stay hot for this many cold keys, because demotions delay the first response.
@@ -68,7 +70,10 @@ class Store:
         "compacted_revision",
         "previous_compacted_revision",
         "limits",
+        "step_records",
+        "max_small_events",
         "wire_cache",
+        "_pins",
         "_index",
         "_history",
         "_txn",
@@ -79,15 +84,22 @@ class Store:
         "_holds",
     )
 
-    def __init__(self, limits: TierLimits = DEFAULT_LIMITS) -> None:
+    def __init__(self, limits: TierLimits = DEFAULT_LIMITS, step_records: int = STEP_RECORDS) -> None:
         self.revision = FIRST_REVISION
         self.compacted_revision = self.previous_compacted_revision = NEVER_COMPACTED
         self.limits = limits
+        self.step_records = step_records
+        self.max_small_events = max(step_records // 4, 1)
+        """A revision with more events is *large*, and reaches its watchers in steps.
+
+        It is 128 by default, like etcd's --max-txn-ops, so that ordinary transactions of puts are small.
+        """
         self.wire_cache = WireCache()
+        self._pins: dict[ReadView, None] = {}
         self._index = KeyIndex(limits)
         self._history = EventHistory(first=FIRST_REVISION + 1)
         self._txn: Txn | None = None
-        self._compaction = Compaction()
+        self._compaction = Compaction(self.compacted_revision)
         self._tiering = Tiering(self._index, self._history, limits)
         self._old_state = DeferredFree()
         self._is_held = False  # while a snapshot is written, nothing is freed or demoted
@@ -109,21 +121,54 @@ class Store:
         """Opens a write transaction. Raises RuntimeError while another one is open."""
         if self._txn is not None:
             raise RuntimeError("a transaction is open")
-        self._txn = Txn(self._index, self.revision, self._check_not_compacted, self._end_txn)
+        view = self.view()
+        view.revision += 1
+        self._txn = Txn(self._index, view, self.max_small_events, self._end_txn)
+        self._history.uncommitted = self._txn.records
         return self._txn
 
-    def _end_txn(self, events: list[Event]) -> None:
+    def _end_txn(self, records: list[KeyValue], events: list[Event]) -> None:
         self._txn = None
+        self._history.uncommitted = []
         # As in etcd, a transaction that changes nothing creates no revision. The history relies on it: it has no gaps.
+        if not records:
+            return
         if events:
             self._history.append(tuple(events))
-            self.revision += 1
+        else:
+            self._history.append_records(records)
+        self.revision += 1
 
     # -- reads ------------------------------------------------------------------------------------------------------
 
     def get(self, key: bytes) -> KeyValue | None:
         """Returns the newest version of one key. This is the fast path of reads."""
+        if self._txn is not None:
+            return self._index.find_at(key, self.revision)
         return self._index.find(key)
+
+    def view(self) -> ReadView:
+        """Returns a view of the current revision, for reads in steps."""
+        return ReadView(
+            self._index, self._history, self.revision, self.compacted_revision, self.step_records, self._pins
+        )
+
+    def is_held_back_by(self, view: ReadView) -> bool:
+        """Returns whether a pinned view keeps records in memory that a compaction or a snapshot has removed."""
+        return view.compacted_revision < self.compacted_revision or not view.reads(self._index)
+
+    def estimate_keys(self, key: bytes, range_end: bytes, revision: int = 0) -> int:
+        """Returns about how many keys a cursor visits in a range, without visiting them."""
+        end = end_of(key, range_end)
+        count = self._index.count(key, end)
+        if revision > 0 or self._txn is not None:
+            count += self._index.dead.count_between(key, end)
+        return count
+
+    @property
+    def key_count(self) -> int:
+        """The number of keys, for metrics. It includes the changes of an open transaction."""
+        return len(self._index.live) + self._index.cold.count
 
     def range(
         self, key: bytes, range_end: bytes = b"", *, revision: int = 0, limit: int = 0, count_only: bool = False
@@ -134,19 +179,15 @@ class Store:
         key >= range_end. A `limit` <= 0 means no limit. Raises CompactedError below the compacted revision, and
         FutureRevisionError above the current one.
         """
-        # The current revision is the newest state, which can be read without visiting tombstones and old versions.
-        if revision <= 0 or revision == self.revision:
-            kvs, count, more = self._index.select_newest(key, range_end, limit, count_only)
-        else:
-            self.check_revision(revision)
-            kvs, count, more = self._index.select_at(key, range_end, revision, limit, count_only)
-        return RangeResult(kvs, count, self.revision, more)
-
-    def check_revision(self, revision: int) -> None:
-        """Raises CompactedError or FutureRevisionError if `revision` (> 0) cannot be read."""
-        if revision > self.revision:
-            raise FutureRevisionError
-        self._check_not_compacted(revision)
+        view = self.view()
+        count = finish(view.count(key, range_end, revision))
+        if count_only:
+            return RangeResult([], count, self.revision, False)
+        kvs: list[KeyValue] = []
+        cursor = view.cursor(key, range_end, revision, limit)
+        while not cursor.is_done:
+            kvs += cursor.read()
+        return RangeResult(kvs, count, self.revision, count > len(kvs))
 
     def _check_not_compacted(self, revision: int) -> None:
         if revision < self.compacted_revision:
@@ -174,6 +215,16 @@ class Store:
         find_before = self._index.find_before
         return [events_of(item, find_before) for item in items]
 
+    def count_small_revisions(self, from_revision: int, limit_revisions: int, limit_events: int) -> int:
+        """Returns how many revisions `batches` can read in one step: up to either limit, or to the first large revision."""
+        count = 0
+        for size in self._history.sizes(from_revision, limit_revisions):
+            if size > self.max_small_events or limit_events <= 0:
+                break
+            limit_events -= size
+            count += 1
+        return count
+
     def events(
         self, key: bytes, range_end: bytes, from_revision: int, to_revision: int = 0, limit_revisions: int = 0
     ) -> list[tuple[int, list[Event]]]:
@@ -189,17 +240,11 @@ class Store:
         for item in self._history.items(revision, last - revision + 1):
             matching = [kv for kv in records_of(item) if _in_range(kv.key, key, range_end)]
             if matching:
-                revisions.append((revision, [self._event_of(kv) for kv in matching]))
+                revisions.append((revision, list(map(self.view().event_of, matching))))
                 if len(revisions) == limit_revisions:
                     break
             revision += 1
         return revisions
-
-    def _event_of(self, kv: KeyValue) -> Event:
-        # Decided by revision, not by what is still stored, so that the progress of `compact_step` stays invisible.
-        is_prev_visible = kv.mod_revision > self.compacted_revision
-        prev = self._index.find_before(kv) if is_prev_visible else None
-        return Event(PUT if kv.version else DELETE, kv, prev, True)
 
     # -- compaction -------------------------------------------------------------------------------------------------
 
@@ -214,26 +259,41 @@ class Store:
         if revision > self.revision:
             raise FutureRevisionError
         self.previous_compacted_revision, self.compacted_revision = self.compacted_revision, revision
-        self._compaction.begin()
 
-    def compact_step(self, budget: int = COMPACT_RECORDS) -> bool:
-        """Frees up to `budget` compacted records. Returns whether there is more to do.
+    def compact_step(self, budget: int = STEP_RECORDS) -> bool:
+        """Frees up to `budget` compacted records. Returns whether another call could free more at once.
 
-        Frees nothing that a snapshot being written or a HistoryWalk may still read. Raises ValueError for a budget below 1.
+        Frees nothing that a pinned view, a snapshot being written or a HistoryWalk may still read.
+        Raises ValueError for a budget below 1.
         """
         if budget < 1:
             raise ValueError("budget must be at least 1 record")
-        if self._holds:  # a walk may still be reading the content from before the last `adopt`
-            return not self._compaction.is_done
+        if self._holds or self._txn is not None:  # a walk may still be reading the content from before the last `adopt`
+            return False
+        # Each view holds back only the compactions that came after it. So overlapping reads cannot delay one forever.
+        target = self.compacted_revision
+        is_old_state_read = False
+        for view in self._pins:
+            if view.reads(self._index):
+                target = min(target, view.compacted_revision)
+            else:
+                is_old_state_read = True
+        compaction = self._compaction
+        if target > compaction.revision:
+            compaction.begin(target)
+        if not compaction.is_done and not self._is_held:
+            return compaction.step(self._index, self._history, budget)
         # A snapshot reads only the current content, so the content from before `adopt` can be freed meanwhile.
-        if self._compaction.is_done or self._is_held:
-            return self._old_state.free(budget) or not self._compaction.is_done
-        return self._compaction.step(self._index, self._history, self.compacted_revision, budget)
+        return not is_old_state_read and self._old_state.free(budget)
+
+    @property
+    def freed_revision(self) -> int:
+        """The revision up to which physical compaction is complete."""
+        return self._compaction.done_revision
 
     def finish_compaction(self) -> None:
-        """Runs the pending physical compaction to completion, unless a snapshot or a HistoryWalk delays it."""
-        # While it is delayed, `compact_step` reports more work without doing any, and the loop would never end.
-        while not self._holds and not self._is_held and self.compact_step():
+        """Runs the pending physical compaction to completion, unless a reader delays it."""
+        while self.compact_step():
             pass
 
     def share_packed(self, key: bytes, revision: int, value: bytes, packed: Packed) -> None:
@@ -248,7 +308,7 @@ class Store:
 
     def tier_step(self) -> bool:
         """Moves some hundred records between the hot and the cold tier. Returns whether there may be more to do."""
-        return not self._is_held and self._tiering.step(self.compacted_revision)
+        return not self._is_held and self._txn is None and self._tiering.step(self.compacted_revision)
 
     def limit_hot_keys(self) -> None:
         """Demotes keys until their memory is close to that of a store that had time for `tier_step`. For a replay."""
@@ -260,7 +320,7 @@ class Store:
     @property
     def has_garbage(self) -> bool:
         """Whether `compact_step` or `tier_step` has yet to free records."""
-        return not self._compaction.is_done or self._index.cold.sparse_slab() is not None
+        return self.freed_revision < self.compacted_revision or self._index.cold.sparse_slab() is not None
 
     @property
     def cold_count(self) -> int:
@@ -281,7 +341,7 @@ class Store:
 
     def hash(self) -> int:
         """Returns the CRC-32 of everything visible, with the history. It is equal on all members."""
-        return hash_all(self._index, self._history, self.compacted_revision)
+        return finish(hash_all(self.view()))
 
     def hash_at(self, revision: int) -> int:
         """Returns the CRC-32 of the pairs at `revision` (<= 0: the current one).
@@ -289,10 +349,7 @@ class Store:
         It is equal on all members, and not changed by the compaction of that revision. Raises CompactedError or
         FutureRevisionError.
         """
-        if revision <= 0:
-            revision = self.revision
-        self.check_revision(revision)
-        return hash_at(self._index, revision)
+        return finish(hash_at(self.view(), revision))
 
     def snapshot(self) -> bytes:
         """Encodes everything visible, with the history that watchers may need, as bytes with a checksum.
@@ -359,7 +416,7 @@ class Store:
         self._index, self._history = decoded.index, decoded.history
         self.revision, self.compacted_revision = decoded.revision, decoded.compacted_revision
         self.previous_compacted_revision = self.compacted_revision
-        self._compaction = Compaction()
+        self._compaction = Compaction(self.compacted_revision)
         self._tiering = Tiering(self._index, self._history, self.limits)
         self._is_held = False
 
@@ -372,7 +429,8 @@ class Store:
         self._index.check_invariants()
         self._history.check_invariants()
         assert self._history.last == self.revision
-        assert not self._compaction.is_done or self._history.first == max(self.compacted_revision, FIRST_REVISION + 1)
+        is_compacting = self.freed_revision < self.compacted_revision
+        assert is_compacting or self._history.first == max(self.compacted_revision, FIRST_REVISION + 1)
         first = max(self.compacted_revision, self._history.first)
         for revision, events in enumerate(self.batches(first, self.revision + 1 - first), first):
             if isinstance(self._history.slots(revision, 1)[0], Slab):

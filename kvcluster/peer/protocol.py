@@ -31,7 +31,7 @@ versions means version 1. Rules for changes, which make rolling upgrades possibl
 
     version 1   Raft and lease messages
     version 2   PING, optional messages
-    version 3   snapshots in chunks
+    version 3   snapshots in chunks; the TTL of a lease without its keys
 
 Upstream: server/etcdserver/api/rafthttp, which uses HTTP instead.
 """
@@ -56,6 +56,7 @@ PONG = b"\0"
 PING_VERSION = 2
 ACK = b"\1"
 CHUNKS_VERSION = 3
+TTL_WITHOUT_KEYS_VERSION = 3
 FIRST_OPTIONAL_KIND = 0x80
 
 _HELLO = struct.Struct(">8sQQQQ")

@@ -31,7 +31,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, cast
 
 from kvcluster.errors import KvClusterError, MemberRemovedError
-from kvcluster.member import PeerMessage, decode_peer_message, encode_peer_message_chunks
+from kvcluster.member import (
+    TIME_TO_LIVE,
+    TIME_TO_LIVE_AND_KEYS,
+    LeaseRequest,
+    PeerMessage,
+    decode_peer_message,
+    encode_peer_message_chunks,
+)
 from kvcluster.peer.framing import CHUNK_BYTES, MessageSplitter
 from kvcluster.peer.handshake import HANDSHAKE_S, SECRET_IS_MISSING, PeerAuthenticationError, send_hello
 from kvcluster.peer.protocol import (
@@ -44,6 +51,7 @@ from kvcluster.peer.protocol import (
     PING,
     PING_VERSION,
     PONG,
+    TTL_WITHOUT_KEYS_VERSION,
     VERSIONS,
     Addresses,
     Hello,
@@ -244,6 +252,10 @@ class TcpPeerTransport:
             if isinstance(message, Message) and message.snapshot is not None and not self._is_sent_whole(message):
                 self._start_snapshot(message)
                 continue
+            if isinstance(message, LeaseRequest) and message.type == TIME_TO_LIVE:
+                link = self._links.get(message.to)
+                if link is None or link.version < TTL_WITHOUT_KEYS_VERSION:
+                    message = message._replace(type=TIME_TO_LIVE_AND_KEYS)  # noqa: PLW2901 - the same request, in its old form
             chunks = encode_peer_message_chunks(message)
             size_bytes = sum(map(len, chunks))
             if size_bytes > self.limits.max_message_bytes:
@@ -348,6 +360,8 @@ class _Link:
         """Whether the peer has just rejected this member as unknown."""
         self.snapshots: SnapshotSender | None = None
         """None while the link is down, or if the peer accepts no chunks."""
+        self.version = 0
+        """The protocol version of the connection, or 0 while there is none."""
         self.up_since = 0.0
         """The event loop time at which the link last came up."""
         self.is_up = asyncio.Event()
@@ -409,6 +423,7 @@ class _Link:
                         writer.close()
                         raise
                 self._writer = writer
+                self.version = version
                 if version >= CHUNKS_VERSION:
                     self.snapshots = SnapshotSender(self.write, writer.transport.abort, limits.snapshot_stall_s)
                 if held := self._pop_buffered():
@@ -431,6 +446,7 @@ class _Link:
                     self._owner.dropped_sends[self._peer] += 1
                 self._owner.lost_links[self._peer] += self.is_up.is_set()
                 self.is_up.clear()
+                self.version = 0
                 if self.snapshots is not None:
                     self.snapshots.cancel()
                     self.snapshots = None

@@ -26,13 +26,14 @@ class RaftLog:
     `committed` and `applied` start at the compacted index.
     """
 
-    __slots__ = ("storage", "unstable", "committed", "applied")
+    __slots__ = ("storage", "unstable", "committed", "applied", "is_applying_paused")
 
     def __init__(self, storage: LogStorage) -> None:
         self.storage = storage
         self.unstable = Unstable(storage.last_index() + 1)
         self.committed = storage.first_index() - 1
         self.applied = self.committed
+        self.is_applying_paused = False
 
     def first_index(self) -> int:
         snapshot = self.unstable.snapshot
@@ -158,7 +159,7 @@ class RaftLog:
             self.committed = index
 
     def has_next_committed(self) -> bool:
-        return self.committed > self.applied and self.unstable.snapshot is None
+        return self.committed > self.applied and self.unstable.snapshot is None and not self.is_applying_paused
 
     def next_committed(self, max_bytes: int) -> list[Entry]:
         """Returns the committed entries that were not returned yet; none while a snapshot waits to be applied."""

@@ -308,7 +308,7 @@ class RawNode:
             or unstable.entries
             or raft.append_due
             or raft.heartbeat_due
-            or raft.log.committed > raft.log.applied
+            or (raft.log.committed > raft.log.applied and not raft.log.is_applying_paused)
             or raft.read_states
             or unstable.snapshot is not None
             or self._hard_state != (raft.term, raft.vote, raft.log.committed)
@@ -370,6 +370,21 @@ class RawNode:
             if raft.uncommitted_bytes:
                 # Entries of earlier terms were never counted, so the difference can be negative.
                 raft.uncommitted_bytes = max(0, raft.uncommitted_bytes - payload_size(committed))
+
+    def report_applied(self, index: int, *, is_paused: bool) -> None:
+        """Reports the progress of a state machine that needs several turns for the committed entries of one Ready.
+
+        A caller that applies them right after `advance` does not need this. While applying is paused, Readies have no committed
+        entries, and the member does not campaign if a configuration change is among the entries that it has not applied.
+
+        Args:
+            index: The last entry that is applied completely.
+            is_paused: Whether entries of that Ready are left.
+        """
+        log = self._raft.log
+        assert index <= log.committed
+        log.applied = index
+        log.is_applying_paused = is_paused
 
     # State.
 

@@ -106,7 +106,7 @@ class RpcAuthorizer:
 
     def respond(self, call: ServiceCall, applied: Applied) -> None:
         if applied.error is None:
-            call.respond(self._member.header(applied.revision), applied.body)
+            call.respond(self._member.header(applied.revision), applied.body, *applied.tail)
         else:
             call.fail(*status_of(applied.error))
 

@@ -14,7 +14,6 @@ from time import perf_counter
 from typing import Any, Final
 
 from kvcluster import pb
-from kvcluster.auth import AuthInfo
 from kvcluster.errors import EtcdError
 from kvcluster.member import (
     Applied,
@@ -26,18 +25,19 @@ from kvcluster.member import (
     check_range,
     check_txn,
     check_txn_access,
-    has_filters,
     is_serializable,
     ops,
     parse_put,
     parse_range,
     parse_txn,
+    scan_limit,
 )
 from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.decoding import decode_unary
-from kvcluster.rpc.fair import KEY_COST, FairQueue
+from kvcluster.rpc.fair import FEW_KEYS, FairQueue
 from kvcluster.rpc.quota import PUT_COST_BYTES, Quota, put_cost, txn_cost
 from kvcluster.rpc.status import status_of
+from kvcluster.steps import RECORD_COST, Steps
 from kvcluster.timing.histogram import READ_BUCKETS_S, Histogram
 from kvcluster.wire import ServiceCall
 
@@ -66,13 +66,14 @@ class KvService:
         self.range_times = Histogram(READ_BUCKETS_S)
 
     def _respond(self, call: ServiceCall, applied: Applied) -> None:
-        if applied.error is None:
-            size = len(applied.body)
-            if size > SMALL_BYTES:
-                self._fair_queue.charge(size)
-            call.respond(self._member.header(applied.revision), applied.body)
-        else:
-            call.fail(*status_of(applied.error))
+        """Responds to a write."""
+        if applied.error is not None or applied.tail:
+            self._authorizer.respond(call, applied)
+            return
+        size = len(applied.body)
+        if size > SMALL_BYTES:
+            self._fair_queue.charge(size)
+        call.respond(self._member.header(applied.revision), applied.body)
 
     def _propose(self, call: ServiceCall, op: int, payload: bytes, request: Any) -> None:
         if self._auth.is_enabled:
@@ -114,100 +115,98 @@ class KvService:
         request = decode_unary(parse_range, payload, call, self._member)
         if request is None:
             return
-        if not isinstance(request, KeyRead):
-            try:
-                check_range(request)
-            except EtcdError as error:
-                call.fail(*status_of(error))
-                return
-        auth = self._auth
-        check = (
-            (lambda auth_info: auth.check_range(auth_info, request.key, request.range_end)) if auth.is_enabled else None
-        )
-        cost = partial(self._range_cost, request) if request.range_end else None
-        self._read(call, partial(self._respond_range, call, request), request.serializable, check, cost)
-
-    def _respond_range(self, call: ServiceCall, request: KeyRead | pb.RangeRequest) -> None:
-        begun_s = perf_counter()
+        if isinstance(request, KeyRead):
+            if request.serializable:
+                self._read_key(call, request, None)
+            else:
+                self._member.read_barrier(partial(self._read_key, call, request))
+            return
         try:
-            revision, pieces = self._member.applier.range_chunks(request)
+            check_range(request)
         except EtcdError as error:
             call.fail(*status_of(error))
             return
-        size = 0
-        for piece in pieces:
-            size += len(piece)
-        if request.range_end:
-            self.range_times.add(perf_counter() - begun_s)
-            self._fair_queue.charge(self._range_cost(request) + size)
-        elif size > SMALL_BYTES:
-            self._fair_queue.charge(size)
-        call.respond(self._member.header(revision), *pieces)
+        self._read(call, self._range_steps(call, request), partial(self._range_keys, request), request.serializable)
 
-    def _range_cost(self, request: KeyRead | pb.RangeRequest) -> int:
-        """Returns the cost of the keys that a read visits.
+    def _read_key(self, call: ServiceCall, request: KeyRead, error: EtcdError | None) -> None:
+        """The fast path for the newest version of one key. `error` is the read barrier's error, if any."""
+        if error is not None or self._fair_queue.left <= 0:
+            self._enqueue(call, self._range_steps(call, request), lambda: 1, error)
+        elif self._auth.is_enabled:
+            check = partial(self._auth.check_range, key=request.key)
+            self._authorizer.check(call, check, partial(self._respond_key, call, request.key))
+        else:
+            self._respond_key(call, request.key)
 
-        A limit reduces it only if nothing is sorted, filtered or read at an old revision.
-        """
-        is_current = not request.revision
-        if request.count_only and is_current:
-            return KEY_COST
-        count = self._member.store.range(request.key, request.range_end, count_only=True).count
-        if request.limit > 0 and is_current and not request.sort_order and not has_filters(request):
-            count = min(count, request.limit)
-        return KEY_COST * (count + 1)
-
-    def _txn_cost(self, plan: TxnPlan) -> int:
-        """Returns the cost of the ranges that a transaction may read, or 0. Consecutive equal ranges count once."""
-        cost = 0
-        counted = None
-        for request in plan.ranges:
-            if request != counted:
-                cost += self._range_cost(request)
-                counted = request
-        return cost
+    def _respond_key(self, call: ServiceCall, key: bytes) -> None:
+        member = self._member
+        pieces = member.applier.get(key)
+        if len(pieces) > 1:  # a large value is a piece of its own
+            self._fair_queue.charge(sum(map(len, pieces)))
+        call.respond(member.header(member.store.revision), *pieces)
 
     def _read(
-        self,
-        call: ServiceCall,
-        respond: Callable[[], object],
-        serializable: bool,
-        check: Callable[[AuthInfo], None] | None,
-        cost: Callable[[], int] | None = None,
+        self, call: ServiceCall, steps: Steps[None], estimate_keys: Callable[[], int], serializable: bool
     ) -> None:
-        """Runs a read.
-
-        `respond` reads and replies, `check` authorizes at the time of the read, and `cost` estimates the cost of a
-        large read for the fair queue.
-        """
-        if check is not None:
-            respond = partial(self._authorizer.check, call, check, respond)
+        """Runs a read through the fair queue, after a read barrier unless it is serializable."""
         if serializable:
-            self._begin_read(call, respond, cost, None)
+            self._enqueue(call, steps, estimate_keys, None)
         else:
-            self._member.read_barrier(partial(self._begin_read, call, respond, cost))
+            self._member.read_barrier(partial(self._enqueue, call, steps, estimate_keys))
 
-    def _begin_read(
-        self, call: ServiceCall, respond: Callable[[], object], cost: Callable[[], int] | None, error: EtcdError | None
+    def _enqueue(
+        self, call: ServiceCall, steps: Steps[None], estimate_keys: Callable[[], int], error: EtcdError | None
     ) -> None:
-        """Responds now, or when the fair queue serves this client. `error` is the read barrier's error, if any."""
         if error is not None:
             call.fail(*status_of(error))
-        elif cost is not None or self._fair_queue.left <= 0:
-            self._fair_queue.run(call, respond, cost or (lambda: KEY_COST))
+        elif self._auth.is_enabled:  # this member may have to wait for the token
+            self._authorizer.resolve(call, lambda auth_info: self._fair_queue.run(call, steps, estimate_keys))
         else:
-            respond()
+            self._fair_queue.run(call, steps, estimate_keys)
 
-    def _read_txn(self, call: ServiceCall, plan: TxnPlan) -> None:
-        state = self._member.applier.state
-        check = (lambda auth_info: check_txn_access(state, auth_info, plan)) if self._auth.is_enabled else None
+    def _range_steps(self, call: ServiceCall, request: KeyRead | pb.RangeRequest) -> Steps[None]:
+        if self._auth.is_enabled:
+            self._auth.check_range(self._authorizer.get_auth_info(call), request.key, request.range_end)
+        begun_s = perf_counter()
+        applied = yield from self._member.applier.range(request)
+        if request.range_end and applied.error is None:
+            self.range_times.add(perf_counter() - begun_s)
+        self._authorizer.respond(call, applied)
 
-        def respond() -> None:
-            applied = self._member.applier.read_txn(plan)
-            self._fair_queue.charge(self._txn_cost(plan))
-            self._respond(call, applied)
+    def _read_txn_steps(self, call: ServiceCall, plan: TxnPlan) -> Steps[None]:
+        applier = self._member.applier
+        if self._auth.is_enabled:
+            check_txn_access(applier.state, self._authorizer.get_auth_info(call), plan)
+        applied = yield from applier.read_txn(plan)
+        self._authorizer.respond(call, applied)
 
-        self._read(call, respond, is_serializable(plan), check, lambda: self._txn_cost(plan))
+    def _propose_txn_steps(self, call: ServiceCall, payload: bytes, plan: TxnPlan, key_count: int) -> Steps[None]:
+        """Proposes a transaction that also reads ranges. The reads are charged now, so that the client's next ones wait."""
+        self._propose(call, ops.TXN, payload, plan)
+        yield RECORD_COST * key_count
+
+    def _range_keys(self, request: pb.RangeRequest) -> int:
+        """Estimates the number of keys that a read visits."""
+        if not request.range_end or (request.count_only and request.revision <= 0):
+            return 1
+        count = self._member.store.estimate_keys(request.key, request.range_end, request.revision)
+        return min(count, scan_limit(request) or count)
+
+    def _txn_keys(self, plan: TxnPlan) -> int:
+        """Estimates the number of keys that a transaction reads, as far as the fair queue needs to know it."""
+        store = self._member.store
+        count = 1
+        for compare in plan.compares:
+            if compare.range_end:
+                count += store.estimate_keys(compare.key, compare.range_end)
+        counted = None
+        for request in plan.ranges:
+            if RECORD_COST * count > self._member.config.turn_cost:
+                break
+            if request != counted:  # a lock has the same range in both branches
+                count += self._range_keys(request)
+                counted = request
+        return count
 
     def txn(self, call: ServiceCall, payload: bytes) -> None:
         plan = decode_unary(parse_txn, payload, call, self._member)
@@ -225,18 +224,15 @@ class KvService:
             quota.reject(call, ops.TXN, plan)
             return
         if not plan.writes and not plan.has_nested:  # as in etcd, a nested transaction counts as a write
-            self._read_txn(call, plan)
-            return
-        if not plan.ranges:
+            self._read(call, self._read_txn_steps(call, plan), partial(self._txn_keys, plan), is_serializable(plan))
+        elif plan.ranges:
+            key_count = self._txn_keys(plan)
+            if key_count <= FEW_KEYS:  # for example the keys of a lock
+                self._propose(call, ops.TXN, payload, plan)
+            else:
+                self._fair_queue.run(call, self._propose_txn_steps(call, payload, plan, key_count), lambda: key_count)
+        else:
             self._propose(call, ops.TXN, payload, plan)
-            return
-        cost = self._txn_cost(plan)
-
-        def propose() -> None:
-            self._fair_queue.charge(cost)
-            self._propose(call, ops.TXN, payload, plan)
-
-        self._fair_queue.run(call, propose, lambda: cost)
 
     def compact(self, call: ServiceCall, payload: bytes) -> None:
         request = decode_unary(pb.CompactionRequest.FromString, payload, call, self._member)

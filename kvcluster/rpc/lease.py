@@ -6,27 +6,29 @@ Upstream: server/etcdserver/api/v3rpc/lease.go.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
 from functools import partial
 
 from kvcluster import pb
-from kvcluster.auth import AuthInfo
 from kvcluster.errors import EtcdError, NoLeaderError, TooManyRequestsError
-from kvcluster.member import LeaseResponse, Member, check_lease_keys, ops
+from kvcluster.lease import Lease
+from kvcluster.member import LeaseResponse, Member, check_keys, check_lease_keys, encode_field, ops
 from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.decoding import decode, decode_unary, is_required_leader_missing
+from kvcluster.rpc.fair import FairQueue
 from kvcluster.rpc.quota import LEASE_COST_BYTES, Quota
 from kvcluster.rpc.status import status_of
+from kvcluster.steps import RECORD_COST, Steps, batched
 from kvcluster.wire import ServiceCall
 
 
 class LeaseService:
-    __slots__ = ("_member", "_authorizer", "_quota", "_require_leader_streams")
+    __slots__ = ("_member", "_authorizer", "_quota", "_fair_queue", "_require_leader_streams")
 
-    def __init__(self, member: Member, authorizer: RpcAuthorizer, quota: Quota) -> None:
+    def __init__(self, member: Member, authorizer: RpcAuthorizer, quota: Quota, fair_queue: FairQueue) -> None:
         self._member = member
         self._authorizer = authorizer
         self._quota = quota
+        self._fair_queue = fair_queue
         self._require_leader_streams: dict[KeepAliveStream, None] = {}
 
     def grant(self, call: ServiceCall, payload: bytes) -> None:
@@ -71,17 +73,12 @@ class LeaseService:
             if isinstance(result, EtcdError):
                 call.fail(*status_of(result))
                 return
-            keys = result.keys if request.keys else ()
-            response = pb.LeaseTimeToLiveResponse(
-                ID=request.ID, TTL=result.ttl_s, grantedTTL=result.granted_ttl_s, keys=keys
-            )
-            body = response.SerializeToString()
-            # Checked now, because the leader may have keys that were attached a moment ago.
-            authorizer.check(
-                call,
-                lambda auth_info: self._check_readable(auth_info, keys),
-                lambda: call.respond(self._member.header(self._member.store.revision), body),
-            )
+            response = pb.LeaseTimeToLiveResponse(ID=request.ID, TTL=result.ttl_s, grantedTTL=result.granted_ttl_s)
+            if request.keys and result.ttl_s >= 0:
+                # Only the leader knows the TTL. The keys are replicated, and too many for a message between members.
+                self._member.read_barrier(partial(self._enqueue_keys, call, response))
+            else:
+                call.respond(self._member.header(self._member.store.revision), response.SerializeToString())
 
         authorizer = self._authorizer
         authorizer.check(
@@ -90,24 +87,58 @@ class LeaseService:
             lambda: self._member.leader_requests.time_to_live(request.ID, on_result),
         )
 
-    def _check_readable(self, auth_info: AuthInfo, keys: Iterable[bytes]) -> None:
-        """Raises an error unless the user may read all of these keys of a lease."""
-        for key in keys:
-            self._authorizer.auth.check_range(auth_info, key)
+    def _enqueue_keys(self, call: ServiceCall, response: pb.LeaseTimeToLiveResponse, error: EtcdError | None) -> None:
+        if error is not None:
+            call.fail(*status_of(error))
+            return
+        lease = self._member.lessor.find(response.ID)
+        key_count = 0 if lease is None else len(lease.keys)
+        self._fair_queue.run(call, self._respond_with_keys(call, response), lambda: key_count)
+
+    def _respond_with_keys(self, call: ServiceCall, response: pb.LeaseTimeToLiveResponse) -> Steps[None]:
+        member = self._member
+        if member.is_write_paused:  # that write may have detached some of its keys already
+            member.read_barrier(partial(self._enqueue_keys, call, response))
+            return
+        header = member.header(member.store.revision)
+        lease = member.lessor.find(response.ID)
+        if lease is None:  # revoked since the leader's response
+            call.respond(header, pb.LeaseTimeToLiveResponse(ID=response.ID, TTL=-1).SerializeToString())
+            return
+        self._check_readable(call, [lease])
+        pieces = [header, response.SerializeToString()]
+        # The keys of a lease have no history, so the list is copied. That copies only references.
+        for keys in batched(list(lease.keys), member.config.step_records):
+            pieces.append(b"".join([encode_field(b"\x2a", key) for key in keys]))  # LeaseTimeToLiveResponse: 5 keys
+            yield RECORD_COST * len(keys) + len(pieces[-1])
+        call.respond(*pieces)
+
+    def _check_readable(self, call: ServiceCall, leases: list[Lease]) -> None:
+        """Raises an error unless the user of the call may read all keys of these leases."""
+        auth = self._authorizer.auth
+        if auth.is_enabled:
+            auth_info = self._authorizer.get_auth_info(call)
+            for lease in leases:
+                check_keys(auth.check_range, auth_info, lease.keys)
 
     def leases(self, call: ServiceCall, request: pb.LeaseLeasesRequest) -> None:
         """Lists the leases in this member's state, in order of expiry."""
-        self._authorizer.check(call, self._check_all_readable, lambda: self._list(call))
+        self._authorizer.check(
+            call,
+            self._authorizer.auth.check_authenticated,
+            lambda: self._fair_queue.run(call, self._list(call), lambda: len(self._member.lessor)),
+        )
 
-    def _check_all_readable(self, auth_info: AuthInfo) -> None:
-        self._authorizer.auth.check_authenticated(auth_info)
-        for lease in self._member.lessor.leases():
-            self._check_readable(auth_info, lease.keys)
-
-    def _list(self, call: ServiceCall) -> None:
-        statuses = [pb.LeaseStatus(ID=lease.id) for lease in self._member.lessor.leases()]
-        body = pb.LeaseLeasesResponse(leases=statuses).SerializeToString()
-        call.respond(self._member.header(self._member.store.revision), body)
+    def _list(self, call: ServiceCall) -> Steps[None]:
+        member = self._member
+        pieces = [member.header(member.store.revision)]
+        ordered = yield from member.lessor.leases_in_steps(member.config.step_records)
+        for leases in batched(ordered, member.config.step_records):
+            self._check_readable(call, leases)
+            statuses = [pb.LeaseStatus(ID=lease.id) for lease in leases]
+            pieces.append(pb.LeaseLeasesResponse(leases=statuses).SerializeToString())
+            yield RECORD_COST * len(leases)
+        call.respond(*pieces)
 
 
 class KeepAliveStream:

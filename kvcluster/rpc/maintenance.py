@@ -11,16 +11,20 @@ from kvcluster import pb
 from kvcluster.encoding.status_marker import STATUS_MARKER
 from kvcluster.errors import EtcdError, NoLeaderError
 from kvcluster.member import Member, alarms_body, ops
+from kvcluster.mvcc import hash_all, hash_at
 from kvcluster.rpc.authorizer import RpcAuthorizer
+from kvcluster.rpc.fair import FairQueue
 from kvcluster.rpc.status import status_of
 from kvcluster.rpc.version import CLUSTER_VERSION, SERVER_VERSION
+from kvcluster.steps import RECORD_COST, Steps
 from kvcluster.wire import ServiceCall, codes
 
 
 class MaintenanceService:
-    __slots__ = ("_member", "_authorizer", "_quota_bytes")
+    __slots__ = ("_member", "_authorizer", "_quota_bytes", "_fair_queue")
 
-    def __init__(self, member: Member, authorizer: RpcAuthorizer, quota_bytes: int) -> None:
+    def __init__(self, member: Member, authorizer: RpcAuthorizer, quota_bytes: int, fair_queue: FairQueue) -> None:
+        self._fair_queue = fair_queue
         self._member = member
         self._authorizer = authorizer
         self._quota_bytes = quota_bytes
@@ -107,18 +111,28 @@ class MaintenanceService:
         self._member.defragment(done)
 
     def hash(self, call: ServiceCall, request: pb.HashRequest) -> None:
-        self._respond(call, pb.HashResponse(hash=self._member.store.hash()).SerializeToString())
+        self._fair_queue.run(call, self._hash(call), self._estimate_records)
 
     def hash_kv(self, call: ServiceCall, request: pb.HashKVRequest) -> None:
         """Hashes the store at a revision. As in etcd, compacting at that revision does not change the response."""
+        self._fair_queue.run(call, self._hash_kv(call, request.revision), self._estimate_records)
+
+    def _estimate_records(self) -> int:
+        """Returns the number of small records that take as long to hash as the store."""
+        return self._member.store.size_bytes // RECORD_COST
+
+    def _hash(self, call: ServiceCall) -> Steps[None]:
+        with self._member.store.view() as view:
+            value = yield from hash_all(view)
+        call.respond(self._member.header(view.revision), pb.HashResponse(hash=value).SerializeToString())
+
+    def _hash_kv(self, call: ServiceCall, revision: int) -> Steps[None]:
         store = self._member.store
-        try:
-            value = store.hash_at(request.revision)
-        except EtcdError as error:
-            call.fail(*status_of(error))
-            return
-        is_compacted = request.revision > 0 and request.revision == store.compacted_revision
+        is_compacted = revision > 0 and revision == store.compacted_revision
         compacted_revision = store.previous_compacted_revision if is_compacted else store.compacted_revision
-        response = pb.HashKVResponse(hash=value, compact_revision=compacted_revision)
-        response.hash_revision = request.revision if request.revision > 0 else store.revision
-        self._respond(call, response.SerializeToString())
+        with store.view() as view:
+            value = yield from hash_at(view, revision)
+        response = pb.HashKVResponse(
+            hash=value, compact_revision=compacted_revision, hash_revision=view.resolve(revision)
+        )
+        call.respond(self._member.header(view.revision), response.SerializeToString())

@@ -21,7 +21,7 @@ from kvcluster.rpc.cluster import ClusterService
 from kvcluster.rpc.decoding import UnaryHandler, build_unary_handler
 from kvcluster.rpc.downgrade import DowngradeHandler
 from kvcluster.rpc.election import ElectionService, ObserveStream
-from kvcluster.rpc.fair import KEY_COST, FairQueue
+from kvcluster.rpc.fair import FairQueue
 from kvcluster.rpc.health import HEALTH_METHODS
 from kvcluster.rpc.kv import KvService
 from kvcluster.rpc.learner import restrict_to_learner
@@ -30,7 +30,7 @@ from kvcluster.rpc.lock import LockService
 from kvcluster.rpc.maintenance import MaintenanceService
 from kvcluster.rpc.passwords import DEFAULT_COST, Offload, run_inline
 from kvcluster.rpc.quota import Quota
-from kvcluster.rpc.range_stream import RangeStream
+from kvcluster.rpc.range_stream import RangeStreams
 from kvcluster.rpc.recipe import Recipes
 from kvcluster.rpc.reflection import REFLECTION_METHODS
 from kvcluster.rpc.snapshot import SnapshotStream
@@ -107,11 +107,12 @@ class RpcServices:
         fair_queue = FairQueue(member)
         kv = KvService(member, authorizer, max_txn_ops, self._quota, fair_queue)
         self.range_times = kv.range_times
-        lease = self._lease = LeaseService(member, authorizer, self._quota)
+        lease = self._lease = LeaseService(member, authorizer, self._quota, fair_queue)
         users = AuthService(member, authorizer, self._tokens, bcrypt_cost=auth.bcrypt_cost, offload=offload)
         cluster = ClusterService(member, up_s, strict_reconfig_check, max_learners)
-        maintenance = MaintenanceService(member, authorizer, quota_bytes)
-        self._recipes = Recipes(member, authorizer)
+        maintenance = MaintenanceService(member, authorizer, quota_bytes, fair_queue)
+        self._range_streams = RangeStreams(member, authorizer, fair_queue)
+        self._recipes = Recipes(member, authorizer, fair_queue)
         lock = LockService(member)
         election = ElectionService(member)
         self.watch = WatchService(
@@ -131,9 +132,7 @@ class RpcServices:
             b"/etcdserverpb.Lease/LeaseGrant": lease.grant,
             b"/etcdserverpb.Lease/LeaseRevoke": lease.revoke,
             b"/etcdserverpb.Lease/LeaseTimeToLive": decoded(pb.LeaseTimeToLiveRequest, lease.time_to_live),
-            b"/etcdserverpb.Lease/LeaseLeases": fair_queue.wrap_handler(
-                decoded(pb.LeaseLeasesRequest, lease.leases), lambda: KEY_COST * len(member.lessor)
-            ),
+            b"/etcdserverpb.Lease/LeaseLeases": decoded(pb.LeaseLeasesRequest, lease.leases),
             b"/etcdserverpb.Cluster/MemberAdd": decoded(pb.MemberAddRequest, cluster.member_add),
             b"/etcdserverpb.Cluster/MemberRemove": decoded(pb.MemberRemoveRequest, cluster.member_remove),
             b"/etcdserverpb.Cluster/MemberUpdate": decoded(pb.MemberUpdateRequest, cluster.member_update),
@@ -143,12 +142,8 @@ class RpcServices:
             b"/etcdserverpb.Maintenance/Alarm": decoded(pb.AlarmRequest, maintenance.alarm),
             b"/etcdserverpb.Maintenance/MoveLeader": decoded(pb.MoveLeaderRequest, maintenance.move_leader),
             b"/etcdserverpb.Maintenance/Defragment": decoded(pb.DefragmentRequest, maintenance.defragment),
-            b"/etcdserverpb.Maintenance/Hash": fair_queue.wrap_handler(
-                decoded(pb.HashRequest, maintenance.hash), lambda: member.store.size_bytes
-            ),
-            b"/etcdserverpb.Maintenance/HashKV": fair_queue.wrap_handler(
-                decoded(pb.HashKVRequest, maintenance.hash_kv), lambda: member.store.size_bytes
-            ),
+            b"/etcdserverpb.Maintenance/Hash": decoded(pb.HashRequest, maintenance.hash),
+            b"/etcdserverpb.Maintenance/HashKV": decoded(pb.HashKVRequest, maintenance.hash_kv),
             b"/etcdserverpb.Maintenance/Downgrade": decoded(pb.DowngradeRequest, DowngradeHandler(member)),
             b"/v3lockpb.Lock/Lock": recipe(pb.LockRequest, lock.lock),
             b"/v3lockpb.Lock/Unlock": recipe(pb.UnlockRequest, lock.unlock),
@@ -160,7 +155,7 @@ class RpcServices:
         for path, check in _GUARDS.items():
             handlers[path] = authorizer.guard(check, handlers[path])
         bulk_streams = {
-            b"/etcdserverpb.KV/RangeStream": lambda call: RangeStream(call, member, authorizer, fair_queue),
+            b"/etcdserverpb.KV/RangeStream": self._range_streams.open,
             b"/etcdserverpb.Maintenance/Snapshot": lambda call: SnapshotStream(call, member, authorizer),
         }
         self.methods: dict[bytes, RpcMethod] = {
@@ -204,4 +199,5 @@ class RpcServices:
         self._quota.tick()
         self._tokens.tick()
         self._recipes.tick()
+        self._range_streams.tick()
         self.watch.tick()

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvcluster.errors import PasswordTooLongError, TooManyRequestsError
-from kvcluster.rpc.fair import run_queued
+from kvcluster.rpc.fair import fail_with_bug
 from kvcluster.rpc.status import status_of
 from kvcluster.wire import ServiceCall
 
@@ -117,5 +117,12 @@ class PasswordQueue:
 
     def _done(self, client: str, call: ServiceCall, then: Callable[[Any], object], result: Callable[[], Any]) -> None:
         self._running.discard(client)
-        run_queued(call, lambda: then(result()))
+        _run_queued(call, lambda: then(result()))
         self._next()
+
+
+def _run_queued(call: ServiceCall, work: Callable[[], object]) -> None:
+    try:
+        work()
+    except Exception as error:
+        fail_with_bug(call, error)

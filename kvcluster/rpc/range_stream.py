@@ -1,44 +1,76 @@
 """KV.RangeStream (etcd 3.7): streams a Range response in chunks at one revision, with bounded memory.
 
-    barrier ─▶ pin the revision ─▶ chunk, chunk, …  until the client's buffer is full ─▶ header, more, count ─▶ end
+    barrier ─▶ pin a view, count ─▶ chunk, chunk, …  whenever the client's buffer has room ─▶ chunk with header, more, count
 
-The first chunk has FIRST_KEYS keys; later ones grow or shrink towards half of the largest request size. If the revision is
-compacted before the end, the stream fails with CompactedError.
+The header has the revision of the store at the start, so a watch from the next revision misses nothing. The first chunk has
+FIRST_KEYS keys; later ones grow or shrink towards the largest request size.
+
+A compaction does not disturb a stream whose client reads. But the stream keeps the compacted records in memory, so from then on
+it waits for its client only for MAX_STALL_S in total. Then it fails with CompactedError, as etcd's stream does at once.
+
+Upstream: rangeStream in server/etcdserver/v3_server.go.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from kvcluster import pb
-from kvcluster.errors import EtcdError, NoLeaderError
-from kvcluster.member import Member, check_range, has_filters
+from kvcluster.encoding.varints import encode_varint
+from kvcluster.errors import CompactedError, EtcdError, NoLeaderError
+from kvcluster.member import Member, check_range, has_filters, range_totals
+from kvcluster.mvcc import ReadView, encode_pairs
 from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.decoding import decode, is_required_leader_missing
-from kvcluster.rpc.fair import KEY_COST, FairQueue
+from kvcluster.rpc.fair import FairQueue
 from kvcluster.rpc.status import status_of
+from kvcluster.steps import Steps
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
 
 FIRST_KEYS: Final = 10
 """etcd's initialStreamChunkLimit. It is small, because the size of the values is not known yet."""
-MAX_KEYS: Final = 10_000
-"""Chunks of tiny values stop growing here, because a chunk is read without a break."""
+MAX_STALL_S: Final = 10
+"""How long a stream may wait for its client while it holds back a compaction.
+
+It is long enough for a pause of the client's garbage collector, and short against the five minutes between the compactions of
+Kubernetes. A request for a physical compaction may have to wait this long.
+"""
+
+
+class RangeStreams:
+    """The RangeStream calls of a member. Call `tick` with every tick of the member."""
+
+    def __init__(self, member: Member, authorizer: RpcAuthorizer, fair_queue: FairQueue) -> None:
+        self.member = member
+        self.authorizer = authorizer
+        self.fair_queue = fair_queue
+        self.pinned: dict[RangeStream, ReadView] = {}
+        """The streams that have started, with their views."""
+
+    def open(self, call: ServiceCall) -> RangeStream:
+        return RangeStream(call, self)
+
+    def tick(self) -> None:
+        for stream, view in list(self.pinned.items()):
+            stream.tick(view)
 
 
 class RangeStream:
     """The handler of one RangeStream call (implements ServerStreamHandler)."""
 
-    def __init__(self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer, fair_queue: FairQueue) -> None:
+    def __init__(self, call: ServiceCall, streams: RangeStreams) -> None:
         self._call = call
-        self._member = member
-        self._authorizer = authorizer
-        self._fair_queue = fair_queue
-        self._request: pb.RangeRequest | None = None
-        self._key = b""
-        self._remaining = 0
-        self._count = 0
+        self._streams = streams
+        self._member = streams.member
+        self._request = pb.RangeRequest()
+        self._next_key = b""
+        self._unsent_keys = 0
+        self._totals = b""
+        """The encoded fields `more` and `count` of the last chunk."""
         self._chunk_keys = FIRST_KEYS
-        self._is_reading = False
+        self._is_stalled = False
+        self._stalled_ticks = 0
 
     def on_message(self, payload: bytes) -> None:
         request = decode(pb.RangeRequest, payload, self._call)
@@ -52,94 +84,115 @@ class RangeStream:
         except EtcdError as error:
             self._call.finish(*status_of(error))
             return
+        self._request = request
         rejection = _unsupported_reason(request)
         if rejection:
             self._call.finish(codes.UNIMPLEMENTED, rejection)
         elif request.serializable:
-            self._begin(request, None)
+            self._authorize(None)
         else:
-            self._member.read_barrier(lambda error: self._begin(request, error))
+            self._member.read_barrier(self._authorize)
 
-    def _begin(self, request: pb.RangeRequest, error: EtcdError | None) -> None:
+    def _authorize(self, error: EtcdError | None) -> None:
         if error is not None:
             self._call.finish(*status_of(error))
-        else:
-            self._authorizer.check(
-                self._call,
-                lambda auth_info: self._authorizer.auth.check_range(auth_info, request.key, request.range_end),
-                lambda: self._fair_queue.run(self._call, lambda: self._start(request)),
-            )
+            return
+        check = partial(self._member.auth.check_range, key=self._request.key, range_end=self._request.range_end)
+        self._streams.authorizer.check(self._call, check, self._start)
 
-    def _start(self, request: pb.RangeRequest) -> None:
-        """Pins the revision and starts reading."""
-        store = self._member.store
-        self._request = request
-        self._key = request.key
-        self._remaining = max(request.limit, 0)
+    def _start(self) -> None:
+        """Fixes the revision of the stream."""
+        if not self._call.is_active:
+            return
+        view = self._member.store.view()
         try:
-            self._count = store.range(request.key, request.range_end, revision=request.revision, count_only=True).count
+            view.pin(view.resolve(self._request.revision))
         except EtcdError as error:
             self._call.finish(*status_of(error))
             return
-        if request.revision <= 0:
-            request.revision = store.revision
-        if request.count_only:
-            self._finish(False)
-        else:
-            self._is_reading = True
-            self._read()
+        self._streams.pinned[self] = view
+        self._enqueue(self._count(view))
 
-    def _read(self) -> None:
-        """Sends chunks until the client's buffer is full; `on_drain` continues."""
+    def _enqueue(self, steps: Steps[None]) -> None:
+        # However many keys a chunk has, it takes no more memory than a page.
+        self._streams.fair_queue.run(self._call, steps, lambda: self._member.config.step_records)
+
+    def _count(self, view: ReadView) -> Steps[None]:
+        """Counts the keys first, which tells the stream which chunk is its last."""
         request = self._request
-        assert request is not None
-        while self._is_reading and self._call.is_active and self._call.buffered_bytes <= HIGH_WATER_BYTES:
-            wanted = min(self._chunk_keys, self._remaining) if self._remaining else self._chunk_keys
-            chunk = pb.RangeRequest(
-                key=self._key, range_end=request.range_end, revision=request.revision, limit=wanted,
-                keys_only=request.keys_only,
-            )  # fmt: skip
-            applied = self._member.applier.range(chunk)
-            if applied.error is not None:
-                self._is_reading = False
-                self._call.finish(*status_of(applied.error))
-                return
-            self._fair_queue.charge(KEY_COST * wanted + len(applied.body))
-            self._send(pb.RangeResponse.FromString(applied.body), len(applied.body))
+        count = yield from view.count(request.key, request.range_end, request.revision)
+        more = not request.count_only and 0 < request.limit < count
+        if not request.count_only:
+            self._unsent_keys = request.limit if more else count
+        self._totals = range_totals(count, more)
+        self._next_key = request.key
+        self._member.deferred_calls.append(self._continue)
 
-    def _send(self, page: pb.RangeResponse, size_bytes: int) -> None:
-        target_bytes = self._member.config.max_request_bytes // 2
-        if size_bytes > target_bytes:
-            self._chunk_keys = max(self._chunk_keys // 2, 1)
-        elif size_bytes * 2 <= target_bytes:
-            self._chunk_keys = min(self._chunk_keys * 2, MAX_KEYS)
-        if self._remaining:
-            self._remaining -= len(page.kvs)
-        is_last = not page.more or (not self._remaining and self._request is not None and self._request.limit > 0)
-        if page.kvs:
-            self._key = page.kvs[-1].key + b"\x00"
-            message = pb.RangeStreamResponse(range_response=pb.RangeResponse(kvs=page.kvs))
-            self._call.send(message.SerializeToString())
+    def _continue(self) -> None:
+        """Queues the next chunk, or waits for `on_drain` if the client's buffer is full."""
+        view = self._streams.pinned.get(self)
+        self._is_stalled = self._call.buffered_bytes > HIGH_WATER_BYTES
+        if view is not None and not self._is_stalled:
+            self._enqueue(self._send_chunk(view))
+
+    def _send_chunk(self, view: ReadView) -> Steps[None]:
+        request = self._request
+        self._member.applier.state.range_count += 1
+        pieces: list[bytes] = []
+        if self._unsent_keys:
+            key_count = min(self._chunk_keys, self._unsent_keys)
+            cursor = view.cursor(self._next_key, request.range_end, request.revision, key_count)
+            while not cursor.is_done:
+                kvs = cursor.read()
+                encoded = encode_pairs(kvs, keys_only=request.keys_only)
+                pieces += encoded
+                if kvs:
+                    self._next_key = kvs[-1].key + b"\0"
+                yield cursor.cost + sum(map(len, encoded))
+            assert cursor.count == key_count, "the view has changed since it was counted"
+            self._unsent_keys -= key_count
+
+        is_last = not self._unsent_keys
         if is_last:
-            self._finish(page.more)
+            pieces = [self._member.header(view.revision), *pieces, self._totals]
+        size_bytes = sum(map(len, pieces))
+        self._call.send(b"\x0a" + encode_varint(size_bytes), *pieces)  # RangeStreamResponse: 1 range_response
+        if is_last:
+            self._unpin()
+            self._call.finish()
+            return
 
-    def _finish(self, more: bool) -> None:
-        """Sends the last chunk, with the fields that concern the whole response; its revision is the store's, as in etcd."""
-        self._is_reading = False
-        member = self._member
-        response = pb.RangeResponse(more=more, count=self._count)
-        response.MergeFromString(member.header(member.store.revision))
-        self._call.send(pb.RangeStreamResponse(range_response=response).SerializeToString())
-        self._call.finish()
+        # etcd's adjustChunkLimit.
+        target_bytes = self._member.config.max_request_bytes
+        if size_bytes < target_bytes // 2:
+            self._chunk_keys *= 2
+        elif size_bytes > target_bytes * 2:
+            self._chunk_keys = max(self._chunk_keys // 2, 1)
+        self._member.deferred_calls.append(self._continue)
+
+    def tick(self, view: ReadView) -> None:
+        """Fails the stream if it has held back a compaction for too long."""
+        store = self._member.store
+        if self._is_stalled and store.is_held_back_by(view):
+            self._stalled_ticks += 1
+            if self._stalled_ticks * self._member.config.tick_ms >= MAX_STALL_S * 1000:
+                self._call.finish(*status_of(CompactedError(compact_revision=store.compacted_revision)))
+        if not self._call.is_active:  # also if the fair queue has failed the call
+            self._unpin()
+
+    def _unpin(self) -> None:
+        view = self._streams.pinned.pop(self, None)
+        if view is not None:
+            view.unpin()
 
     def on_half_close(self) -> None: ...
 
     def on_cancel(self) -> None:
-        self._is_reading = False
+        self._unpin()
 
     def on_drain(self) -> None:
-        if self._is_reading:
-            self._read()
+        if self._is_stalled:
+            self._continue()
 
 
 def _unsupported_reason(request: pb.RangeRequest) -> str:

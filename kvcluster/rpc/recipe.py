@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator
+from functools import partial
 from typing import Any, Final
 
 from kvcluster import pb
@@ -22,7 +23,9 @@ from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, InternalE
 from kvcluster.member import Applied, Member, ops
 from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.decoding import UnaryHandler, build_unary_handler
+from kvcluster.rpc.fair import FairQueue
 from kvcluster.rpc.status import status_of
+from kvcluster.steps import Steps
 from kvcluster.watch import Subscription
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
 
@@ -82,11 +85,11 @@ class EventQueue:
 
         return RecipeStep(start)
 
-    def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
+    def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
         if len(self._buffered) >= MAX_BUFFERED:
             self._is_full = True
             return False
-        self._buffered.append(events)
+        self._buffered.append(events if isinstance(events, bytes) else b"".join(events))
         self._schedule()
         return True
 
@@ -235,7 +238,7 @@ class RecipeSession:
                 if applied.error is not None:
                     outcome(None, applied.error)
                 else:
-                    response = response_class.FromString(applied.body)
+                    response = response_class.FromString(applied.whole_body())
                     response.header.revision = applied.revision
                     outcome(response, None)
 
@@ -250,21 +253,28 @@ class RecipeSession:
     def range(self, request: pb.RangeRequest) -> RecipeStep:
         """Runs a linearizable read. The step yields a pb.RangeResponse."""
 
+        def read(outcome: Outcome) -> Steps[None]:
+            try:
+                self.member.auth.check_range(self._auth_info() or ANONYMOUS, request.key, request.range_end)
+                applied = yield from self.member.applier.range(request)
+                if applied.error is not None:
+                    raise applied.error
+            except EtcdError as rejection:
+                self.member.deferred_calls.append(partial(outcome, None, rejection))
+                return
+            response = pb.RangeResponse.FromString(applied.whole_body())
+            response.header.revision = applied.revision
+            self.member.deferred_calls.append(
+                partial(outcome, response, None)
+            )  # the recipe goes on outside of the queue
+
         def start(outcome: Outcome) -> None:
             def done(error: EtcdError | None) -> None:
-                try:
-                    if error is not None:
-                        raise error
-                    self.member.auth.check_range(self._auth_info() or ANONYMOUS, request.key, request.range_end)
-                    applied = self.member.applier.range(request)
-                    if applied.error is not None:
-                        raise applied.error
-                except EtcdError as rejection:
-                    outcome(None, rejection)
+                if error is not None:
+                    outcome(None, error)
                     return
-                response = pb.RangeResponse.FromString(applied.body)
-                response.header.revision = applied.revision
-                outcome(response, None)
+                estimate_keys = partial(self.member.store.estimate_keys, request.key, request.range_end)
+                self._recipes.fair_queue.run(self.call, read(outcome), estimate_keys)
 
             self.member.read_barrier(done)
 
@@ -322,8 +332,9 @@ def _noop() -> None: ...
 class Recipes:
     """The running recipes of a member. Call `tick` with every tick of the member."""
 
-    def __init__(self, member: Member, authorizer: RpcAuthorizer) -> None:
+    def __init__(self, member: Member, authorizer: RpcAuthorizer, fair_queue: FairQueue) -> None:
         self.member = member
+        self.fair_queue = fair_queue
         self._authorizer = authorizer
         self._sessions: dict[ServiceCall, RecipeSession] = {}
 

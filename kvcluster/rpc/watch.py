@@ -309,7 +309,7 @@ class ServerWatchStream:
 
     # ---- the hub's EventReceiver ----
 
-    def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
+    def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
         if self._is_closed:
             return False  # the watcher is never resumed, so it costs nothing more until it is released
         call = self._call
@@ -319,8 +319,10 @@ class ServerWatchStream:
         watcher: StreamWatcher = subscription.tag
         watcher.has_received = True
         try:
-            if watcher.wants_fragments and count > 1 and len(events) >= self._service.max_response_bytes:
-                self._send_fragments(watcher, revision, events)
+            if isinstance(events, tuple):
+                self._send_chunks(watcher, revision, events)
+            elif watcher.wants_fragments and count > 1 and len(events) >= self._service.max_response_bytes:
+                self._send_fragments(watcher, revision, split_events(events, self._service.max_response_bytes))
             else:
                 call.send(self._member.header(revision), watcher.id_bytes, events)
         except Exception as error:  # a bug: closes this stream, but not while the hub delivers events
@@ -328,10 +330,16 @@ class ServerWatchStream:
             self._member.deferred_calls.append(partial(self.close, InternalError(error)))
         return True
 
-    def _send_fragments(self, watcher: StreamWatcher, revision: int, events: bytes) -> None:
+    def _send_chunks(self, watcher: StreamWatcher, revision: int, chunks: tuple[bytes, ...]) -> None:
+        """Sends the events of a large revision, which are too many to join or to split again."""
+        if watcher.wants_fragments and sum(map(len, chunks)) >= self._service.max_response_bytes:
+            self._send_fragments(watcher, revision, list(chunks))
+        else:
+            self._call.send(self._member.header(revision), watcher.id_bytes, *chunks)
+
+    def _send_fragments(self, watcher: StreamWatcher, revision: int, fragments: list[bytes]) -> None:
         """Sends the fragments without anything in between, because clients join consecutive fragments."""
         header = self._member.header(revision)
-        fragments = split_events(events, self._service.max_response_bytes)
         for fragment in fragments[:-1]:
             self._call.send(header, watcher.id_bytes, _FRAGMENT, fragment)
         self._call.send(header, watcher.id_bytes, fragments[-1])

@@ -104,8 +104,8 @@ class HealthChecks:
 
     async def _serializable_read(self) -> str:
         """Reads the local store, which succeeds as long as the member responds."""
-        applied = self._driver.member.applier.range(pb.RangeRequest(key=b"a", serializable=True, limit=1))
-        return "" if applied.error is None else str(applied.error)
+        self._driver.member.applier.get(b"a")
+        return ""
 
     async def _data_corruption(self) -> str:
         alarms = self._driver.member.applier.state.alarms

@@ -108,7 +108,7 @@ class MemberMetrics:
             ),
             ("etcd_debugging_mvcc_current_revision", "The store's revision.", store.revision),
             ("etcd_debugging_mvcc_compact_revision", "The revision compacted last.", store.compacted_revision),
-            ("etcd_debugging_mvcc_keys_total", "Keys.", store.range(b"\0", b"\0", count_only=True).count),
+            ("etcd_debugging_mvcc_keys_total", "Keys.", store.key_count),
             ("etcd_debugging_mvcc_watcher_total", "Watchers.", len(member.hub)),
             ("etcd_debugging_mvcc_watch_stream_total", "Watch streams.", self._services.watch.stream_count),
             (

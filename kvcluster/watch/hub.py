@@ -17,6 +17,10 @@ together. It calls `catch_up`, which does bounded work, until that returns False
 more. So a watcher costs one call of its receiver for each batch of committed entries, not one per event. This does not delay
 events, because the results of a batch leave the member together anyway.
 
+A large revision (Store.max_small_events) is not handled in one call. For synced watchers, `prepare_large` builds the deliveries
+in steps before the transaction commits, and `publish_large` hands them over. An unsynced watcher that reaches such a revision
+is *parked*, and `catch_up` builds its delivery in steps while it goes on serving the others.
+
 Guarantees for each subscription: it gets exactly the matching events from its start revision on, in order, without loss or
 duplicates, whole revisions in one delivery, until it is cancelled or compacted. Revisions whose events are all filtered out are
 not delivered. Receivers are called only inside flush and catch_up; subscribe and a large publish call flush. Within a group,
@@ -38,8 +42,10 @@ from operator import attrgetter
 from typing import Any
 
 from kvcluster.errors import CompactedError, WatchRangeEmptyError
-from kvcluster.mvcc import DELETE, FIRST_REVISION, FROM_KEY, Event, Store
+from kvcluster.mvcc import DELETE, FIRST_REVISION, FROM_KEY, Event, Store, Txn
+from kvcluster.steps import RECORD_COST, Steps, batched
 from kvcluster.watch.catchup import collect_batches
+from kvcluster.watch.large_revision import LargeDelivery, collect_large_revision
 from kvcluster.watch.limits import CatchUpLimits
 from kvcluster.watch.ranges import GroupTable
 from kvcluster.watch.subscription import EventReceiver, GroupKey, Subscription, WatcherGroup, WatcherState
@@ -49,7 +55,7 @@ class WatchHub:
     """All watchers of one store. `revision` is the last one published; initially that of the store."""
 
     __slots__ = ("revision", "_store", "_limits", "_groups", "_table", "_all", "_future", "_ready", "_created",
-                 "_touched", "_pending_bytes", "_flushed")  # fmt: skip
+                 "_touched", "_pending_bytes", "_flushed", "_parked", "_parked_steps", "_latecomers")  # fmt: skip
 
     def __init__(self, store: Store, *, limits: CatchUpLimits | None = None) -> None:
         self.revision = store.revision
@@ -64,6 +70,11 @@ class WatchHub:
         self._touched: list[WatcherGroup] = []  # groups with events that are published and not flushed
         self._pending_bytes = 0
         self._flushed = store.revision  # every synced watcher has received everything up to here
+        self._parked: dict[Subscription, None] = {}  # unsynced, not full, and at a large revision: a queue
+        self._parked_steps: Steps[None] | None = None  # serves the parked watchers of one revision
+        self._latecomers: dict[Subscription, None] | None = (
+            None  # synced since `prepare_large` began; None if it has not
+        )
 
     # -- subscriptions ----------------------------------------------------------------------------------------------
 
@@ -182,6 +193,37 @@ class WatchHub:
         elif self._pending_bytes >= self._limits.max_batch_bytes:
             self.flush()
 
+    def prepare_large(self, txn: Txn) -> Steps[dict[WatcherGroup, LargeDelivery]]:
+        """Builds the deliveries of a large transaction that has made all of its changes, for `publish_large`."""
+        self._latecomers = {}
+        if not self._all:
+            return {}
+        batches = batched(txn.records, txn.view.step_records)
+        return (yield from collect_large_revision(txn.view, batches, self._table, _has_synced, self._store.wire_cache))
+
+    def publish_large(self, revision: int, deliveries: dict[WatcherGroup, LargeDelivery]) -> None:
+        """Delivers the result of `prepare_large`. Call it instead of `publish`, right after the commit."""
+        assert revision == self.revision + 1 and self._latecomers is not None
+        self.flush()
+        self.revision = self._flushed = revision
+
+        # The delivery of a latecomer's group may lack the first events, so a latecomer reads the history instead.
+        latecomers, self._latecomers = self._latecomers, None
+        for subscription in latecomers:
+            if subscription.state is WatcherState.SYNCED:
+                self._remove(subscription)
+                subscription.next_revision = revision
+                self._place(subscription)
+
+        full: list[Subscription] = []
+        for group, delivery in deliveries.items():
+            events = delivery.events()
+            for subscription in group.synced:
+                if not subscription.receiver.deliver(subscription, revision, events, delivery.count):
+                    full.append(subscription)
+        self._mark_unsynced(full, revision)
+        self._start_future()
+
     def flush(self) -> None:
         """Delivers everything published since the last call: one delivery per watcher, whatever the number of revisions."""
         touched = self._touched
@@ -214,24 +256,68 @@ class WatchHub:
         # Otherwise a watcher that catches up here would get the pending events twice: from the history and from its
         # group.
         self.flush()
-        if not self._ready:
-            return False
+        if self._ready:
+            chosen = self._drop_compacted(list(islice(self._ready, self._limits.max_watchers_per_round)))
+            if chosen:
+                self._serve(chosen)
+        if self._parked and self._parked_steps is None:
+            self._parked_steps = self._serve_parked()
+        if self._parked_steps is not None:
+            budget = RECORD_COST * self._limits.max_round_events
+            for cost in self._parked_steps:
+                budget -= cost
+                if budget <= 0:
+                    return True
+            self._parked_steps = None
+        return bool(self._ready or self._parked)
+
+    def _drop_compacted(self, subscriptions: list[Subscription]) -> list[Subscription]:
+        """Cancels the unsynced watchers whose next revision is compacted. Returns the others."""
         compacted = self._store.compacted_revision
-        chosen = list(islice(self._ready, self._limits.max_watchers_per_round))
-        for subscription in chosen:
+        for subscription in subscriptions:
             if subscription.next_revision < compacted:
                 self.cancel(subscription)
                 subscription.receiver.compacted(subscription, compacted)
-        chosen = [subscription for subscription in chosen if subscription.state is WatcherState.UNSYNCED]
-        if chosen:
-            self._serve(chosen)
-        return bool(self._ready)
+        return [subscription for subscription in subscriptions if subscription.state is WatcherState.UNSYNCED]
+
+    def _serve_parked(self) -> Steps[None]:
+        """Delivers one large revision to all watchers that are parked at it: that of the one which has waited longest."""
+        revision = next(iter(self._parked)).next_revision
+        chosen = self._drop_compacted([parked for parked in self._parked if parked.next_revision == revision])
+        if not chosen:
+            return
+        groups = {subscription.group for subscription in chosen}
+        with self._store.view() as view:
+            deliveries = yield from collect_large_revision(
+                view, view.changes(revision, revision), self._table, groups.__contains__, self._store.wire_cache
+            )
+        for subscription in chosen:
+            if subscription.state is WatcherState.GONE:
+                continue
+            del self._parked[subscription]
+            delivery = deliveries.get(subscription.group)
+            if delivery is None or subscription.receiver.deliver(
+                subscription, revision, delivery.events(), delivery.count
+            ):
+                subscription.next_revision = revision + 1
+                self._place(subscription)
+            else:
+                subscription.is_full = True
+            yield RECORD_COST
 
     def _serve(self, chosen: list[Subscription]) -> None:
         """Walks the history once from the position of chosen[0]. The watchers must be unsynced, ready and not compacted."""
         limits = self._limits
         first = chosen[0].next_revision
-        batches = self._store.batches(first, min(limits.max_batch_revisions, self.revision + 1 - first))
+        max_revisions = min(limits.max_batch_revisions, self.revision + 1 - first)
+        revision_count = self._store.count_small_revisions(first, max_revisions, limits.max_round_events)
+        if not revision_count:
+            for subscription in chosen:
+                if subscription.next_revision == first:
+                    del self._ready[subscription]
+                    self._parked[subscription] = None
+            return
+        batches = self._store.batches(first, revision_count)
         end = first + len(batches)
         chosen = [subscription for subscription in chosen if first <= subscription.next_revision < end]
         portions = collect_batches(chosen, self._table, first, batches, limits, self._store.wire_cache)
@@ -287,6 +373,8 @@ class WatchHub:
         elif subscription.next_revision == self.revision + 1:
             subscription.state = WatcherState.SYNCED
             subscription.group.add_synced(subscription)
+            if self._latecomers is not None:
+                self._latecomers[subscription] = None
         else:
             subscription.state = WatcherState.FUTURE
             insort(self._future, subscription, key=_sort_key)
@@ -299,6 +387,7 @@ class WatchHub:
             del self._future[bisect_left(self._future, _sort_key(subscription), key=_sort_key)]
         else:
             self._ready.pop(subscription, None)  # a subscription is not in `_ready` while its receiver is full
+            self._parked.pop(subscription, None)
 
     def _start_future(self) -> None:
         """Starts the watchers that wait for the next revision or an earlier one; the latter read the history."""
@@ -324,12 +413,12 @@ class WatchHub:
         full = [s for s in self._all if s.state is WatcherState.UNSYNCED and s.is_full]
         assert self._touched == [] or self._flushed < self.revision
         assert all(group.pending for group in self._touched)
-        placed = [*synced, *self._future, *self._ready, *full]
+        placed = [*synced, *self._future, *self._ready, *self._parked, *full]
         assert sorted(s.order for s in placed) == [s.order for s in self._all]
         assert all(s.state is WatcherState.SYNCED and not s.is_full for s in synced)
         assert all(s.state is WatcherState.FUTURE and s.next_revision > self.revision + 1 for s in self._future)
         assert all(s.state is WatcherState.UNSYNCED and not s.is_full for s in self._ready)
-        assert all(s.next_revision <= self.revision for s in [*self._ready, *full])
+        assert all(s.next_revision <= self.revision for s in [*self._ready, *self._parked, *full])
         assert [_sort_key(s) for s in self._future] == sorted(_sort_key(s) for s in self._future)
         for group in self._groups.values():
             assert group.size == sum(s.group is group for s in self._all) > 0
@@ -337,6 +426,10 @@ class WatchHub:
 
 
 _next_revision = attrgetter("next_revision")
+
+
+def _has_synced(group: WatcherGroup) -> bool:
+    return bool(group.synced)
 
 
 def _sort_key(subscription: Subscription) -> tuple[int, int]:

@@ -20,6 +20,7 @@ class CatchUpLimits:
             gigabytes; clients cannot tell the difference.
         max_round_bytes: The walk ends with the revision at which all deliveries together reach this size, so that many
             different watchers of large values cannot make one call build all their responses.
+        max_round_events: The walk also ends with the revision at which it has read this many events.
     """
 
     max_batch_revisions: int = 1000
@@ -28,8 +29,10 @@ class CatchUpLimits:
     max_batch_bytes: int = 1024 * 1024
     # Sixteen full deliveries. Without it, one call could build 512 of them.
     max_round_bytes: int = 16 * 1024 * 1024
+    # Creating and encoding them takes about 15 ms. Without it, 1,000 transactions of 128 puts would take half a second.
+    max_round_events: int = 4096
 
     def __post_init__(self) -> None:
         sizes = (self.max_batch_revisions, self.max_watchers_per_round, self.max_batch_bytes, self.max_round_bytes)
-        if min(sizes) < 1:
+        if min(*sizes, self.max_round_events) < 1:
             raise ValueError(f"every watch limit must be at least 1: {self}")

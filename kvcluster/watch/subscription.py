@@ -25,7 +25,8 @@ class EventReceiver(Protocol):
     def deliver(self, subscription: Subscription, revision: int, events: Any, count: int) -> bool:
         """Accepts `count` events of whole revisions. Returns False, and accepts none, to apply backpressure.
 
-        `events` is the bytes for a WatchResponse, or a list of Events with `as_records`. The whole group shares it.
+        `events` is the bytes for a WatchResponse, or a list of Events with `as_records`. The whole group shares it. The
+        bytes of a large revision may come as a tuple of chunks, each of which has whole events.
 
         With this call every matching event up to and including `revision` has been delivered. For a synced watcher that is the
         revision of the events; for the last batch of a catch-up it is the store's revision. After False the subscription pauses

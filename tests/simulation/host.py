@@ -167,7 +167,10 @@ class SimulatedHost:
             raise Violation(f"member {self.id} is in a livelock")
         if self._resubscribe_from is not None:
             self._subscribe(self._resubscribe_from)
-        if now >= self._decoded_at and all(member.background() for _ in range(MAX_TURNS)):
+        if member.is_write_paused:
+            if now % 2:  # so that ticks, messages and crashes fall into the pause
+                member.background()
+        elif now >= self._decoded_at and all(member.background() for _ in range(MAX_TURNS)):
             raise Violation(f"member {self.id} does not finish its background work")
         if now % 3 == 0:  # the log grows while a snapshot is being written
             with suppress(OSError):

@@ -23,6 +23,7 @@ from random import Random
 from kvcluster.member import Member, MemberConfig, MemberRecord, PeerMessage
 from kvcluster.mvcc import TierLimits
 from kvcluster.raft import Entry, Message, Role
+from kvcluster.steps import STEP_RECORDS, TURN_COST
 from kvcluster.watch import WatcherState
 from tests.simulation.checkers import ElectionSafety, LeaseExpiry, Linearizability, LogMatching, StateEquality
 from tests.simulation.disk import Disk
@@ -50,6 +51,9 @@ class SimulationOptions:
     election_ticks: int = 10
     snapshot_entries: int = 40
     catch_up_entries: int = 10
+    # With 1 for both, a range delete or a revocation takes several steps of the simulation, in which faults may happen.
+    step_records: int = STEP_RECORDS
+    turn_cost: int = TURN_COST
     tier_limits: TierLimits = TierLimits(min_keys=0, hot_revisions=0, slab_records=2, min_slab_records=1, leaf_keys=2)
     max_sync_steps: int = 0
     """The maximum fsync latency, in steps. Each disk has a constant latency between 0 and this value."""
@@ -363,4 +367,6 @@ def build_member_config(
         snapshot_entries=options.snapshot_entries,
         catch_up_entries=options.catch_up_entries,
         tier_limits=options.tier_limits,
+        step_records=options.step_records,
+        turn_cost=options.turn_cost,
     )

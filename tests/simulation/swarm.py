@@ -30,6 +30,8 @@ RESTARTS = SimulationOptions(
 def draw_options(seed: int, *, members: int = 3, steps: int = SimulationOptions.steps) -> SimulationOptions:
     """Returns the options of a seed, deterministically. One seed in three has slow links and slow snapshots."""
     options = _draw_faults(seed, members, steps)
+    if Random(f"{seed} pauses").random() < 0.5:
+        options = replace(options, step_records=1, turn_cost=1)
     random = Random(f"{seed} slowness")
     if random.random() >= 1 / 3:
         return options

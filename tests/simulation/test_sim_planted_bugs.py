@@ -152,7 +152,7 @@ BUGS = {
     read_without_asking_a_quorum: (10, "stale"),
     miss_cold_keys: (1, "read|was"),
     forget_votes: (102, "both led term"),
-    vote_for_any_candidate: (3, "commit|lost"),
+    vote_for_any_candidate: (4, "commit|lost"),
     commit_alone: (5, "commit|lost"),
     keep_conflicting_entries: (4, "commit|lost"),
     acknowledge_before_sync: (0, "corrupt|lost"),
@@ -161,9 +161,9 @@ BUGS = {
     send_old_events_to_watchers_of_future_revisions: (0, "watcher .* (after|needs)"),
     lose_deletes_in_compactions: (59, "revision .* expected"),
     forget_leases_in_snapshots: (0, "applied index|but was"),
-    respond_for_others_without_what_they_have_seen: (169, "alive is reported as expired"),
+    respond_for_others_without_what_they_have_seen: (145, "alive is reported as expired"),
     take_a_cleared_flag_for_a_lost_follower: (7, "second snapshot"),
-    reject_appends_while_decoding: (7, "second snapshot"),
+    reject_appends_while_decoding: (44, "second snapshot"),
     never_resume_watchers: (0, "no catch-up of .*watch"),
 }
 

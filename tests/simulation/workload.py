@@ -141,7 +141,7 @@ class SimulatedWorkload:
         self._propose(client, member, operation, ops.PUT, request.SerializeToString(), _record_put)
 
     def _delete(self, client: SimulatedClient, member: Member, operation: Operation) -> None:
-        request = pb.DeleteRangeRequest(key=operation.key)
+        request = pb.DeleteRangeRequest(key=operation.key, range_end=operation.key + b"\0")  # a range, so it can pause
         self._propose(client, member, operation, ops.DELETE_RANGE, request.SerializeToString(), _record_delete)
 
     def _swap(self, client: SimulatedClient, member: Member, operation: Operation) -> None:

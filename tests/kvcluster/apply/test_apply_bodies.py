@@ -11,17 +11,18 @@ from kvcluster import pb
 from kvcluster.apply import Applier, PutFields, State, encode_put, ops
 from kvcluster.apply.wire import (
     EMPTY_HEADER,
-    delete_body,
-    encode_response,
+    SUCCEEDED,
+    delete_total,
     lease_grant_body,
     put_body,
-    put_txn_body,
+    response_prefix,
     revision_header,
-    txn_body,
+    swap_body,
 )
 from kvcluster.errors import CompactedError, EtcdError, FutureRevisionError
 from kvcluster.lease import Lessor
-from kvcluster.mvcc import KeyValue, Store
+from kvcluster.mvcc import DELETED_KVS, KeyValue, Store, encode_pairs
+from kvcluster.steps import finish
 from kvcluster.watch import WatchHub
 from tests.kvcluster.mvcc.test_mvcc_encoding import to_message
 
@@ -40,7 +41,7 @@ def test_put_response_equals_protobuf(prev: KeyValue | None) -> None:
 @given(st.lists(kvs, max_size=5), st.integers(0, 2**40))
 def test_delete_response_equals_protobuf(prevs: list[KeyValue], deleted: int) -> None:
     expected = pb.DeleteRangeResponse(deleted=deleted, prev_kvs=[to_message(prev) for prev in prevs])
-    assert delete_body(deleted, prevs) == expected.SerializeToString()
+    assert delete_total(deleted) + b"".join(encode_pairs(prevs, DELETED_KVS)) == expected.SerializeToString()
 
 
 @given(st.booleans(), st.lists(st.tuples(st.integers(1, 2**62), st.none() | kvs), max_size=4))
@@ -52,21 +53,21 @@ def test_txn_response_equals_protobuf(succeeded: bool, puts: list[tuple[int, Key
         inner.header.revision = revision
         if prev:
             inner.prev_kv.CopyFrom(to_message(prev))
-        responses.append(encode_response(b"\x12", revision_header(revision), put_body(prev)))
+        responses.append(response_prefix(b"\x12", revision_header(revision), len(put_body(prev))) + put_body(prev))
     nested = expected.responses.add().response_txn
     nested.header.SetInParent()
-    responses.append(encode_response(b"\x22", EMPTY_HEADER, txn_body(False, [])))
-    assert txn_body(succeeded, responses) == expected.SerializeToString()
+    responses.append(response_prefix(b"\x22", EMPTY_HEADER, 0))
+    assert (SUCCEEDED if succeeded else b"") + b"".join(responses) == expected.SerializeToString()
 
 
-@given(st.booleans(), st.integers(1, 2**63 - 1), st.none() | kvs)
-def test_response_of_a_txn_with_one_put_equals_protobuf(succeeded: bool, revision: int, prev: KeyValue | None) -> None:
-    expected = pb.TxnResponse(succeeded=succeeded)
+@given(st.integers(1, 2**63 - 1), st.none() | kvs)
+def test_response_of_a_swap_equals_protobuf(revision: int, prev: KeyValue | None) -> None:
+    expected = pb.TxnResponse(succeeded=True)
     put = expected.responses.add().response_put
     put.header.revision = revision
     if prev:
         put.prev_kv.CopyFrom(to_message(prev))
-    assert put_txn_body(succeeded, revision, put_body(prev)) == expected.SerializeToString()
+    assert swap_body(revision, put_body(prev)) == expected.SerializeToString()
 
 
 @given(int64s.filter(bool), st.integers(1, 9_000_000_000))
@@ -139,7 +140,7 @@ def test_random_range_requests_return_what_the_model_returns() -> None:
 
 def compare_ranges(random: Random) -> None:
     """Writes up to 15 revisions, compacts some of them, and compares the responses of 10 requests with the model."""
-    store = Store()
+    store = Store(step_records=random.choice([1, 2, 512]))
     applier = Applier(State(store, Lessor(), WatchHub(store)))
     states: list[dict[bytes, KeyValue]] = [{}, {}]
     for _ in range(random.randrange(15)):
@@ -163,7 +164,7 @@ def compare_ranges(random: Random) -> None:
         store.compact_step()
     for _ in range(10):
         request = draw_range(random)
-        applied = applier.range(request)
+        applied = finish(applier.range(request))
         try:
             expected = model_range(states, compact_at if store.compacted_revision > 0 else -1, request)
         except EtcdError as error:

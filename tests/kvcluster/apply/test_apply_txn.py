@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 
 from kvcluster import pb
-from kvcluster.apply import ops
+from kvcluster.apply import ops, plan_txn
 from kvcluster.errors import CompactedError, FutureRevisionError, KeyNotFoundError, LeaseNotFoundError
+from kvcluster.steps import finish
 
 
 def op_put(key: bytes, value: bytes = b"v", **fields: Any) -> pb.RequestOp:
@@ -195,8 +196,8 @@ def test_ignore_value_needs_a_key_that_existed_before_the_txn(filled: Any) -> No
 def test_a_txn_without_changes_creates_no_revision(filled: Any) -> None:
     before = len(filled.deliveries)
     assert txn(filled, success=[op_range(b"a"), op_delete(b"none")]).revision == 4
-    assert filled.applier.read_txn(pb.TxnRequest(success=[op_range(b"a")])).revision == 4
-    assert isinstance(
-        filled.applier.read_txn(pb.TxnRequest(success=[op_range(b"a", revision=9)])).error, FutureRevisionError
-    )
+    current = plan_txn(pb.TxnRequest(success=[op_range(b"a")]))
+    future = plan_txn(pb.TxnRequest(success=[op_range(b"a", revision=9)]))
+    assert finish(filled.applier.read_txn(current)).revision == 4
+    assert isinstance(finish(filled.applier.read_txn(future)).error, FutureRevisionError)
     assert len(filled.deliveries) == before

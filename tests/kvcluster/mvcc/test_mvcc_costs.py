@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 
-from kvcluster.mvcc import KeyValue, Store, compaction, encode_range_body, records
+from kvcluster.mvcc import KeyValue, Store, compaction, encode_pairs, records
 from kvcluster.mvcc.history import BLOCK, LARGE_BATCH
 from kvcluster.mvcc.index import KeyIndex
 from kvcluster.mvcc.keyindex import as_list
@@ -27,18 +28,19 @@ def test_a_get_does_not_visit_old_versions():
     assert len(calls_of(lambda: store.get(b"a"))) <= 3
 
 
-def test_a_range_at_the_newest_revision_does_not_visit_old_versions():
-    """The number of calls does not depend on the number of versions, tombstones or keys."""
-    store = Store()
+@pytest.mark.parametrize("options", [{}, {"count_only": True}, {"limit": 3}])
+def test_a_range_at_the_newest_revision_does_not_visit_old_versions(options: dict[str, Any]):
+    """The number of calls does not depend on the number of versions, tombstones or keys within a step."""
+    small, large = Store(), Store()
+    for number in range(4):
+        small.put(b"k%d" % number, b"")
     for number in range(300):
-        store.put(b"k%d" % (number % 100), b"")
-    txn = store.begin()
+        large.put(b"k%d" % (number % 100), b"")
+    txn = large.begin()
     txn.delete_range(b"k2", b"k3")
     txn.commit()
-    store.compact(100)
-    assert len(calls_of(lambda: store.range(b"k", b"l"))) <= 5
-    assert len(calls_of(lambda: store.range(b"k", b"l", count_only=True))) <= 5
-    assert len(calls_of(lambda: store.range(b"k", b"l", limit=3))) <= 7
+    large.compact(100)
+    assert calls_of(lambda: large.range(b"k", b"l", **options)) == calls_of(lambda: small.range(b"k", b"l", **options))
 
 
 def test_only_recent_events_keep_their_encoded_bytes():
@@ -59,31 +61,24 @@ def test_only_recent_events_keep_their_encoded_bytes():
     assert again.kv._wire is None and again.prev._wire is None
 
 
-def _read_range_body(store: Store) -> bytes:
-    return b"".join(encode_range_body(store.range(b"k", b"l").kvs, store.wire_cache, more=False, count=0))
-
-
-def test_encoded_bytes_cached_by_readers_are_limited():
+def test_a_read_caches_no_value_and_no_long_key():
     store = Store()
-    store.wire_cache.max_bytes = 5000
-    for number in range(100):
-        store.put(b"k%d" % number, b"v" * 200)
-    bodies = [_read_range_body(store) for _ in range(2)]
-    kept = [kv for kv in store.range(b"k", b"l").kvs if kv._wire is not None]
-    assert bodies[0] == bodies[1] and 0 < sum(len(kv.wire) for kv in kept) <= 5000
+    short, long = store.put(b"k", b"v" * 200).kv, store.put(b"k" * 1000, b"").kv
+    assert encode_pairs([short, long]) == encode_pairs([short, long])
+    assert short._wire is None and len(short._head) < 20
+    assert long._wire is None and long._head is None
+    assert "encode_head" not in calls_of(lambda: encode_pairs([short]))
 
 
-def test_reads_of_one_store_do_not_evict_the_encoded_bytes_of_another():
+def test_events_of_one_store_do_not_evict_the_encoded_bytes_of_another():
     """The stores of a process may run in different threads, so they must not share a cache."""
     quiet, busy = Store(), Store()
-    kv = quiet.put(b"k", b"v").kv
-    _read_range_body(quiet)
-    cached = kv.wire
-    value = bytes(records.SMALL_BYTES)
-    for number in range(records.WIRE_CACHE_BYTES // len(value) + 1):
-        busy.put(b"k%d" % number, value)
-    assert len(_read_range_body(busy)) > records.WIRE_CACHE_BYTES
-    assert kv.wire is cached
+    value = bytes(1 << 20)
+    event = quiet.put(b"k", value)
+    cached = event.wire(quiet.wire_cache)
+    for _ in range(records.WIRE_CACHE_BYTES // len(value) + 1):
+        busy.put(b"k", value).wire(busy.wire_cache)
+    assert event.wire(quiet.wire_cache) is cached
 
 
 def test_encoded_bytes_of_large_events_count_towards_the_limit():

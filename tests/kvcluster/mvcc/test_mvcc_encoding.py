@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster import pb
+from kvcluster.apply import range_totals
 from kvcluster.encoding.varints import encode_varint
-from kvcluster.mvcc import DELETE, PUT, Event, KeyValue, WireCache, encode_range_body
-from kvcluster.mvcc.records import SMALL_BYTES
+from kvcluster.mvcc import DELETE, PUT, Event, KeyValue, WireCache, encode_pairs
 
 INT64 = st.integers(min_value=-(2**63), max_value=2**63 - 1)
 EDGES = st.sampled_from([0, 1, 127, 128, 16383, 16384, 2**21 - 1, 2**21, 2**35, 2**63 - 1, -1, -(2**63)])
@@ -33,8 +33,6 @@ def to_message(kv: KeyValue) -> pb.KeyValue:
 @given(KEY_VALUES)
 def test_key_values_equal_protobuf(kv: KeyValue):
     assert kv.wire == to_message(kv).SerializeToString()
-    encode_range_body([kv], WireCache(), more=False, count=1)
-    assert kv.size_bytes > SMALL_BYTES or kv.wire is kv.wire, "the bytes were encoded again"
 
 
 @given(KEY_VALUES, st.none() | KEY_VALUES, st.sampled_from([PUT, DELETE]))
@@ -51,7 +49,9 @@ def test_events_equal_the_field_of_a_watch_response(kv: KeyValue, prev: KeyValue
 
 @given(st.lists(KEY_VALUES, max_size=4), st.integers(0, 2**40), st.booleans())
 def test_range_bodies_equal_a_range_response_without_header(kvs: list[KeyValue], count: int, more: bool):
-    body = b"".join(encode_range_body(kvs, WireCache(), more=more, count=count))
+    keys_only = pb.RangeResponse(kvs=[to_message(kv.without_value()) for kv in kvs])
+    assert b"".join(encode_pairs(kvs, keys_only=True)) == keys_only.SerializeToString()
+    body = b"".join(encode_pairs(kvs)) + range_totals(count, more)
     assert body == pb.RangeResponse(kvs=[to_message(kv) for kv in kvs], count=count, more=more).SerializeToString()
 
 
@@ -62,7 +62,7 @@ def test_range_body_shares_large_values_with_the_store():
         KeyValue(b"b", bytes(5000), 3, 4, 2, 7),
         KeyValue(b"c", bytes(9000), 5, 5, 1),
     ]
-    pieces = encode_range_body(kvs, WireCache(), more=True, count=9)
+    pieces = [*encode_pairs(kvs), range_totals(9, True)]
     assert [piece for piece in pieces if any(piece is kv.value for kv in kvs)] == [kvs[1].value, kvs[2].value]
     expected = pb.RangeResponse(kvs=[to_message(kv) for kv in kvs], count=9, more=True)
     assert b"".join(pieces) == expected.SerializeToString()

@@ -16,6 +16,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_stat
 
 from kvcluster.errors import CompactedError, FutureRevisionError
 from kvcluster.mvcc import DEFAULT_LIMITS, DELETE, PUT, Event, SnapshotEncoder, Store, TierLimits, history
+from kvcluster.steps import finish
 
 Pair = tuple[bytes, bytes, int, int, int, int]  # key, value, create, mod, version, lease
 Change = tuple[int, bytes, Pair | None, Pair | None]  # type, key, new, before
@@ -115,10 +116,13 @@ class StoreComparedWithModel(RuleBasedStateMachine):
         if not commit:
             txn.rollback()
             return
-        seen = [pair(kv) for kv in txn.range(*key_range).kvs]
+        seen = [pair(kv) for kv in txn.view.cursor(*key_range).read()]
         past = max(1, self.store.compacted_revision, txn.revision - 1 - len(operations))
-        before = [pair(kv) for kv in txn.range(*key_range, revision=past).kvs]
+        before = [pair(kv) for kv in txn.view.cursor(*key_range, past).read()]
         assert before == self.model.range(*key_range, past)
+        assert finish(txn.view.count(*key_range)) == len(seen)
+        assert finish(txn.view.count(*key_range, past)) == len(before)
+        self.read(*key_range, 0, 0)  # other readers do not see the open transaction
         events = txn.commit()
         self.model.apply(operations)
         assert seen == self.model.range(*key_range, self.model.revision)

@@ -114,7 +114,8 @@ def test_writes_do_not_change_a_snapshot_that_is_being_written(budget: int):
         txn.put(b"k%d" % ((number + 4) % 9), b"")
         txn.commit()
         store.compact(store.revision - 1)
-        assert store.compact_step(), "the compaction has not waited for the snapshot"
+        store.finish_compaction()
+        assert store.freed_revision < store.compacted_revision, "the compaction has not waited for the snapshot"
         number += 1
     store.end_snapshot()
     assert b"".join(encoder.image.chunks()) == expected

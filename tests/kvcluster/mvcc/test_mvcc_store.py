@@ -151,16 +151,17 @@ def test_a_transaction_gets_one_revision_with_its_events_in_order():
 def test_a_transaction_sees_its_own_writes():
     store = _filled(b"a")
     txn = store.begin()
-    assert txn.range(b"a").revision == 2
+    assert txn.revision == 2
     txn.put(b"b", b"new")
-    assert [kv.key for kv in txn.range(*ALL).kvs] == [b"a", b"b"]
-    assert txn.range(*ALL).revision == txn.revision == 3
+    assert [kv.key for kv in txn.view.cursor(*ALL).read()] == [b"a", b"b"]
+    assert txn.revision == 3
     assert txn.get(b"b") is not None
-    assert [kv.key for kv in txn.range(*ALL, revision=2).kvs] == [b"a"], (
+    assert [kv.key for kv in txn.view.cursor(*ALL, revision=2).read()] == [b"a"], (
         "a read at an older revision sees the writes of the transaction"
     )
     with pytest.raises(FutureRevisionError):
-        txn.range(*ALL, revision=3)
+        store.range(*ALL, revision=3)
+    assert store.get(b"b") is None
     txn.commit()
 
 

@@ -25,6 +25,7 @@ from kvcluster.mvcc import (
     index,
 )
 from kvcluster.mvcc.slabs import MAX_RECORD_BYTES
+from kvcluster.steps import finish
 from tests.call_counter import calls_of
 
 ALL_HOT = TierLimits(min_keys=1 << 60)
@@ -105,7 +106,8 @@ class Twins:
                 range_end = self.random.choice([b"", key + b"\xff"])
                 assert tiered.delete_range(key, range_end) == hot.delete_range(key, range_end)
         key_range = self.key_range()
-        assert tiered.range(*key_range) == hot.range(*key_range)
+        assert tiered.view.cursor(*key_range).read() == hot.view.cursor(*key_range).read()
+        assert finish(tiered.view.count(*key_range)) == finish(hot.view.count(*key_range))
         if self.random.random() < 0.8:
             assert _wires(tiered.commit()) == _wires(hot.commit())
         for txn in txns:

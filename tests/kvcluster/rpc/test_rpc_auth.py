@@ -16,8 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from kvcluster import pb
 from kvcluster.errors import ConfigError
-from kvcluster.member import LeaseResponse, Member
-from kvcluster.member.leader_requests import LeaderRequests
+from kvcluster.member import Member
 from kvcluster.rpc import AuthOptions
 from kvcluster.wire import HIGH_WATER_BYTES
 
@@ -352,14 +351,14 @@ def test_leases_cannot_be_revoked_or_renewed_without_a_user(bench: Bench) -> Non
     assert not isinstance(call(bench, "Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=lease), alice), tuple)
 
 
-@pytest.mark.pure
-def test_keys_of_a_lease_are_checked_as_the_leader_reports_them(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A follower may not have applied yet that a key was attached."""
-    alice = log_in(bench, "alice", "a")
-    response = LeaseResponse(1, 1, 1, 60, 60, (b"a1", b"secret"))
-    monkeypatch.setattr(LeaderRequests, "time_to_live", lambda requests, id, done: done(response))
+def test_keys_of_a_lease_are_listed_only_if_the_user_may_read_all_of_them(bench: Bench) -> None:
+    root, alice = log_in(bench, "root", "r"), log_in(bench, "alice", "a")
+    call(bench, "Lease/LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=60), root)
+    call(bench, "KV/Put", pb.PutRequest(key=b"a1", lease=7), root)
+    assert call(bench, "Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=7, keys=True), alice).keys == [b"a1"]
+    call(bench, "KV/Put", pb.PutRequest(key=b"secret", lease=7), root)
     assert call(bench, "Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=7, keys=True), alice) == NOT_ALLOWED
-    assert call(bench, "Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=7), alice).TTL == 60
+    assert call(bench, "Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=7), alice).grantedTTL == 60
 
 
 def start(bench: Bench, path: str, request: Any, token: str) -> FakeCall:

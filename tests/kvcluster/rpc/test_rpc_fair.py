@@ -7,20 +7,16 @@ from typing import Any
 import pytest
 
 from kvcluster import pb
-from kvcluster.rpc import fair
 
 from .conftest import Bench, FakeCall
-
-pytestmark = pytest.mark.pure  # the limit of a turn is lowered for these tests
 
 ALL_KEYS = {"key": b"\0", "range_end": b"\0"}
 
 
 @pytest.fixture
-def bench(monkeypatch: pytest.MonkeyPatch) -> Bench:
+def bench() -> Bench:
     """A member with a hundred keys. One read of all keys uses up the budget of a turn."""
-    monkeypatch.setattr(fair, "TURN_COST", 100)
-    bench = Bench()
+    bench = Bench(turn_cost=100)
     for number in range(100):
         bench.put(b"k%03d" % number)
     return bench
@@ -58,14 +54,12 @@ def test_large_reads_are_spread_over_many_turns(bench: Bench, serializable: bool
     )
 
 
-def test_cancelled_read_is_skipped(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cancelled_read_is_skipped(bench: Bench) -> None:
     calls = [begin(bench, "a") for _ in range(50)]
     for call in calls:
         call.cancel()
-    reads = []
-    monkeypatch.setattr(type(bench.member.applier), "range_chunks", lambda self, request: reads.append(request))
     bench.turn()
-    assert reads == []
+    assert bench.member.applier.state.range_count == 0
 
 
 def test_client_with_the_least_work_so_far_comes_first(bench: Bench) -> None:
@@ -126,6 +120,7 @@ def test_other_large_requests_are_spread_too(bench: Bench, method: str) -> None:
         assert bench.member.store.get(b"written").version == 10, "a cancelled transaction was applied"
 
 
+@pytest.mark.pure
 def test_exception_in_a_later_turn_fails_only_its_call(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     calls = [begin(bench, "a") for _ in range(10)]
     run_turn(bench)
@@ -134,7 +129,7 @@ def test_exception_in_a_later_turn_fails_only_its_call(bench: Bench, monkeypatch
         raise ZeroDivisionError
 
     with monkeypatch.context() as patch:
-        patch.setattr(type(bench.member.applier), "range_chunks", fail)
+        patch.setattr(type(bench.member.applier), "range", fail)
         bench.turn()
     assert calls[-1].status == (13, "internal error: ZeroDivisionError")
     assert len(bench.call("KV/Range", pb.RangeRequest(**ALL_KEYS)).kvs) == 100

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from kvcluster import pb
+from kvcluster.rpc.range_stream import MAX_STALL_S
 
 from .conftest import Bench
 
@@ -63,23 +64,65 @@ def test_chunks_together_equal_the_range_response(filled: Bench, request_: Any) 
     assert join(stream.responses()) == ([kv.key for kv in whole.kvs], whole.more, whole.count)
 
 
-def test_later_changes_are_not_in_the_chunks(filled: Bench) -> None:
-    stream = start_stream(filled, pb.RangeRequest(key=b"k", range_end=b"l"), buffered_bytes=1 << 20)
-    assert stream.call.sent == []  # the client's buffer is full
-    filled.call("KV/DeleteRange", pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+def start_stalled(bench: Bench) -> Any:
+    """Starts a stream of all keys whose client does not read. Then deletes the keys, at revision 302."""
+    stream = start_stream(bench, pb.RangeRequest(key=b"k", range_end=b"l"), buffered_bytes=1 << 20)
+    assert stream.call.sent == []
+    bench.call("KV/DeleteRange", pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+    return stream
+
+
+def read_rest(bench: Bench, stream: Any) -> list[Any]:
     stream.call.buffered_bytes = 0
     stream.handler.on_drain()
-    keys, more, count = join(stream.responses())
+    bench.turn()
+    return stream.responses()
+
+
+def compact_physically(bench: Bench, revision: int) -> Any:
+    return bench.start("KV/Compact", pb.CompactionRequest(revision=revision, physical=True).SerializeToString())
+
+
+def test_keys_and_header_are_those_of_the_start(filled: Bench) -> None:
+    """With a later revision in the header, a watch after the list would miss the deletion."""
+    responses = read_rest(filled, start_stalled(filled))
+    keys, more, count = join(responses)
     assert (len(keys), more, count) == (300, False, 300)
+    assert responses[-1].range_response.header.revision == 301
 
 
-def test_compaction_of_the_revision_ends_the_stream(filled: Bench) -> None:
-    stream = start_stream(filled, pb.RangeRequest(key=b"k", range_end=b"l"), buffered_bytes=1 << 20)
-    filled.put(b"other")
-    filled.call("KV/Compact", pb.CompactionRequest(revision=filled.member.store.revision))
-    stream.call.buffered_bytes = 0
-    stream.handler.on_drain()
+def test_chunks_double_and_the_last_one_has_keys_too(filled: Bench) -> None:
+    responses = start_stream(filled, pb.RangeRequest(key=b"k", range_end=b"l")).responses()
+    assert [len(response.range_response.kvs) for response in responses] == [10, 20, 40, 80, 150]
+
+
+def test_compaction_waits_for_a_stream_that_pauses_briefly(filled: Bench) -> None:
+    stream = start_stalled(filled)
+    compaction = compact_physically(filled, 302)
+    filled.tick(10 * MAX_STALL_S - 1)
+    assert compaction.status is None
+    assert len(join(read_rest(filled, stream))[0]) == 300
+    assert compaction.status == (0, "")
+
+
+def test_stalled_stream_holds_back_a_compaction_for_a_limited_time(filled: Bench) -> None:
+    stream = start_stalled(filled)
+    compaction = compact_physically(filled, 302)
+    filled.tick(10 * MAX_STALL_S)
     assert stream.call.status == (OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted")
+    assert compaction.status == (0, "")
+
+
+def test_stalled_stream_that_holds_nothing_back_may_wait(filled: Bench) -> None:
+    stream = start_stalled(filled)
+    assert compact_physically(filled, 301).status == (0, "")
+    filled.tick(20 * MAX_STALL_S)
+    assert len(join(read_rest(filled, stream))[0]) == 300
+
+
+def test_cancelled_stream_holds_nothing_back(filled: Bench) -> None:
+    start_stalled(filled).handler.on_cancel()
+    assert compact_physically(filled, 302).status == (0, "")
 
 
 @pytest.mark.parametrize(

@@ -562,6 +562,8 @@ class _Call:
     def has_room(self, is_large: bool) -> bool:
         return True
 
+    def mark_read_only(self) -> None: ...
+
     def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         self.response.add_done_callback(lambda response: callback() if response.cancelled() else None)
 

@@ -224,6 +224,7 @@ class KvService:
             quota.reject(call, ops.TXN, plan)
             return
         if not plan.writes and not plan.has_nested:  # as in etcd, a nested transaction counts as a write
+            call.mark_read_only()
             self._read(call, self._read_txn_steps(call, plan), partial(self._txn_keys, plan), is_serializable(plan))
         elif plan.ranges:
             key_count = self._txn_keys(plan)

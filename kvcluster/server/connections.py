@@ -21,6 +21,7 @@ import asyncio
 import logging
 from collections.abc import Iterator
 from operator import attrgetter, itemgetter
+from time import perf_counter
 from typing import cast
 
 from kvcluster.process.free_memory import MemoryTrimmer
@@ -69,6 +70,7 @@ class ClientPort:
         limits: WireLimits,
         keepalive: KeepalivePolicy,
         backlog: ServerBacklog,
+        calls: CallCounts,
     ) -> None:
         self.driver = driver
         self.methods = methods
@@ -79,7 +81,7 @@ class ClientPort:
         self.connections: dict[ClientProtocol, None] = {}
         self.received_bytes = 0
         self.sent_bytes = 0
-        self.calls = CallCounts()
+        self.calls = calls
         self.is_empty = asyncio.Event()
         self.backlog = backlog
         self.sniff_s = SNIFF_S
@@ -185,6 +187,7 @@ class ClientProtocol(asyncio.Protocol):
             return
         self._port.received_bytes += len(data)
         self._was_active = True
+        wire.received_s = perf_counter()
         wire.receive(data)
         if wire.http2.has_more:
             self._continue_later()
@@ -225,6 +228,7 @@ class ClientProtocol(asyncio.Protocol):
                 on_output=self._mark_dirty,
                 on_bug=log_bug,
                 counts=self._port.calls,
+                clock=perf_counter,
                 server_backlog=self._port.backlog,
                 allow_ping=self._keepalive.allow_ping if limits_pings else None,
             )

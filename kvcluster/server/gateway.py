@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from time import perf_counter
 from typing import Any
 
 from aiohttp import WSMsgType, web
@@ -32,7 +33,7 @@ from kvcluster.server.gateway_json import (
 )
 from kvcluster.server.gateway_pieces import encode_pieces
 from kvcluster.server.queued_call import QueuedCall
-from kvcluster.wire import Backlog, Metadata, Methods, ServerBacklog, ServerStreamHandler, parse_timeout
+from kvcluster.wire import Backlog, CallCounts, Metadata, Methods, ServerBacklog, ServerStreamHandler, parse_timeout
 from kvcluster.wire import codes as grpc_codes
 
 PREFIXES = ("/v3/", "/v3beta/")
@@ -159,11 +160,19 @@ class Gateway:
     Args:
         max_message_bytes: The maximum size of a request as protobuf.
         backlog: The unsent responses of the server, to which those of the gateway are added.
+        counts: The call counters of the server, to which the unary calls are added.
         body_s: The timeout for receiving the body of a unary request.
     """
 
     def __init__(
-        self, driver: Driver, methods: Methods, max_message_bytes: int, backlog: ServerBacklog, *, body_s: float = 30.0
+        self,
+        driver: Driver,
+        methods: Methods,
+        max_message_bytes: int,
+        backlog: ServerBacklog,
+        counts: CallCounts,
+        *,
+        body_s: float = 30.0,
     ) -> None:
         self._body_s = body_s
         self._driver = driver
@@ -171,6 +180,7 @@ class Gateway:
         self._max_message_bytes = max_message_bytes
         self._routes = build_routes()
         self._backlog = backlog
+        self._counts = counts
         self._converting = asyncio.Lock()
         """Held for a turn by the response that converts a piece, so that the turn converts no other."""
         self.calls: dict[asyncio.Transport | None, QueuedCall] = {}
@@ -242,12 +252,16 @@ class Gateway:
         backlog = call.backlog = Backlog(self._backlog, self._backlog.limit_bytes)
         async with asyncio.timeout(timeout_s):
             payload = await self._read_request(request, route)
+            count = self._counts.find(route.path, "unknown")
+            count.started += 1
+            started_s = perf_counter()
             self._methods[route.path].handler(call, payload)
             self._driver.wake()
             try:
                 chunks = await call.responses.get()
             finally:
                 self._abandon(call, None)
+                count.add_completed(call.code, perf_counter() - started_s, call.is_read_only)
         if chunks is None:
             return _error(*call.status)
         size_bytes = call.buffered_bytes

@@ -28,7 +28,7 @@ from kvcluster.process.listening import open_files_limit
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION
 from kvcluster.server.driver import Driver
 from kvcluster.server.origin_check import OriginPolicy
-from kvcluster.wire import Methods, ServerBacklog
+from kvcluster.wire import CallCounts, Methods, ServerBacklog
 
 FIRST_REQUEST_S = 30.0
 """Timeout for the headers of a connection's first request.
@@ -49,6 +49,7 @@ class Http1:
 
     Args:
         backlog: The unsent responses of the server.
+        counts: The call counters of the server.
         serves_gateway: etcd's --enable-grpc-gateway.
         max_message_bytes: The maximum size of a gateway request as protobuf.
     """
@@ -61,6 +62,7 @@ class Http1:
         origin_policy: OriginPolicy = OriginPolicy(),  # noqa: B008 - an immutable value
         *,
         backlog: ServerBacklog,
+        counts: CallCounts,
         serves_gateway: bool = True,
         max_message_bytes: int = 2 * 1024 * 1024,
     ) -> None:
@@ -68,6 +70,7 @@ class Http1:
         self._methods = methods
         self._metrics = metrics
         self._backlog = backlog
+        self._counts = counts
         self._origin_policy = origin_policy
         self._serves_gateway = serves_gateway
         self._max_message_bytes = max_message_bytes
@@ -132,7 +135,7 @@ class Http1:
         self._health = HealthChecks(self._driver)
         if self._serves_gateway:
             self._gateway = Gateway(
-                self._driver, self._methods, self._max_message_bytes, self._backlog, body_s=self.body_s
+                self._driver, self._methods, self._max_message_bytes, self._backlog, self._counts, body_s=self.body_s
             )
         stop_timer = self._stop_timer
 

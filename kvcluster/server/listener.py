@@ -27,7 +27,7 @@ from kvcluster.server.driver import Driver
 from kvcluster.server.http1 import Http1
 from kvcluster.server.keepalive import KeepalivePolicy
 from kvcluster.server.origin_check import OriginPolicy
-from kvcluster.wire import ServerBacklog, WireLimits
+from kvcluster.wire import CallCounts, ServerBacklog, WireLimits
 
 log = logging.getLogger(__name__)
 
@@ -196,6 +196,7 @@ class ClientListener:
             driver.on_tick.append(services.tick)
         self._services = services
         backlog = ServerBacklog()
+        calls = CallCounts()
         build = partial(
             Http1,
             driver,
@@ -203,6 +204,7 @@ class ClientListener:
             self._metrics,
             origin_policy,
             backlog=backlog,
+            counts=calls,
             max_message_bytes=max_message_bytes(driver),
         )
         self._http1 = build(serves_gateway=serves_gateway)
@@ -211,7 +213,7 @@ class ClientListener:
         if max_concurrent_streams:
             limits = replace(limits, max_concurrent_streams=max_concurrent_streams)
         self._tls = tls
-        self.port = ClientPort(driver, services.methods, self._http1, limits, keepalive, backlog)
+        self.port = ClientPort(driver, services.methods, self._http1, limits, keepalive, backlog, calls)
         self._servers: list[asyncio.Server | MixedServer] = []
         self._socket_paths: list[str] = []
         driver.on_tick.append(self._tick)

@@ -1,6 +1,6 @@
 """Exports a member's metrics in Prometheus' format, with etcd's names where they mean the same.
 
-Values are read when requested; during normal work only bytes and leader changes are counted, once per turn.
+Values are read when requested; normal work only counts bytes and leader changes, and times the calls.
 
 Upstream: server/etcdserver/metrics.go, and the metrics.go of its sibling packages.
 """
@@ -8,7 +8,7 @@ Upstream: server/etcdserver/metrics.go, and the metrics.go of its sibling packag
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 
 from prometheus_client import CollectorRegistry, ProcessCollector
@@ -19,7 +19,7 @@ from kvcluster.peer import TcpPeerTransport
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION, RpcServices
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.driver import Driver
-from kvcluster.timing.histogram import DISK_BUCKETS_S, Histogram
+from kvcluster.timing.histogram import DISK_BUCKETS_S, REQUEST_BUCKETS_S, Histogram
 from kvcluster.watch import WatcherState
 from kvcluster.wire import BIDI, UNARY, codes
 
@@ -27,6 +27,20 @@ _KINDS = {UNARY: "unary", BIDI: "bidi_stream"}
 _PROCESS_ALIASES = {"process_open_fds": "os_fd_used", "process_max_fds": "os_fd_limit"}
 """Metrics that etcd also exports under a second name."""
 _PEER_LABELS = ["Local", "Remote"]
+_REQUEST_TYPES = {
+    "Compact": "Compaction",
+    **{name: name for name in ("Range", "Put", "DeleteRange", "Txn", "LeaseGrant", "LeaseRevoke", "Alarm")},
+    **{name: name for name in ("Authenticate", "AuthEnable", "AuthDisable", "AuthStatus")},
+    **{
+        f"User{verb}": f"AuthUser{verb}"
+        for verb in ("Add", "Delete", "Get", "List", "ChangePassword", "GrantRole", "RevokeRole")
+    },
+    **{
+        f"Role{verb}": f"AuthRole{verb}"
+        for verb in ("Add", "Delete", "Get", "List", "GrantPermission", "RevokePermission")
+    },
+}
+"""The RPCs in etcd_server_request_duration_seconds, with their label `type` (etcd: getRequestType)."""
 
 
 class MemberMetrics:
@@ -47,6 +61,7 @@ class MemberMetrics:
     def collect(self) -> Iterable[Metric]:
         yield from self._collect_member()
         yield from self._collect_calls()
+        yield self._collect_request_durations()
         yield from self._collect_peers()
         for family in self._process.collect():
             yield family
@@ -87,6 +102,24 @@ class MemberMetrics:
         for labels_of_sum, number in requests.items():
             by_version.add_metric(labels_of_sum, number)
         yield by_version
+
+    def _collect_request_durations(self) -> Metric:
+        """Returns the time from the arrival of a request until its response is ready, by type and success."""
+        merged: defaultdict[tuple[str, bool], Histogram] = defaultdict(lambda: Histogram(REQUEST_BUCKETS_S))
+        for (path, _), count in self._port.calls.items():
+            request_type = _REQUEST_TYPES.get(path.decode().rpartition("/")[2])
+            if request_type is None:
+                continue
+            for code, times in count.durations.items():
+                merged[request_type, code == codes.OK].merge(times)
+            for code, times in count.read_only_durations.items():
+                merged["ReadonlyTxn", code == codes.OK].merge(times)
+        family = HistogramMetricFamily(
+            "etcd_server_request_duration_seconds", "Latency of requests.", labels=["type", "success"]
+        )
+        for (request_type, is_success), times in sorted(merged.items()):
+            family.add_metric([request_type, str(is_success).lower()], times.buckets(), times.sum_s)
+        return family
 
     def _collect_member(self) -> Iterable[Metric]:
         member, store = self._driver.member, self._driver.member.store

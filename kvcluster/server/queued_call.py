@@ -26,6 +26,7 @@ class QueuedCall:
         self.peer = peer
         self.common_name = common_name
         self.is_active = True
+        self.is_read_only = False
         self.buffered_bytes = 0
         self.backlog: Backlog | None = None
         """The backlog for which a unary call waits, if its transport keeps one."""
@@ -58,6 +59,9 @@ class QueuedCall:
     def wait_for_room(self, callback: Callable[[], object]) -> None:
         assert self.backlog is not None, "a call without a backlog always has room"
         self.backlog.wait_for_room(callback)
+
+    def mark_read_only(self) -> None:
+        self.is_read_only = True
 
     def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         self._on_cancel = callback

@@ -12,6 +12,8 @@ from time import perf_counter
 
 DISK_BUCKETS_S = tuple(0.001 * 2**number for number in range(14))
 """Bucket bounds from 1 ms to 8.192 s."""
+REQUEST_BUCKETS_S = DISK_BUCKETS_S
+"""etcd has the same bounds for the durations of requests."""
 READ_BUCKETS_S = tuple(0.0001 * 2**number for number in range(20))
 """Bucket bounds from 0.1 ms to 52 s."""
 NETWORK_BUCKETS_S = READ_BUCKETS_S[:16]
@@ -41,6 +43,17 @@ class Histogram:
     def add(self, duration_s: float) -> None:
         self._counts[bisect_left(self._bounds_s, duration_s)] += 1
         self.sum_s += duration_s
+
+    @property
+    def count(self) -> int:
+        return sum(self._counts)
+
+    def merge(self, other: Histogram) -> None:
+        """Adds the observations of a histogram with the same bounds."""
+        assert other._bounds_s == self._bounds_s
+        for index, count in enumerate(other._counts):
+            self._counts[index] += count
+        self.sum_s += other.sum_s
 
     def buckets(self, count: int = 0) -> list[tuple[str, float]]:
         """Returns Prometheus' cumulative buckets, as (upper bound in seconds, number of observations).

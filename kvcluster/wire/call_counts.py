@@ -1,13 +1,15 @@
-"""Counts the calls of a server, by method and by the version of the client's API, for metrics.
+"""Counts and times the calls of a server, by method and by the version of the client's API, for metrics.
 
 Upstream: go-grpc-prometheus (grpc_server_started_total, grpc_server_handled_total).
 """
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
+from functools import partial
 from typing import Final
 
-from kvcluster.wire.codes import OK
+from kvcluster.timing.histogram import REQUEST_BUCKETS_S, Histogram
 
 MAX_VERSIONS: Final = 100
 """Number of versions that are counted separately. Limited, because clients may send any string as their version.
@@ -19,11 +21,25 @@ Real clients have a handful.
 class CallCount:
     """The counters of one method: the calls that have started, and the completed calls by gRPC code."""
 
-    __slots__ = ("started", "handled")
+    __slots__ = ("started", "durations", "read_only_durations")
 
     def __init__(self) -> None:
         self.started = 0
-        self.handled = {OK: 0}
+        self.durations: defaultdict[int, Histogram] = defaultdict(partial(Histogram, REQUEST_BUCKETS_S))
+        """The durations of the completed calls by gRPC code, except for those that were marked as read-only."""
+        self.read_only_durations: defaultdict[int, Histogram] = defaultdict(partial(Histogram, REQUEST_BUCKETS_S))
+
+    @property
+    def handled(self) -> Counter[int]:
+        """The number of completed calls by gRPC code."""
+        handled: Counter[int] = Counter()
+        for code, histogram in (*self.durations.items(), *self.read_only_durations.items()):
+            handled[code] += histogram.count
+        return handled
+
+    def add_completed(self, code: int, duration_s: float, is_read_only: bool) -> None:
+        durations = self.read_only_durations if is_read_only else self.durations
+        durations[code].add(duration_s)
 
 
 class CallCounts(dict[tuple[bytes, str], CallCount]):

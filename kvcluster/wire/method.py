@@ -85,6 +85,9 @@ class ServiceCall(Protocol):
         Use it only after `has_room` has returned False. The callback must only schedule work.
         """
 
+    def mark_read_only(self) -> None:
+        """Marks a transaction without writes, whose duration the metrics show separately."""
+
     def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         """Registers a callback for a unary call that is cancelled before its response. Streams use `on_cancel`."""
 

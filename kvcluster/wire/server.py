@@ -87,6 +87,8 @@ class ServerCall(Http2Stream):
         "_payload",
         "_calls",
         "_is_gzip",
+        "_is_read_only",
+        "_started_s",
     )
 
     def __init__(
@@ -123,6 +125,8 @@ class ServerCall(Http2Stream):
         self._payload: bytes | None = None
         self._calls = headers.calls
         self._is_gzip = headers.is_gzip
+        self._is_read_only = False
+        self._started_s = connection.received_s
 
     @property
     def is_active(self) -> bool:
@@ -149,6 +153,9 @@ class ServerCall(Http2Stream):
         assert self._connection is not None, "a completed call needs no room"
         self._connection.backlog.wait_for_room(callback)
 
+    def mark_read_only(self) -> None:
+        self._is_read_only = True
+
     def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         self._handler = _UnaryCancelHandler(callback)
 
@@ -163,8 +170,10 @@ class ServerCall(Http2Stream):
                 return
             connection.queue_response(self, chunks)
         self._connection = None
-        if self._calls is not None:
-            self._calls.handled[codes.OK] += 1
+        calls = self._calls
+        if calls is not None:  # this inlines CallCount.add_completed, because it runs for every request
+            durations = calls.read_only_durations if self._is_read_only else calls.durations
+            durations[codes.OK].add(connection.clock() - self._started_s)
         if self.timeout_s is not None:
             connection.clear_deadline(self)
 
@@ -206,7 +215,7 @@ class ServerCall(Http2Stream):
             return
         self.code = code
         if self._calls is not None:
-            self._calls.handled[code] = self._calls.handled.get(code, 0) + 1
+            self._calls.add_completed(code, self._connection.clock() - self._started_s, self._is_read_only)
 
 
 class _UnaryCancelHandler:
@@ -246,6 +255,8 @@ class ServerConnection(Http2Handler):
         on_bug: Callable[[Exception], object] = lambda error: None,
         # The call counters, which several connections may share.
         counts: CallCounts | None = None,
+        # Returns the time in seconds, for the durations in `counts`.
+        clock: Callable[[], float] = lambda: 0.0,
         # The unsent responses of all connections of the server.
         server_backlog: ServerBacklog | None = None,
         # Called for each ping with: whether anything was sent since the last one, and whether calls are open. If it returns
@@ -254,6 +265,9 @@ class ServerConnection(Http2Handler):
     ) -> None:
         self.peer = peer
         self.common_name = common_name
+        self.clock = clock
+        self.received_s = 0.0
+        """When the current input has arrived. An owner with a `clock` sets it, once for all requests of a packet."""
         self._methods = methods
         self._limits = limits
         self._on_bug = on_bug

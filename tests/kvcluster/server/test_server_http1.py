@@ -148,6 +148,24 @@ async def test_unknown_path_is_404_and_wrong_method_405(server: Server, session:
             assert (response.status, response.headers["Allow"]) == (405, "GET")
 
 
+async def test_metrics_have_the_durations_of_requests_by_type(server: Server, session: aiohttp.ClientSession):
+    async with grpc_channel(server) as channel:
+        stubs = Stubs(channel)
+        await stubs.Put(key=b"a")
+        await stubs.Txn(success=[{"request_put": {"key": b"a"}}])
+        await stubs.Txn(success=[{"request_range": {"key": b"a"}}])
+        await stubs.Status()
+        with pytest.raises(grpc.aio.AioRpcError):
+            await stubs.Range(key=b"a", revision=99)
+    await (await session.post(f"{server.client_url}/v3/kv/put", json={"key": "YQ=="})).read()
+    async with session.get(f"{server.client_url}/metrics") as response:
+        families = {family.name: family for family in text_string_to_metric_families(await response.text())}
+    samples = families["etcd_server_request_duration_seconds"].samples
+    counts = {(one.labels["type"], one.labels["success"]): one.value for one in samples if one.name.endswith("_count")}
+    assert counts == {("Put", "true"): 2, ("Txn", "true"): 1, ("ReadonlyTxn", "true"): 1, ("Range", "false"): 1}
+    assert all(one.value > 0 for one in samples if one.name.endswith("_sum"))
+
+
 async def test_head_is_allowed_for_metrics_only(server: Server, session: aiohttp.ClientSession):
     """etcd does the same: HEAD /health is an error there, too."""
     for path, status in (("/metrics", 200), ("/health", 405)):

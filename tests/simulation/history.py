@@ -90,6 +90,14 @@ class ChangeHistory:
                 break
         return KeyState(0, None) if found.value is None else found
 
+    def list_keys(self, revision: int) -> dict[bytes, int]:
+        """Returns the mod_revision of each key that existed at `revision`."""
+        existing = {}
+        for key in self._keys:
+            if mod_revision := self.at(key, revision).mod_revision:
+                existing[key] = mod_revision
+        return existing
+
 
 class EventSequence:
     """Checks the order of events from one member's watcher; a restart begins a new sequence."""

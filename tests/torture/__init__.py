@@ -5,6 +5,7 @@
 Three members run as processes. Clients write, read, swap, watch and hold leases while members are killed, paused and replaced
 (faults.py). The checkers of tests.simulation compare every response with the history that watchers saw: no acknowledged write is
 lost, no read is stale, no event is missing, duplicated or out of order. Leases must not expire early.
+Other clients list in pages or as a stream, and then watch from that revision, while the store is compacted (lists.py).
 After each fault the cluster must pass the simulator's liveness check, while the load continues.
 
 The members have small limits (tests/faulty_member.py), so that most keys are cold and a restarted member needs a snapshot. With

@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from random import Random
 
 from kvcluster.client import Event, PutOp, RemoteClient, connect
-from kvcluster.errors import KvClusterError
-from tests.simulation import ChangeHistory, EventSequence, KeyChange, Kind, Linearizability, Operation
+from kvcluster.errors import CompactedError, KvClusterError
+from tests.simulation import ChangeHistory, EventSequence, KeyChange, Kind, Linearizability, Operation, Violation
 
 REGISTERS = [b"r%d" % number for number in range(5)]
 PAIR = (b"p0", b"p1")
@@ -29,6 +30,8 @@ MAX_THINK_TIME_S = 0.02
 RETRY_S = 0.05
 MAX_REPLAY = 500
 """The maximum number of revisions that an observer replays."""
+MAX_COMPACTION_INTERVAL_S = 3.0
+"""About as long as a round, so that most faults meet a compaction, and observers still have history to replay."""
 ALL_KEYS = (b"\0", b"\0")
 
 FAILURES = (KvClusterError, OSError, TimeoutError)
@@ -154,16 +157,52 @@ _CALLS: dict[str, tuple[int, Callable[[LoadClient, RemoteClient], Awaitable[list
 """Call → (weight, function)."""
 
 
+class Compactor:
+    """Compacts the store at random times.
+
+    Attributes:
+        revision: The highest revision that it has asked for. That call may have failed.
+        compactions: The acknowledged compactions.
+    """
+
+    def __init__(self) -> None:
+        self.revision = 0
+        self.compactions = 0
+
+    async def run(self, urls: list[str], observers: list[Observer], random: Random) -> None:
+        """Runs until cancelled. It keeps what `observers` have not received, because each must check every revision."""
+        while True:
+            await asyncio.sleep(random.uniform(0, MAX_COMPACTION_INTERVAL_S))
+            revision = min(observer.last_revision for observer in observers)
+            revision -= random.choice((0, random.randrange(MAX_REPLAY)))
+            if revision > self.revision:
+                self.revision = revision
+                with suppress(*FAILURES):
+                    async with await connect(random.choice(urls), timeout_s=TIMEOUT_S) as client:
+                        await client.compact(revision)
+                        self.compactions += 1
+
+    def check_compacted(self, name: str, needed_revision: int) -> None:
+        """Checks a CompactedError. Raises Violation if no compaction can have removed the revision."""
+        if needed_revision >= self.revision:
+            raise Violation(
+                f"{name} found revision {needed_revision} compacted, but only {self.revision} was requested"
+            )
+
+
 class Observer:
     """Watches all keys on one member and records the events in the history.
 
     After `replay_after` revisions it restarts from an earlier revision, to test catching up. With 0, it never does.
     """
 
-    def __init__(self, name: str, url: str, history: ChangeHistory, random: Random, replay_after: int = 0) -> None:
+    def __init__(
+        self, name: str, url: str, history: ChangeHistory, compactor: Compactor, random: Random, replay_after: int = 0
+    ) -> None:
         self._name = name
         self._url = url
         self._history = history
+        self._compactor = compactor
         self._random = random
         self._replay_after = replay_after
         self.is_replaying = replay_after > 0
@@ -185,10 +224,17 @@ class Observer:
                 async with await connect(self._url, timeout_s=TIMEOUT_S) as client:
                     while True:
                         await self._watch(client)
-                        newest = self._history.last_revision
-                        self.last_revision = self._random.randint(max(1, newest - MAX_REPLAY), newest)
+                        self._rewind()
+            except CompactedError:
+                self._compactor.check_compacted(self._name, self.last_revision + 1)
+                self._rewind()
             except FAILURES:  # a new member rejects watches until it is a voter
                 await asyncio.sleep(RETRY_S)
+
+    def _rewind(self) -> None:
+        newest = self._history.last_revision
+        oldest = max(1, newest - MAX_REPLAY, self._compactor.revision - 1)
+        self.last_revision = self._random.randint(oldest, newest)
 
     async def _watch(self, client: RemoteClient) -> None:
         sequence = EventSequence(self._history, self._name)
@@ -197,7 +243,7 @@ class Observer:
         watcher = await client.watch(*ALL_KEYS, start_revision=first + 1)
         try:
             async for batch in watcher:
-                sequence.add(_group_by_revision(batch.events))
+                sequence.add(group_by_revision(batch.events))
                 self.events += len(batch.events)
                 self.last_revision = sequence.last_revision or first
                 self._changed.set()
@@ -210,7 +256,7 @@ class Observer:
             await watcher.close()
 
 
-def _group_by_revision(events: list[Event]) -> dict[int, tuple[KeyChange, ...]]:
+def group_by_revision(events: list[Event]) -> dict[int, tuple[KeyChange, ...]]:
     """Groups events by revision, in the order in which they arrived."""
     changes: dict[int, tuple[KeyChange, ...]] = {}
     for event in events:

@@ -10,7 +10,7 @@ import http.client
 import re
 import time
 from collections.abc import Callable, Coroutine, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -18,11 +18,13 @@ from typing import Any, NamedTuple
 
 from kvcluster.client import connect
 from kvcluster.cluster import ClusterError
+from kvcluster.errors import CompactedError
 from tests.simulation import CatchUp, ChangeHistory, Linearizability, SnapshotCount, Violation
 from tests.torture.cluster import FaultyCluster
 from tests.torture.faults import DISK_FAULTS, FAULTS, Fault, TortureCluster
 from tests.torture.leases import ExpiryTracker, LeaseHolder
-from tests.torture.load import RETRY_S, TIMEOUT_S, LoadClient, LoadProgress, Observer
+from tests.torture.lists import BALLAST_BYTES, BALLAST_KEY, Lister
+from tests.torture.load import RETRY_S, TIMEOUT_S, Compactor, LoadClient, LoadProgress, Observer
 
 CLIENTS_PER_MEMBER = 2
 HOLDERS_PER_MEMBER = 5
@@ -43,6 +45,12 @@ class TortureReport(NamedTuple):
     revisions: int
     events: int
     leases: int
+    paged_lists: int
+    streamed_lists: int
+    """Both count only lists during which a write was acknowledged, and which a watch has followed."""
+    compactions: int
+    compacted_lists: int
+    """The lists, or their watches, that a compaction has ended."""
     cold_keys: int
     """The most cold keys that every member has had."""
     snapshots: int
@@ -58,6 +66,8 @@ class TortureReport(NamedTuple):
         return (
             f"{self.rounds} rounds without a violation: {self.acknowledged:,} acknowledged calls, {self.unknown:,} of unknown "
             f"outcome, {self.revisions:,} revisions, {self.events:,} watch events, {self.leases:,} leases that expired, "
+            f"{self.paged_lists:,} paged and {self.streamed_lists:,} streamed lists during writes, "
+            f"{self.compactions:,} compactions that ended {self.compacted_lists:,} more, "
             f"{self.cold_keys:,} cold keys, {self.snapshots:,} snapshots with cold keys, {self.power_cuts:,} power cuts with "
             f"{self.torn_writes:,} torn writes, {self.failed_writes:,} writes to a full disk; the longest liveness check took "
             f"{self.slowest_catch_up_s:.1f} s"
@@ -112,12 +122,17 @@ class _Run:
         self._slowest_catch_up_s = 0.0
         expiries = ExpiryTracker()
         self._clients, self._observers, self._holders = [], [], []
+        self._compactor = Compactor()
+        self._listers = []
         for index, (name, url) in enumerate(self._urls.items()):
+            self._listers.append(
+                Lister(name, url, self._history, self._checker, self._compactor, Random(random.random()))
+            )
             for number in range(CLIENTS_PER_MEMBER):
                 id = CLIENTS_PER_MEMBER * index + number
                 self._clients.append(LoadClient(id, name, url, Random(random.random()), self._checker, self._progress))
             for replay_after in (0, REPLAY_REVISIONS):
-                observer = Observer(name, url, self._history, Random(random.random()), replay_after)
+                observer = Observer(name, url, self._history, self._compactor, Random(random.random()), replay_after)
                 observer.on_delete = expiries.observe_delete
                 self._observers.append(observer)
             for number in range(HOLDERS_PER_MEMBER):
@@ -126,15 +141,21 @@ class _Run:
 
     async def run_rounds(self, count: int, log: Callable[[str], object]) -> TortureReport:
         target = TortureCluster(self._cluster, self._progress, self._random)
+        urls = list(self._urls.values())
+        async with await connect(urls) as client:
+            await client.put(BALLAST_KEY, bytes(BALLAST_BYTES))
         async with asyncio.TaskGroup() as group:
             observing = _start(group, [observer.run() for observer in self._observers])
-            calling = _start(
-                group, [*(client.run() for client in self._clients), *(holder.run() for holder in self._holders)]
-            )
+            calling = _start(group, [client.run() for client in self._clients])
+            calling += _start(group, [holder.run() for holder in self._holders])
+            calling += _start(group, [lister.run() for lister in self._listers])
+            recorders = [observer for observer in self._observers if not observer.is_replaying]
+            calling += _start(group, [self._compactor.run(urls, recorders, Random(self._random.random()))])
             names: list[str] = []
             for number in range(1, count + 1):
                 names = names or self._random.sample(list(self._faults), len(self._faults))
                 await self._run_round(target, number, names.pop(), log)
+            await self._wait_for_lists()
             _cancel(calling)
             await self._finish()
             _cancel(observing)
@@ -146,6 +167,10 @@ class _Run:
             revisions=self._history.last_revision,
             events=sum(observer.events for observer in self._observers),
             leases=sum(holder.expired for holder in self._holders),
+            paged_lists=sum(lister.checked["paged"] for lister in self._listers),
+            streamed_lists=sum(lister.checked["streamed"] for lister in self._listers),
+            compactions=self._compactor.compactions,
+            compacted_lists=sum(lister.compacted for lister in self._listers),
             cold_keys=self._count_cold_keys(),
             snapshots=sum(event["cold_keys"] > 0 for event in self._cluster.events("snapshot")),
             power_cuts=len(power_cuts),
@@ -153,6 +178,15 @@ class _Run:
             failed_writes=len(self._cluster.events("no space")),
             slowest_catch_up_s=self._slowest_catch_up_s,
         )
+
+    async def _wait_for_lists(self) -> None:
+        """Waits until there was a compaction, and each member has passed both forms of list. Raises Violation."""
+        deadline_s = time.monotonic() + ROUND_S
+        for name, lister in zip(self._urls, self._listers, strict=True):
+            while not (lister.checked["paged"] and lister.checked["streamed"] and self._compactor.compactions):
+                if time.monotonic() > deadline_s:
+                    raise Violation(f"only {self._compactor.compactions} compactions, and on {name} {lister.checked}")
+                await asyncio.sleep(RETRY_S)
 
     def _count_cold_keys(self) -> int:
         """Returns the most cold keys that every member has had. Raises Violation if a member never had any."""
@@ -207,6 +241,9 @@ class _Run:
     async def _finish(self) -> None:
         """Waits until every observer has the whole history, and checks that all members have the same data."""
         async with await connect(list(self._urls.values())) as client:
+            # A compaction of unknown outcome could otherwise take effect between the hashes of two members.
+            with suppress(CompactedError):
+                await client.compact(self._compactor.revision)
             last = (await client.put(b"last", b"last")).revision
         for observer in self._observers:
             if not observer.is_replaying:

@@ -247,7 +247,9 @@ DELETED_KVS: Final = FieldPrefixes(b"\x1a")
 _VALUE: Final = FieldPrefixes(b"\x2a")
 
 
-def encode_pairs(kvs: Iterable[KeyValue], field: FieldPrefixes = RANGE_KVS, *, keys_only: bool = False) -> list[bytes]:
+def encode_pairs(
+    kvs: Iterable[KeyValue], field: FieldPrefixes = RANGE_KVS, *, keys_only: bool = False, with_lease: bool = True
+) -> list[bytes]:
     """Encodes pairs as the elements of a repeated field. Returns pieces to concatenate.
 
     Values above SMALL_BYTES are pieces of their own, which the response shares with the store. So a step copies a bounded number
@@ -264,7 +266,7 @@ def encode_pairs(kvs: Iterable[KeyValue], field: FieldPrefixes = RANGE_KVS, *, k
                 kv._head = head
         size = len(head)
         lease = b""
-        if kv.lease:
+        if kv.lease and with_lease:
             lease = b"\x30" + encode_varint(kv.lease)
             size += len(lease)
         if keys_only or not kv._value:

@@ -144,7 +144,8 @@ class RangeStream:
             cursor = view.cursor(self._next_key, request.range_end, request.revision, key_count)
             while not cursor.is_done:
                 kvs = cursor.read()
-                encoded = encode_pairs(kvs, keys_only=request.keys_only)
+                # Since 3.7, etcd serves keys_only from its index, which has no leases.
+                encoded = encode_pairs(kvs, keys_only=request.keys_only, with_lease=not request.keys_only)
                 pieces += encoded
                 if kvs:
                     self._next_key = kvs[-1].key + b"\0"

@@ -46,6 +46,11 @@ SMALL_BYTES: Final = 4096
 
 They cost less than 1 % of a turn's budget, and the usual small request avoids the bookkeeping.
 """
+RESERVED_KEY_BYTES: Final = 64 * 1024
+"""The room that a write reserves for each key that it reads.
+
+Values must be sixteen times as large, 1 MiB, before the responses can overrun a connection (wire/backlog.py).
+"""
 
 
 class KvService:
@@ -182,6 +187,7 @@ class KvService:
 
     def _propose_txn_steps(self, call: ServiceCall, payload: bytes, plan: TxnPlan, key_count: int) -> Steps[None]:
         """Proposes a transaction that also reads ranges. The reads are charged now, so that the client's next ones wait."""
+        call.reserve_room(RESERVED_KEY_BYTES * key_count)
         self._propose(call, ops.TXN, payload, plan)
         yield RECORD_COST * key_count
 

@@ -60,6 +60,9 @@ class QueuedCall:
         assert self.backlog is not None, "a call without a backlog always has room"
         self.backlog.wait_for_room(callback)
 
+    def reserve_room(self, estimated_bytes: int) -> None:
+        """Does nothing: no other call shares the backlog of this one."""
+
     def mark_read_only(self) -> None:
         self.is_read_only = True
 

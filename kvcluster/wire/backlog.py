@@ -24,6 +24,8 @@ OVERRUN_FACTOR: Final = 16
 
 Only writes that were proposed together can reach it: the size of their responses is not known before they are applied.
 """
+MIN_RESERVATIONS: Final = 8
+"""A connection has room for this many reservations of any size, so that its writes still share a round of Raft."""
 
 
 class ServerBacklog:
@@ -93,11 +95,24 @@ class Backlog:
         for callback in callbacks:
             callback()
 
+    def reserve(self, estimated_bytes: int) -> None:
+        """Counts a response that does not exist yet. It takes no memory, so the server's backlog leaves it out."""
+        self._resize(min(estimated_bytes, self._limit_bytes // MIN_RESERVATIONS))
+
+    def release(self, estimated_bytes: int) -> None:
+        """Ends a reservation, and notifies the work that waits for room."""
+        self._resize(-min(estimated_bytes, self._limit_bytes // MIN_RESERVATIONS))
+        for callback in self._server.waiting.pop(self, []):
+            callback()
+
     def _count(self, response_bytes: int, sign: int) -> None:
         # In both backlogs, one response counts for at most half of the size at which reads begin to wait.
-        self._size_bytes += sign * min(response_bytes, self._limit_bytes // 2)
+        self._resize(sign * min(response_bytes, self._limit_bytes // 2))
         change_bytes = sign * min(response_bytes, self._server.limit_bytes // 4)
         self.server_bytes += change_bytes
         self._server.size_bytes += change_bytes
+
+    def _resize(self, change_bytes: int) -> None:
+        self._size_bytes += change_bytes
         assert self._size_bytes >= 0, "a response was removed twice"
         self.accepts_calls = self._size_bytes < 2 * self._limit_bytes

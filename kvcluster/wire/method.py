@@ -85,6 +85,9 @@ class ServiceCall(Protocol):
         Use it only after `has_room` has returned False. The callback must only schedule work.
         """
 
+    def reserve_room(self, estimated_bytes: int) -> None:
+        """Makes `has_room` count the response of a write from now on, because it cannot be delayed once it is proposed."""
+
     def mark_read_only(self) -> None:
         """Marks a transaction without writes, whose duration the metrics show separately."""
 

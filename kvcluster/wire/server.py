@@ -153,6 +153,10 @@ class ServerCall(Http2Stream):
         assert self._connection is not None, "a completed call needs no room"
         self._connection.backlog.wait_for_room(callback)
 
+    def reserve_room(self, estimated_bytes: int) -> None:
+        if self._connection is not None:
+            self._connection.reserve_room(self, estimated_bytes)
+
     def mark_read_only(self) -> None:
         self._is_read_only = True
 
@@ -281,6 +285,8 @@ class ServerConnection(Http2Handler):
         self.backlog = Backlog(server_backlog or ServerBacklog(), limits.max_queued_bytes)
         self._response_bytes: dict[int, int] = {}
         """Stream id → the size with which its response was added to the backlog."""
+        self._reserved_bytes: dict[int, int] = {}
+        """Stream id → its reservation in the backlog, until the call has its response."""
         self._bulk_streams: dict[int, None] = {}
         """The ids of the bulk streams that have started, until their last byte is sent."""
         self._deferred_unary: OrderedDict[ServerCall, bytes] = OrderedDict()
@@ -344,8 +350,19 @@ class ServerConnection(Http2Handler):
 
     # ---- backpressure ----
 
+    def reserve_room(self, call: ServerCall, estimated_bytes: int) -> None:
+        assert call.queue is None, "a call reserves room once, before its response"
+        call.queue = deque()  # so that `on_queue_closed` reports its end, even if nothing has to wait
+        self._reserved_bytes[call.id] = estimated_bytes
+        self.backlog.reserve(estimated_bytes)
+
+    def _release_room(self, call: ServerCall) -> None:
+        if call.id in self._reserved_bytes:
+            self.backlog.release(self._reserved_bytes.pop(call.id))
+
     def queue_response(self, call: ServerCall, chunks: Sequence[bytes]) -> None:
         """Sends a unary response as far as flow control allows, and adds the rest to the backlog."""
+        self._release_room(call)
         outbox = self.http2.outbox
         outbox.headers(call, _OK.headers)
         outbox.message(call, chunks)
@@ -623,6 +640,7 @@ class ServerConnection(Http2Handler):
 
     def on_queue_closed(self, stream: ServerCall) -> None:
         self._bulk_streams.pop(stream.id, None)
+        self._release_room(stream)
         if stream.id in self._response_bytes:
             self.backlog.remove(self._response_bytes.pop(stream.id))
         if self._deferred_unary or self._deferred_bulk:

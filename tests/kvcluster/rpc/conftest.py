@@ -30,6 +30,8 @@ class FakeCall:
     def has_room(self, is_large: bool) -> bool:
         return True
 
+    def reserve_room(self, estimated_bytes: int) -> None: ...
+
     def mark_read_only(self) -> None: ...
 
     def add_cancel_callback(self, callback: Callable[[], object]) -> None:

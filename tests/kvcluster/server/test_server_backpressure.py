@@ -74,6 +74,16 @@ async def test_writes_with_large_responses_wait_until_their_client_reads(server:
     assert await client.exchange() == [codes.OK] * 30
 
 
+async def test_burst_of_writes_that_read_ranges_is_proposed_as_its_client_reads(server: Server):
+    client = Client(server)
+    before = server.member.store.revision
+    for _ in range(60):
+        client.start(*WRITES["txn"])
+    await client.send()
+    assert server.member.store.revision - before <= 10
+    assert await client.exchange() == [codes.OK] * 60
+
+
 async def test_one_huge_response_that_is_not_read_delays_no_other_call(server: Server):
     client = Client(server)
     unread = client.start("KV/Txn", pb.TxnRequest(success=[{"request_range": LIST}] * 10))

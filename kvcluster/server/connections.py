@@ -104,7 +104,8 @@ class ClientPort:
         self._checked_s = now_s
         unread_bytes = sum(unread_bytes for _, unread_bytes, _ in self.clients())
         self._trimmer.observe(unread_bytes)  # the heap would otherwise stay as large as the largest backlog
-        if unread_bytes < self.backlog.limit_bytes:
+        # No client could read while the server was paused, so the observation starts again.
+        if unread_bytes < self.backlog.limit_bytes or self.clock.is_catching_up():
             self._read_bytes.clear()
         elif not self._read_bytes:
             self._read_at_s = now_s

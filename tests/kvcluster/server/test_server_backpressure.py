@@ -10,6 +10,7 @@ import pytest
 
 from kvcluster import pb
 from kvcluster.server import Server, connections
+from kvcluster.server.keepalive import RunningClock
 from kvcluster.wire import codes
 
 from .conftest import StartServer
@@ -26,6 +27,7 @@ async def server(start: StartServer) -> AsyncIterator[Server]:
     server = await start()
     port = server.client_port
     port.limits = replace(port.limits, max_queued_bytes=LIMIT_BYTES, max_bulk_streams=2)
+    port.clock = RunningClock(lambda: 0.0, tick_s=1.0)
     port.backlog.limit_bytes = 4 * LIMIT_BYTES
     client = Client(server)
     for number in range(100):
@@ -131,6 +133,20 @@ async def test_clients_that_read_nothing_are_closed_if_others_wait_for_them(serv
     pass_time(server, 2)
     assert any(client.is_aborted for client in idle)
     assert await healthy.exchange() == [codes.OK] * 2
+
+
+async def test_pause_of_the_server_makes_no_client_look_stalled(server: Server):
+    now_s = 0.0
+    server.client_port.clock = RunningClock(lambda: now_s, tick_s=1.0)
+    clients = [Client(server) for _ in range(12)]
+    for client in clients:
+        client.start("KV/Range", LIST)
+        await client.send()
+    pass_time(server, 1)
+    now_s += connections.STALLED_S
+    pass_time(server, 2)
+    for client in clients:
+        assert await client.exchange() == [codes.OK]
 
 
 async def test_unread_streams_of_a_busy_client_are_reset_at_the_limit_of_the_server(server: Server):

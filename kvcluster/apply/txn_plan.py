@@ -97,7 +97,7 @@ def parse_txn(payload: bytes) -> TxnPlan:
     """Parses a serialized TxnRequest. Raises DecodeError."""
     try:
         plan = _parse_swap(payload) or _parse_simple_txn(payload)
-    except (IndexError, DecodeError):
+    except (IndexError, OverflowError, DecodeError):
         plan = None
     return plan_txn(pb.TxnRequest.FromString(payload)) if plan is None else plan
 
@@ -108,11 +108,13 @@ def _parse_swap(data: bytes) -> TxnPlan | None:
     Kubernetes sends such a transaction for each write. The result needs no further validation. Returns None for all
     other transactions; raises the errors of `_parse_simple_txn`.
     """
+    if data[0] != _COMPARE or data[1] >= 0x80:
+        return None
     success = 2 + data[1]
     size, put = read_varint(data, success + 1)
     failure = put + size
     end = len(data)
-    if data[0] != _COMPARE or data[1] >= 0x80 or data[success] != _SUCCESS or data[put] != _PUT:
+    if data[success] != _SUCCESS or data[put] != _PUT:
         return None
     reads: list[Op] = []
     if failure != end:
@@ -134,7 +136,7 @@ def _parse_swap(data: bytes) -> TxnPlan | None:
 def _parse_simple_txn(data: bytes) -> TxnPlan | None:
     """Parses a TxnRequest field by field: 1 compare, 2 success, 3 failure, all repeated.
 
-    Returns None, or raises IndexError or DecodeError, if it contains anything but compares, puts and ranges.
+    Returns None, or raises IndexError, OverflowError or DecodeError, if it contains anything but compares, puts and ranges.
     """
     plan = TxnPlan([], [], [])
     at, end = 0, len(data)

@@ -103,3 +103,10 @@ def test_common_requests_bypass_protobuf() -> None:
     read = parse_range(pb.RangeRequest(key=b"k").SerializeToString())
     plan = parse_txn(USUAL_TXN.SerializeToString())
     assert isinstance(read, KeyRead) and isinstance(plan.failure[0][1], KeyRead)
+
+
+def test_a_value_in_a_transaction_is_not_read_as_a_length() -> None:
+    value = b"\xff" * 300
+    request = pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest(key=b"k", value=value))])
+    ((_, put),) = parse_txn(request.SerializeToString()).success
+    assert put.value == value

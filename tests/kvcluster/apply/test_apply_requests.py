@@ -110,3 +110,9 @@ def test_a_value_in_a_transaction_is_not_read_as_a_length() -> None:
     request = pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest(key=b"k", value=value))])
     ((_, put),) = parse_txn(request.SerializeToString()).success
     assert put.value == value
+
+
+def test_a_large_value_of_a_put_is_not_read_as_a_lease() -> None:
+    for shift in range(12):
+        value = (bytes(shift) + (b"\x18" + b"\xff" * 11) * 4000)[:40_000]
+        assert parse_put(pb.PutRequest(key=b"k", value=value).SerializeToString()).value == value

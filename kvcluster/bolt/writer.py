@@ -44,9 +44,11 @@ def fnv1a(data: bytes) -> int:
 
 
 class BoltWriter:
-    """Builds a bbolt file in memory.
+    """Builds a bbolt file.
 
     Call `write` for each bucket, in the order of their names, then `finish`. The joined `chunks` are the file.
+
+    A caller that cannot keep the file in memory calls `take_pages` as it goes. The meta pages are known only at the end.
     """
 
     def __init__(self) -> None:
@@ -57,6 +59,12 @@ class BoltWriter:
     @property
     def size_bytes(self) -> int:
         return self._next_page * PAGE_BYTES
+
+    def take_pages(self) -> list[bytes]:
+        """Removes and returns the pages that were written since the last call. The meta pages stay in `chunks`."""
+        pages = self.chunks[1:]
+        del self.chunks[1:]
+        return pages
 
     def write(self, name: bytes, items: Iterable[Item | None]) -> Generator[None, None, None]:
         """Writes a bucket. Yields after each item, so that the caller can work incrementally.
@@ -103,7 +111,10 @@ class BoltWriter:
         if node or not level:
             level.append((node[0][1] if node else b"", self._add_leaf(node)))
         while len(level) > 1:
-            level = list(self._branches(level))
+            children, level = level, []
+            for branch in self._branches(children):
+                level.append(branch)
+                yield
         return level[0][1]
 
     def _branches(self, level: list[tuple[bytes, int]]) -> Generator[tuple[bytes, int], None, None]:

@@ -5,8 +5,8 @@
     auth, authUsers, authRoles                 members, members_removed, cluster
     meta           applied index, voters, compacted revision
 
-The file is written incrementally while the state is in use: versions are immutable, and the store frees nothing
-meanwhile. The small buckets are copied at the start.
+The file is written incrementally while the state is in use, and is never in memory as a whole. Its first pages contain its size
+and its root, so it is built twice: the first pass keeps only these pages. The small buckets are copied at the start.
 
 Upstream: server/storage/schema (the buckets).
 """
@@ -17,7 +17,7 @@ import base64
 import binascii
 import json
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from kvcluster import pb
@@ -30,49 +30,75 @@ Items = list[tuple[bytes, bytes]]
 REVISION: Final = struct.Struct(">QcQ")
 NUMBER: Final = struct.Struct(">Q")
 STORAGE_VERSION: Final = b"3.6.0"
+MAX_STEP_BYTES: Final = 256 << 10
+"""A step ends when it has built this many bytes, so that large values make no long steps: 64 pages."""
 
 
 class Backup:
-    """Writes a snapshot file incrementally.
+    """Writes a snapshot file incrementally. Call `step` until it returns False. Always call `close`.
 
-    Call `step` until it returns False; the joined `chunks` are then the file. Always call `close`.
+    Attributes:
+        chunks: Each step appends the next bytes of the file. The caller may remove them.
+        size_bytes: The size of the file. It is known before the first chunk.
     """
 
     def __init__(self, state: State, applied_index: int, term: int) -> None:
-        self._state = state
+        self.chunks: list[bytes] = []
+        self.size_bytes = 0
+        self._store = state.store
         self._walk = state.store.begin_history_walk()
-        self._is_closed = False
-        self._writer = BoltWriter()
+        self._is_capturing = True
         self._small = _small_buckets(state, applied_index, term, self._walk)
+        self._leases = state.lessor.leases()  # their IDs and TTLs never change
+        self._leases.sort(key=lambda lease: lease.id % (1 << 64))
         self._work = self._write()
 
-    @property
-    def chunks(self) -> list[bytes]:
-        return self._writer.chunks
-
-    @property
-    def size_bytes(self) -> int:
-        return self._writer.size_bytes
-
     def step(self, budget: int) -> bool:
-        """Writes up to `budget` items. Returns whether there is more to do."""
-        for _ in self._work:
+        """Handles up to `budget` items. Returns whether there is more to do."""
+        remaining_bytes = MAX_STEP_BYTES
+        for size_bytes in self._work:
             budget -= 1
-            if budget <= 0:
+            remaining_bytes -= size_bytes
+            if budget <= 0 or remaining_bytes <= 0:
                 return True
-        self.close()
         return False
 
     def close(self) -> None:
-        """Allows the store to free compacted data again. Safe to call twice."""
-        if not self._is_closed:
-            self._is_closed = True
-            self._state.store.end_history_walk()
+        """Stops the backup, and allows the store to free compacted data again. Safe to call twice."""
+        self._work = iter(())  # the generator refers to this object, and a frozen cycle is never collected
+        self._end_capture()
 
-    def _write(self) -> Iterator[None]:
-        for name in sorted([*self._small, b"key"]):
-            yield from self._writer.write(name, self._versions() if name == b"key" else self._small[name])
-        self._writer.finish()
+    def _end_capture(self) -> None:
+        if self._is_capturing:
+            self._is_capturing = False
+            self._store.end_history_walk()
+
+    def _write(self) -> Iterator[int]:
+        """Yields the size of the pages that each item has completed."""
+        for _ in self._walk.capture():
+            yield 0
+        self._end_capture()
+        first_pass = BoltWriter()
+        for pages in self._build_pages(first_pass):
+            yield sum(map(len, pages))
+        self.size_bytes = first_pass.size_bytes
+        self.chunks += first_pass.chunks
+        second_pass = BoltWriter()
+        for pages in self._build_pages(second_pass):
+            self.chunks += pages
+            yield sum(map(len, pages))
+        assert second_pass.chunks == first_pass.chunks, "both passes must build the same file"
+
+    def _build_pages(self, writer: BoltWriter) -> Iterator[list[bytes]]:
+        """Writes all buckets, and yields the pages that each item has completed."""
+        buckets: dict[bytes, Iterable[tuple[bytes, bytes] | None]] = dict(self._small)
+        buckets[b"key"] = self._versions()
+        buckets[b"lease"] = (_lease(lease.id, lease.ttl_s) for lease in self._leases)
+        for name in sorted(buckets):
+            for _ in writer.write(name, buckets[name]):
+                yield writer.take_pages()
+        writer.finish()
+        yield writer.take_pages()
 
     def _versions(self) -> Iterator[tuple[bytes, bytes] | None]:
         for version in self._walk.versions():
@@ -106,7 +132,6 @@ def _small_buckets(state: State, applied_index: int, term: int, walk: HistoryWal
         b"authRoles": _roles(state),
         b"authUsers": _users(state),
         b"cluster": [(b"clusterVersion", STORAGE_VERSION)],
-        b"lease": sorted(_lease(lease.id, lease.ttl_s) for lease in state.lessor.leases()),
         b"members": sorted(_members(state)),
         b"members_removed": sorted((b"%x" % id, b"removed") for id in state.membership.removed),
         b"meta": sorted(meta),

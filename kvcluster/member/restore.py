@@ -21,8 +21,8 @@ from kvcluster.errors import CorruptSnapshotError, EtcdError
 from kvcluster.lease import Lessor
 from kvcluster.member.backup import NUMBER, REVISION, Backup
 from kvcluster.member.config import MemberRecord
-from kvcluster.member.snapshot import encode_state, load_state
-from kvcluster.mvcc import KeyValue, Store, encode_versions
+from kvcluster.member.snapshot import begin_snapshot, load_state
+from kvcluster.mvcc import ChunkReader, Image, KeyValue, SnapshotDecoder, Store, encode_version_chunks
 from kvcluster.raft import Snapshot, chunks_of
 from kvcluster.watch import WatchHub
 
@@ -55,13 +55,17 @@ def export_snapshot(snapshot: Snapshot) -> bytes:
     return b"".join(backup.chunks)
 
 
-def convert_backup(file: bytes, members: tuple[MemberRecord, ...], bump_revision: int = 0) -> bytes:
+def convert_backup(file: bytes, members: tuple[MemberRecord, ...], bump_revision: int = 0) -> Image:
     """Converts a snapshot file to Raft snapshot data for a cluster of `members`. Raises CorruptSnapshotError.
 
     `bump_revision` is added to the store's revision. The history is then compacted, so that clients which have seen
     newer revisions than those of the backup notice it (etcdutl: --bump-revision --mark-compacted).
     """
-    return encode_state(_read(file, members, bump_revision))
+    encoder = begin_snapshot(_read(file, members, bump_revision))
+    while encoder.step(EXPORT_ITEMS):
+        pass
+    encoder.close()
+    return encoder.image()
 
 
 def _read(file: bytes, members: tuple[MemberRecord, ...], bump_revision: int = 0) -> State:
@@ -79,13 +83,15 @@ def _read_buckets(reader: BoltReader, members: tuple[MemberRecord, ...], bump_re
     state = State(store, lessor, WatchHub(store))
     state.membership.members = {record.id: RaftAttributes(record.peer_urls, record.is_learner) for record in members}
     compacted = meta.get(b"scheduledCompactRev")
-    store.load(encode_versions(_versions(reader), REVISION.unpack(compacted)[0] if compacted else -1, bump_revision))
+    compacted_revision = REVISION.unpack(compacted)[0] if compacted else -1
+    leased_keys: dict[bytes, int] = {}
+    _load_chunks(store, encode_version_chunks(_versions(reader, leased_keys), compacted_revision, bump_revision))
     for _, value in reader.items(b"lease"):
         lease = pb.LeaseGrantRequest.FromString(value)  # leasepb.Lease has the same types, with ID first
         lessor.grant(lease.TTL, lease.ID)
-    for kv in store.range(b"\0", b"\0").kvs:
-        if kv.lease and lessor.find(kv.lease) is not None:
-            lessor.attach(kv.key, kv.lease)
+    for key, id in leased_keys.items():
+        if lessor.find(id) is not None:
+            lessor.attach(key, id)
     for key, _ in reader.items(b"alarm"):
         alarm = pb.AlarmMember.FromString(key)
         state.alarms[alarm.alarm, alarm.memberID] = None
@@ -93,10 +99,25 @@ def _read_buckets(reader: BoltReader, members: tuple[MemberRecord, ...], bump_re
     return state
 
 
-def _versions(reader: BoltReader) -> Iterator[KeyValue]:
+def _load_chunks(store: Store, chunks: list[bytes]) -> None:
+    """Loads a store from its snapshot. It empties the list, so that each chunk is freed when it is decoded."""
+    size_bytes = sum(map(len, chunks))
+    source = ChunkReader(chunks.pop(0) for _ in range(len(chunks)))
+    source.begin_section(size_bytes)
+    decoder = SnapshotDecoder(source)
+    decoder.step(0)
+    store.adopt(decoder)
+
+
+def _versions(reader: BoltReader, leased_keys: dict[bytes, int]) -> Iterator[KeyValue]:
+    """Yields the versions in revision order, and records the lease of each key's newest version in `leased_keys`."""
     for key, value in reader.items(b"key"):
         revision, _, _ = REVISION.unpack_from(key)
         kv = pb.KeyValue.FromString(value)
+        if kv.lease:
+            leased_keys[kv.key] = kv.lease
+        else:
+            leased_keys.pop(kv.key, None)
         if len(key) > REVISION.size:
             yield KeyValue(kv.key, b"", 0, revision, 0)
         else:

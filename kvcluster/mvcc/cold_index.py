@@ -110,6 +110,9 @@ class ColdIndex:
             self._leaf_keys, self.live_bytes, dict(self._slabs), promoted, list(self._bounds), list(self._leaves)
         )
 
+    def slabs(self) -> list[Slab]:
+        return list(self._slabs.values())
+
     def end_sharing(self) -> None:
         self._is_shared = False
 

@@ -26,7 +26,8 @@ versions raise CorruptSnapshotError. Its results may be used only after the last
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections import deque
+from collections.abc import Generator, Iterable, Iterator
 from functools import partial
 from struct import Struct
 from typing import Final
@@ -94,10 +95,16 @@ def encode_snapshot(index: KeyIndex, history: EventHistory, revision: int, compa
         if kv is not None and kv.mod_revision < compacted_revision:
             base.append(kv)
     first = max(compacted_revision, history.first)
-    return _encode(base, history.records(first, max(0, revision - first + 1)), revision, compacted_revision)
+    batches = history.records(first, max(0, revision - first + 1))
+    return b"".join(_encode(base, batches, revision, compacted_revision))
 
 
 def encode_versions(versions: Iterable[KeyValue], compacted_revision: int, bump_revision: int = 0) -> bytes:
+    """Returns the joined result of `encode_version_chunks`."""
+    return b"".join(encode_version_chunks(versions, compacted_revision, bump_revision))
+
+
+def encode_version_chunks(versions: Iterable[KeyValue], compacted_revision: int, bump_revision: int = 0) -> list[bytes]:
     """Encodes the snapshot of a store with these versions, in revision order. Compacted versions may be missing.
 
     `bump_revision` is added to the store's revision, and everything before the new revision is then compacted.
@@ -120,18 +127,32 @@ def encode_versions(versions: Iterable[KeyValue], compacted_revision: int, bump_
     for kv in batches[first]:
         old.pop(kv.key, None)
     base = [kv for _, kv in sorted(old.items()) if kv.version]
-    return _encode(base, [batches[number] for number in range(first, revision + 1)], revision, compacted_revision)
+    changes = [batches[number] for number in range(first, revision + 1)]
+    batches.clear()  # so that `_encode` can free the records
+    old.clear()
+    return _encode(base, changes, revision, compacted_revision)
 
 
-def _encode(
-    base: Sequence[KeyValue], batches: Sequence[Sequence[KeyValue]], revision: int, compacted_revision: int
-) -> bytes:
-    pieces = list(map(_encode_record, base))
+def _encode(base: list[KeyValue], batches: list[list[KeyValue]], revision: int, compacted_revision: int) -> list[bytes]:
+    """Returns the chunks of a snapshot of version 1. It empties both lists, so that each record is freed when it is encoded."""
+    chunks = [_COUNTS.pack(revision, compacted_revision, len(base), len(batches))]
+    items: deque[KeyValue | bytes] = deque(base)
     for kvs in batches:
-        pieces.append(_BATCH.pack(len(kvs)))
-        pieces += map(_encode_record, kvs)
-    body = _COUNTS.pack(revision, compacted_revision, len(base), len(batches)) + b"".join(pieces)
-    return _HEADER.pack(_MAGIC, _PLAIN, 0, crc32(body), len(body)) + body
+        items.append(_BATCH.pack(len(kvs)))
+        items.extend(kvs)
+    base.clear()
+    batches.clear()
+    chunk = bytearray()
+    while items:
+        item = items.popleft()
+        chunk += item if isinstance(item, bytes) else _encode_record(item)
+        if len(chunk) >= MAX_STEP_BYTES or not items:
+            chunks.append(bytes(chunk))
+            chunk.clear()
+    checksum = 0
+    for encoded in chunks:
+        checksum = crc32(encoded, checksum)
+    return [_HEADER.pack(_MAGIC, _PLAIN, 0, checksum, sum(map(len, chunks))), *chunks]
 
 
 def _encode_record(kv: KeyValue) -> bytes:

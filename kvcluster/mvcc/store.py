@@ -308,7 +308,9 @@ class Store:
 
     def tier_step(self) -> bool:
         """Moves some hundred records between the hot and the cold tier. Returns whether there may be more to do."""
-        return not self._is_held and self._txn is None and self._tiering.step(self.compacted_revision)
+        if self._is_held or self._holds or self._txn is not None:
+            return False
+        return self._tiering.step(self.compacted_revision)
 
     def limit_hot_keys(self) -> None:
         """Demotes keys until their memory is close to that of a store that had time for `tier_step`. For a replay."""
@@ -381,7 +383,7 @@ class Store:
     def begin_history_walk(self) -> HistoryWalk:
         """Lists all readable versions in the order of their revisions, in steps while the store is in use.
 
-        Delays physical compaction until `end_history_walk`. Several walks may run at the same time.
+        Delays physical compaction and demotion until `end_history_walk`. Several walks may run at the same time.
         """
         self._holds += 1
         return HistoryWalk(self._index, self._history, self.revision, self.compacted_revision)

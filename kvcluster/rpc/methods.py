@@ -33,7 +33,7 @@ from kvcluster.rpc.quota import Quota
 from kvcluster.rpc.range_stream import RangeStreams
 from kvcluster.rpc.recipe import Recipes
 from kvcluster.rpc.reflection import REFLECTION_METHODS
-from kvcluster.rpc.snapshot import SnapshotStream
+from kvcluster.rpc.snapshot import SnapshotService
 from kvcluster.rpc.tokens import DEFAULT_TTL_S, build_tokens
 from kvcluster.rpc.watch import WatchService
 from kvcluster.wire import BIDI, SERVER_STREAM, UNARY, RpcMethod
@@ -115,6 +115,7 @@ class RpcServices:
         self._recipes = Recipes(member, authorizer, fair_queue)
         lock = LockService(member)
         election = ElectionService(member)
+        self._snapshots = SnapshotService(member, authorizer)
         self.watch = WatchService(
             member,
             authorizer,
@@ -156,7 +157,7 @@ class RpcServices:
             handlers[path] = authorizer.guard(check, handlers[path])
         bulk_streams = {
             b"/etcdserverpb.KV/RangeStream": self._range_streams.open,
-            b"/etcdserverpb.Maintenance/Snapshot": lambda call: SnapshotStream(call, member, authorizer),
+            b"/etcdserverpb.Maintenance/Snapshot": self._snapshots.open,
         }
         self.methods: dict[bytes, RpcMethod] = {
             **HEALTH_METHODS,
@@ -198,6 +199,7 @@ class RpcServices:
             self.watch.close_without_leader()
         self._quota.tick()
         self._tokens.tick()
+        self._snapshots.tick()
         self._recipes.tick()
         self._range_streams.tick()
         self.watch.tick()

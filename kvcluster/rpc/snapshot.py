@@ -1,6 +1,9 @@
 """Maintenance.Snapshot: streams the store as a bbolt file, followed by its SHA-256.
 
-    request ─▶ the member builds the file in the background ─▶ pieces, until the client's buffer is full ─▶ checksum ─▶ end
+    request ─▶ the member measures the file ─▶ pieces, each built when the client's buffer has room ─▶ checksum ─▶ end
+
+A download delays compactions only during its first steps, which do not depend on the client. But it keeps its records in
+memory, even after a compaction. So it fails if the client reads nothing for MAX_STALL_S.
 
 The pieces have no header; each contains the number of remaining bytes and the file's storage version.
 
@@ -10,90 +13,108 @@ Upstream: server/etcdserver/api/v3rpc/maintenance.go.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
 from typing import Final
 
 from kvcluster import pb
+from kvcluster.encoding.chunking import resize_chunks
 from kvcluster.member import Backup, Member
 from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.version import CLUSTER_VERSION
-from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall
+from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
 
 CHUNK_BYTES: Final = 32 * 1024
 """etcd's snapshotSendBufferSize."""
 STEP_ITEMS: Final = 1000
 """Number of items written in one background step: some milliseconds."""
+MAX_STALL_S: Final = 30
+"""How long a download waits for a client that does not read. It is as long as a member waits for a peer (PeerLimits)."""
+
+
+class SnapshotService:
+    """The downloads of one member."""
+
+    def __init__(self, member: Member, authorizer: RpcAuthorizer) -> None:
+        self._member = member
+        self._authorizer = authorizer
+        self._stalled: dict[SnapshotStream, int] = {}
+        """The downloads that wait for their clients, and the tick at which each has begun to wait."""
+
+    def open(self, call: ServiceCall) -> SnapshotStream:
+        return SnapshotStream(call, self._member, self._authorizer, self._stalled)
+
+    def tick(self) -> None:
+        """Fails the downloads that have waited for MAX_STALL_S."""
+        member = self._member
+        for stream, since_tick in list(self._stalled.items()):
+            if (member.now_tick - since_tick) * member.config.tick_ms >= MAX_STALL_S * 1000:
+                stream.expire()
 
 
 class SnapshotStream:
-    """The handler of one Snapshot call (implements ServerStreamHandler)."""
+    """The handler of one Snapshot call (implements ServerStreamHandler). It is in `stalled` while it waits for its client."""
 
-    def __init__(self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer) -> None:
+    def __init__(
+        self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer, stalled: dict[SnapshotStream, int]
+    ) -> None:
         self._call = call
         self._member = member
         self._authorizer = authorizer
+        self._stalled = stalled
         self._backup: Backup | None = None
-        self._pieces: Iterator[bytes] | None = None
-        self._left_bytes = 0
+        self._digest = hashlib.sha256()
+        self._sent_bytes = 0
 
     def on_message(self, payload: bytes) -> None:
         self._authorizer.check(self._call, self._authorizer.auth.check_admin, self._begin)
 
     def _begin(self) -> None:
         member = self._member
-        self._backup = Backup(member.applier.state, member.applied_index, member.applied_term)
-        member.deferred_calls.append(self._write)
+        if self._backup is None:  # a second request would leave the first backup open
+            self._backup = Backup(member.applier.state, member.applied_index, member.applied_term)
+            member.deferred_calls.append(self._step)
 
-    def _write(self) -> None:
-        """Writes the next items of the file in the background, and starts sending once the file is complete."""
+    def _step(self) -> None:
+        """Builds and sends the next bytes of the file."""
         backup = self._backup
-        if backup is None:  # the client has cancelled the call
+        if backup is None or not self._call.is_active:
+            self.on_cancel()
             return
-        if backup.step(STEP_ITEMS):
-            self._member.deferred_calls.append(self._write)
-            return
-        self._left_bytes = backup.size_bytes
-        self._pieces = _pieces(backup.chunks)
-        self._send()
+        has_more = backup.step(STEP_ITEMS)
+        pieces = list(resize_chunks(backup.chunks, CHUNK_BYTES))
+        backup.chunks.clear()
+        if has_more and pieces and len(pieces[-1]) < CHUNK_BYTES:  # as in etcd, only the last piece is shorter
+            backup.chunks.append(pieces.pop())
+        for piece in pieces:
+            self._digest.update(piece)
+            self._sent_bytes += len(piece)
+            self._send(piece, backup.size_bytes - self._sent_bytes)
+        if not has_more:
+            self._send(self._digest.digest(), 0)
+            self._backup = None
+            self._call.finish()
+        elif pieces and self._call.buffered_bytes > HIGH_WATER_BYTES:
+            self._stalled[self] = self._member.now_tick
+        else:
+            self._member.deferred_calls.append(self._step)
 
-    def _send(self) -> None:
-        while self._pieces is not None and self._call.is_active and self._call.buffered_bytes <= HIGH_WATER_BYTES:
-            piece = next(self._pieces, None)
-            if piece is None:
-                self._pieces = self._backup = None
-                self._call.finish()
-                return
-            self._left_bytes = max(self._left_bytes - len(piece), 0)
-            response = pb.SnapshotResponse(blob=piece, remaining_bytes=self._left_bytes, version=CLUSTER_VERSION)
-            self._call.send(response.SerializeToString())
+    def _send(self, blob: bytes, remaining_bytes: int) -> None:
+        response = pb.SnapshotResponse(blob=blob, remaining_bytes=remaining_bytes, version=CLUSTER_VERSION)
+        self._call.send(response.SerializeToString())
+
+    def expire(self) -> None:
+        """Fails the call, because its client does not read."""
+        self.on_cancel()
+        self._call.finish(codes.DEADLINE_EXCEEDED, f"the client has not read the snapshot for {MAX_STALL_S} s")
 
     def on_half_close(self) -> None: ...
 
     def on_cancel(self) -> None:
-        self._pieces = None
+        self._stalled.pop(self, None)
         if self._backup is not None:
             self._backup.close()
             self._backup = None
 
     def on_drain(self) -> None:
-        self._send()
-
-
-def _pieces(chunks: list[bytes]) -> Iterator[bytes]:
-    """Yields the file in pieces of CHUNK_BYTES, then its checksum."""
-    digest = hashlib.sha256()
-    buffer: list[bytes] = []
-    size = 0
-    for chunk in chunks:
-        digest.update(chunk)
-        buffer.append(chunk)
-        size += len(chunk)
-        if size >= CHUNK_BYTES:
-            data = b"".join(buffer)
-            end = size - size % CHUNK_BYTES
-            for offset in range(0, end, CHUNK_BYTES):
-                yield data[offset : offset + CHUNK_BYTES]
-            buffer, size = [data[end:]], size - end
-    if size:
-        yield b"".join(buffer)
-    yield digest.digest()
+        if self._stalled.pop(self, None) is not None:
+            # At once, because the output is what schedules the member's next turn.
+            self._step()

@@ -255,7 +255,7 @@ def test_a_backup_restores_everything_except_the_members(single: Network) -> Non
     while backup.step(1000):
         pass
     restored = new_state()
-    load_state(restored, [convert_backup(b"".join(backup.chunks), (MemberRecord(5, "new", ("http://new:1",)),))])
+    load_state(restored, convert_backup(b"".join(backup.chunks), (MemberRecord(5, "new", ("http://new:1",)),)).chunks())
     before = member.applier.state
     assert restored.store.snapshot() == before.store.snapshot()
     assert restored.alarms == before.alarms == {(1, 1): None}

@@ -162,14 +162,18 @@ def test_reading_a_history_continues_if_a_snapshot_replaces_the_store():
     for number in range(1000):
         store.put(b"%03d" % (number % 500), b"")
     store.compact(400)
-    walk = store.begin_history_walk()
-    expected = list(walk.versions())
-    versions = walk.versions()
-    found = [next(versions)]
+    undisturbed, walk = store.begin_history_walk(), store.begin_history_walk()
+    list(undisturbed.capture())
+    store.end_history_walk()
+    expected = list(undisturbed.versions())
+    steps = walk.capture()
+    next(steps)
     store.load(Store().snapshot())
     store.compact_step(10_000)
-    assert found + list(versions) == expected
+    list(steps)
     store.end_history_walk()
+    store.finish_compaction()
+    assert list(walk.versions()) == expected and len(list(filter(None, expected))) == 1000
     while store.compact_step():
         pass
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import tracemalloc
+from collections.abc import Callable
 from contextlib import nullcontext
 from itertools import product
 from random import Random
@@ -14,6 +15,7 @@ from kvcluster.errors import CorruptSnapshotError
 from kvcluster.mvcc import (
     ChunkReader,
     Event,
+    KeyValue,
     SnapshotDecoder,
     SnapshotEncoder,
     Store,
@@ -52,6 +54,15 @@ def _encode_in_steps(store: Store) -> list[bytes]:
         pass
     store.end_snapshot()
     return list(encoder.image.chunks())
+
+
+def _walk(store: Store, disturb: Callable[[], object] = lambda: None) -> list[tuple[int, KeyValue]]:
+    """Returns all versions in revision order. `disturb` is called after each step of the capture."""
+    walk = store.begin_history_walk()
+    for _ in walk.capture():
+        disturb()
+    store.end_history_walk()
+    return list(filter(None, walk.versions()))
 
 
 def _filled(limits: TierLimits, count: int) -> Store:
@@ -162,10 +173,7 @@ class Twins:
         self.tiered.check_invariants()
         assert self.tiered.snapshot() == self.hot.snapshot()
         assert (self.tiered.hash(), self.tiered.hash_at(0)) == (self.hot.hash(), self.hot.hash_at(0))
-        walked = [list(filter(None, store.begin_history_walk().versions())) for store in self.stores]
-        assert walked[0] == walked[1]
-        for store in self.stores:
-            store.end_history_walk()
+        assert _walk(self.tiered) == _walk(self.hot)
 
 
 @pytest.mark.parametrize("seed", [*range(16), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(16, 200))])
@@ -399,3 +407,15 @@ def test_a_store_that_has_stopped_growing_demotes_no_more_keys():
         store.put(b"key %012d" % number, b"new")
         store.tier_step()
     assert store.cold_count == 45
+
+
+def test_a_history_walk_finds_each_key_once_although_keys_are_promoted_meanwhile():
+    store = _filled(ALL_COLD._replace(slab_records=16), 200)
+    store.compact(150)
+    numbers = iter(range(0, 100_000, 37))
+
+    def disturb() -> None:
+        store.put(b"key %012d" % (next(numbers) % 200), b"new")
+        store.tier_step()
+
+    assert [kv.mod_revision for _, kv in _walk(store, disturb)] == list(range(2, 202))

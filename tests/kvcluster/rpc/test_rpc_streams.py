@@ -10,7 +10,9 @@ import pytest
 from kvcluster import pb
 from kvcluster.member import LeaseResponse
 from kvcluster.member.leader_requests import LeaderRequests
+from kvcluster.rpc.snapshot import MAX_STALL_S
 from kvcluster.rpc.watch import MAX_RELEASES_PER_TURN
+from kvcluster.server import describe_backup, extract_database
 from kvcluster.wire import HIGH_WATER_BYTES
 
 from .conftest import Bench
@@ -466,3 +468,35 @@ def test_snapshot_names_its_storage_version(bench: Bench) -> None:
     pieces = stream.send(pb.SnapshotRequest())
     status = bench.call("Maintenance/Status", pb.StatusRequest())
     assert {piece.version for piece in pieces} == {status.storageVersion} != {status.version}
+
+
+def _stall_snapshot(bench: Bench) -> Any:
+    """Returns a download of 40 large keys whose client does not read. The keys have been deleted and compacted since."""
+    for number in range(40):
+        bench.put(b"k%d" % number, bytes(50_000))
+    stream = bench.stream("/etcdserverpb.Maintenance/Snapshot", pb.SnapshotResponse)
+    stream.call.buffered_bytes = 1 << 30
+    stream.handler.on_message(b"")
+    bench.turn()
+    deleted = bench.call("KV/DeleteRange", pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+    bench.call("KV/Compact", pb.CompactionRequest(revision=deleted.header.revision, physical=True))
+    return stream
+
+
+def test_a_waiting_snapshot_neither_delays_nor_sees_a_compaction(bench: Bench) -> None:
+    stream = _stall_snapshot(bench)
+    assert bench.member.store.size_bytes < 50_000 and sum(map(len, stream.call.sent)) < 500_000
+    stream.call.buffered_bytes = 0
+    stream.handler.on_drain()
+    bench.turn()
+    pieces = stream.responses()
+    info = describe_backup(extract_database(b"".join(piece.blob for piece in pieces)))
+    assert (info.key_count, info.size_bytes) == (40, len(pieces[0].blob) + pieces[0].remaining_bytes)
+
+
+def test_a_snapshot_fails_if_its_client_does_not_read(bench: Bench) -> None:
+    stream = _stall_snapshot(bench)
+    bench.tick(10 * MAX_STALL_S - 1)
+    assert stream.call.status is None
+    bench.tick()
+    assert stream.call.status == (4, "the client has not read the snapshot for 30 s")

@@ -79,11 +79,13 @@ class DiskSpace:
         """Updates the alarm, and starts the work that is due. Call it in each turn."""
         storage, member = self._storage, self._member
         needed_bytes = self._estimate_snapshot()
+        # Another snapshot leaves the newest segment on the disk, and could so take the room that a reclaim needs.
+        storage.saves_only_on_request = storage.free_bytes < 2 * needed_bytes + SEGMENT_BYTES
+        if storage.saves_only_on_request:
+            storage.drop_backlog(storage.saved_index)
         self._update_space(needed_bytes)
         if member.leader:
             self._update_alarm()
-        # Another snapshot leaves the newest segment on the disk, and could so take the room that a reclaim needs.
-        storage.saves_only_on_request = storage.free_bytes < 2 * needed_bytes + SEGMENT_BYTES
         if self._task is not None:
             return
         is_urgent = storage.saves_only_on_request and member.has_disk_space and not self._has_failed

@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 
 from kvcluster.lease import Lessor
-from kvcluster.member import PeerMessage
+from kvcluster.member import IncomingSnapshot, PeerMessage
 from kvcluster.member.lease_revoker import LeaseRevoker
-from kvcluster.raft import Message, MessageType
+from kvcluster.member.snapshot_receiver import MAX_STALLED_TICKS
+from kvcluster.raft import Message, MessageType, chunks_of
 from tests.kvcluster.member.network import Network, put
 
 CATCH_UP_ENTRIES = 10
@@ -182,3 +183,42 @@ def test_a_new_lease_is_not_revoked_for_an_expired_one_with_its_id() -> None:
     lessor.revoke(7)
     lessor.grant(7, 5)
     assert revoker.pop_due(lessor) == []
+
+
+def _begin_transfer(link: SlowLink) -> tuple[IncomingSnapshot, bytes]:
+    """Delivers the leader's snapshot without its data, as the TCP transport does. Returns its queue and the data."""
+    link.write(ticks=5)
+    message = link.queue[0]
+    assert isinstance(message, Message) and message.snapshot is not None
+    incoming = IncomingSnapshot(message.snapshot.size_bytes, lambda: None)
+    link.follower.receive(message._replace(snapshot=message.snapshot._replace(data=incoming)))
+    link.network.drop = lambda message: False
+    return incoming, b"".join(chunks_of(message.snapshot.data))
+
+
+def test_a_snapshot_that_arrives_slowly_is_used_and_survives_a_restart():
+    link = SlowLink(on_disk=True)
+    incoming, data = _begin_transfer(link)
+    applied_index = link.follower.applied_index
+    assert len(data) // 8 > 2 * MAX_STALLED_TICKS
+    for offset in range(0, len(data), 8):
+        assert link.follower.applied_index == applied_index
+        incoming.add(data[offset : offset + 8])
+        link.network.tick()
+    link.network.tick(3)
+    assert link.follower.store.hash() == link.leader.store.hash()
+    link.host.restart()
+    link.network.tick(3)
+    assert link.host.member.store.hash() == link.leader.store.hash()
+
+
+@pytest.mark.parametrize("is_connection_closed", [True, False])
+def test_a_snapshot_that_stops_arriving_is_replaced(is_connection_closed: bool):
+    link = SlowLink()
+    incoming, data = _begin_transfer(link)
+    incoming.add(data[:500])
+    link.network.tick()
+    if is_connection_closed:
+        incoming.discard()
+    link.network.tick(MAX_STALLED_TICKS + 10)
+    assert incoming.is_discarded and link.follower.store.hash() == link.leader.store.hash()

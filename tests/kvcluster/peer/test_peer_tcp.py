@@ -21,6 +21,7 @@ from kvcluster.peer import (
     TcpPeerTransport,
     fetch_membership,
     read_secret,
+    snapshots,
     tcp,
 )
 from kvcluster.peer.framing import CHUNK_BYTES
@@ -198,6 +199,44 @@ async def test_a_snapshot_is_one_message_for_a_member_of_version_2(net: Net):
     assert max(map(len, chunks)) <= CHUNK_BYTES
     assert await two.inbox.get() == append(1, 2, 9)
     assert two.transport.received_snapshots == {1: 1}
+
+
+async def begin_transfer(net: Net, data: list[bytes]) -> tuple[Member, Member, Any]:
+    """Sends a snapshot, and waits until the window is full. Returns both members and the IncomingSnapshot."""
+    one, two = await net.start(1), await net.start(2)
+    await exchange(one, two, append(1, 2))
+    arrived = asyncio.Semaphore(0)
+    two.transport.chunk_arrived = arrived.release
+    one.transport.send([Message(MessageType.SNAP, 2, 1, 1, snapshot=Snapshot(9, 1, ConfState((1, 2)), data))])
+    for _ in range(snapshots.WINDOW_CHUNKS):
+        await arrived.acquire()
+    return one, two, (await two.inbox.get()).snapshot.data
+
+
+async def test_a_snapshot_above_the_largest_message_is_sent_as_fast_as_it_is_consumed(net: Net):
+    net.limits = net.limits._replace(max_message_bytes=1 << 20)
+    data = [bytes([number]) * 1_000_003 for number in range(6)]
+    one, two, incoming = await begin_transfer(net, data)
+    await exchange(one, two, append(1, 2, 9))  # other messages pass the waiting snapshot
+    assert incoming.size_bytes - incoming.missing_bytes == snapshots.WINDOW_CHUNKS * snapshots.CHUNK_BYTES
+    arrived = asyncio.Semaphore(0)
+    two.transport.chunk_arrived = arrived.release
+    received = []
+    for chunk in incoming.take_chunks():
+        if chunk is None:
+            await arrived.acquire()
+        else:
+            received.append(chunk)
+    assert b"".join(received) == b"".join(data)
+    assert two.transport.received_snapshots == {1: 1}
+
+
+async def test_a_transfer_ends_on_both_sides_if_the_snapshot_is_not_consumed(net: Net):
+    net.limits = net.limits._replace(snapshot_stall_s=0.2)
+    one, two, incoming = await begin_transfer(net, [bytes(6 << 20)])
+    assert await one.unreachable.get() == 2
+    await exchange(one, two, append(1, 2, 9))
+    assert incoming.is_discarded and not two.transport.received_snapshots
 
 
 async def test_a_stopped_member_is_unreachable_until_it_starts(net: Net):

@@ -140,7 +140,7 @@ class _Cluster:
         async with await connect(self._endpoints[2], timeout_s=TIMEOUT_S) as follower:
             await follower.get(MARKER)  # linearizable, so that a second snapshot would have arrived
             stored = await follower.range(PREFIX, prefix_end(PREFIX), count_only=True, serializable=True)
-        snapshots = _read_counter(self._endpoints[2], SNAPSHOTS_METRIC)
+        snapshots = read_counter(self._endpoints[2], SNAPSHOTS_METRIC)
         if (stored.count, snapshots) != (self._key_count, 1):
             raise RuntimeError(f"{self._name}: the follower has {stored.count:,} keys, after {snapshots:g} snapshots")
 
@@ -209,7 +209,7 @@ async def _read_marker(endpoint: str) -> int:
     return 0
 
 
-def _read_counter(endpoint: str, name: str) -> float:
+def read_counter(endpoint: str, name: str) -> float:
     """Returns the sum of a member's counter over its labels."""
     with urllib.request.urlopen(f"http://{endpoint}/metrics", timeout=TIMEOUT_S) as response:
         families = text_string_to_metric_families(response.read().decode())

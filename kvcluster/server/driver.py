@@ -103,6 +103,8 @@ class Driver:
         """Whether a Ready is being written to the disk. The member returns no other Ready before `advance`."""
         self._durable: Ready | None = None
         """The Ready that has become durable, until the next turn finishes it."""
+        self._replay_index = member.commit_index
+        """The entries up to this index were committed before the start."""
         self._known_leader = self._known_term = 0
         self._is_scheduled = False
         self.is_paused = False
@@ -293,7 +295,8 @@ class Driver:
         while not self._is_syncing and rounds < MAX_READIES and member.has_ready():
             ready = member.ready()
             # The replay after a restart is not interrupted, because clients would see revisions of the past.
-            if not (ready.committed and member.is_replaying):
+            is_replay = bool(ready.committed) and member.applied_index < self._replay_index
+            if not is_replay:
                 rounds += 1
             # The entries follow the snapshot, and the commit index in the hard state may refer to both.
             if ready.snapshot is not None:
@@ -338,6 +341,8 @@ class Driver:
             return
         started_s = monotonic()
         self.member.advance(ready)
+        if self.member.applied_index < self._replay_index:  # nor does a large write interrupt the replay
+            self.member.finish_applying()
         if (duration_s := monotonic() - started_s) > self.slow_apply_s:
             self.events.on_slow_apply(len(ready.committed), duration_s)
 

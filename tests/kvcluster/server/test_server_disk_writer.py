@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from aiohttp import ClientSession
 
-from kvcluster.client import Alarm
+from kvcluster.client import Alarm, PutOp
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import NoSpaceError, StoppedError
 from kvcluster.member import LeaseRequest, Member, MemberConfig, MemberRecord
@@ -220,3 +220,20 @@ async def test_member_stops_after_a_failed_fsync(disk: Disk):
             await client.put(b"k", b"v")
         with pytest.raises(OSError, match="the log can no longer be written: .*Input/output error"):
             await asyncio.shield(driver.failed)
+
+
+async def test_no_turn_ends_in_the_middle_of_the_replay(disk: Disk):
+    """A serializable read would return a revision from long before the restart."""
+    async with running(disk) as (_, client):
+        for batch in range(100):
+            await client.txn([], [PutOp(b"k%d/%d" % (batch, number), b"") for number in range(100)])
+        await client.delete(b"k", b"l")
+    storage = DiskStorage(disk, [1], segment_bytes=1)  # each frame is a batch of its own
+    member = Member(MemberConfig(id=1, members=(MemberRecord(1, "alone", ("http://127.0.0.1:0",)),)), storage)
+    driver = Driver(member, storage)
+    driver.start()
+    await driver.until(lambda: member.store.revision > 1)
+    revision = member.store.revision
+    driver.stop()
+    await driver.close_disk()
+    assert revision == 102

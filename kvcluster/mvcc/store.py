@@ -49,10 +49,10 @@ from kvcluster.steps import STEP_RECORDS, finish
 
 FIRST_REVISION: Final = 1
 NEVER_COMPACTED: Final = -1
-COLD_PER_HOT_KEY: Final = 32
-"""During a replay, one more key may stay hot for this many cold keys, because demotions delay the first response.
+SLAB_BYTES_PER_HOT_KEY: Final = 2048
+"""During a replay, one more key may stay hot for this many bytes of slabs, because demotions delay the first response.
 
-A hot key takes 270 bytes more (decision 0039), so that adds 8 bytes for each cold key: an eighth of the smallest ones.
+A hot key takes 270 bytes more (decision 0039), so that adds about an eighth to the memory of the slabs.
 """
 SLAB_SPEEDUP: Final = 32
 """A byte of a slab costs the event loop this many times less in a snapshot than a byte of a hot record: only its checksum.
@@ -315,7 +315,8 @@ class Store:
     def limit_hot_keys(self) -> None:
         """Demotes keys until their memory is close to that of a store that had time for `tier_step`. For a replay."""
         index = self._index
-        while index.cold.sparse_slab() or len(index.live) > self.limits.min_keys + index.cold.count // COLD_PER_HOT_KEY:
+        max_hot_keys = self.limits.min_keys + index.cold.slab_bytes // SLAB_BYTES_PER_HOT_KEY
+        while index.cold.sparse_slab() or len(index.live) > max_hot_keys:
             if not self.tier_step():
                 break
 

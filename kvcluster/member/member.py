@@ -57,6 +57,7 @@ from kvcluster.errors import (
 from kvcluster.lease import Lessor
 from kvcluster.member.apply_loop import ApplyLoop
 from kvcluster.member.config import MemberConfig, MemberRecord
+from kvcluster.member.disk_queue import DiskQueue, HeldWrite
 from kvcluster.member.header import HeaderCache
 from kvcluster.member.leader_requests import LeaderRequests
 from kvcluster.member.leadership import Leadership
@@ -99,6 +100,9 @@ MAX_FORWARDED: Final = 1_000
 
 With MAX_KEPT_BYTES (proposals.py), it bounds the cached entries to about 4 MB, even if they are never committed.
 """
+
+_LARGE_OPS: Final = (ops.PUT, ops.TXN)
+"""The operations whose entries contain values."""
 
 
 def _raise(error: Exception) -> None:
@@ -168,6 +172,7 @@ class Member:
             )
         )
         self._proposals = Proposals(config.id, config.incarnation)
+        self.disk_queue = DiskQueue(self._proposals)
         self._apply_loop = ApplyLoop(self.applier, self._proposals, config.turn_cost)
         self.is_write_paused = False
         """Whether a large write is applied in part. `background` continues it. Read only."""
@@ -230,7 +235,7 @@ class Member:
     @property
     def pending_count(self) -> int:
         """Number of requests without a response."""
-        return len(self._proposals.waiting) + len(self._reads) + len(self.leader_requests)
+        return len(self._proposals.waiting) + len(self.disk_queue.held) + len(self._reads) + len(self.leader_requests)
 
     @property
     def expired_count(self) -> int:
@@ -280,7 +285,7 @@ class Member:
             rejection = self._stopped
         elif len(payload) > self.config.max_request_bytes:
             rejection = RequestTooLargeError()
-        elif len(self._proposals.waiting) >= self.config.max_pending_requests:
+        elif len(self._proposals.waiting) + len(self.disk_queue.held) >= self.config.max_pending_requests:
             rejection = TooManyRequestsError()
         if rejection is not None:
             done(Applied(self.store.revision, b"", rejection))
@@ -288,6 +293,10 @@ class Member:
             # The entry would be rejected when it is applied, but would use the space that a full member has left for
             # deletes. The read barrier, which writes nothing, shows whether the alarm was disarmed a moment ago.
             self.read_barrier(partial(self._reject_or_propose, op, payload, done, parsed, auth_info))
+        elif self.disk_queue.room_bytes is not None and op in _LARGE_OPS and self.disk_queue.is_full_for(len(payload)):
+            retry = partial(self.propose, op, payload, done, parsed, auth_info)
+            deadline_tick = self._timeout_tick + self.config.request_timeout_ticks
+            self.disk_queue.held.append(HeldWrite(len(payload), retry, done, deadline_tick))
         else:
             if auth_info is not None:
                 # The entry carries the user, because permissions are checked when it is applied (decision 0006).
@@ -392,7 +401,7 @@ class Member:
         self._mirror_raft()
         self.lessor.tick(lease_ticks)
         self._reads.retry(self.now_tick)
-        for done in self._proposals.expire(self._timeout_tick):
+        for done in self._proposals.expire(self._timeout_tick) + self.disk_queue.expire(self._timeout_tick):
             self._respond(done, Applied(self.store.revision, b"", RequestTimeoutError()))
         for read_done in self._reads.expire(self._timeout_tick):
             self._respond(read_done, RequestTimeoutError())
@@ -576,6 +585,8 @@ class Member:
         self._apply_loop.budget = self.config.turn_cost
         if self.is_write_paused:
             self._apply_and_respond(self._apply_loop.unapplied)
+        if self.disk_queue.held:
+            self._run(self.disk_queue.release)
         more_watchers = self.hub.catch_up()
         more_tiering = self._is_tiering_due = self._is_tiering_due and self.store.tier_step()
         more_log = self.log.step(self.now_tick)
@@ -611,7 +622,7 @@ class Member:
         self._compaction_waiters = []
         if (paused_done := self._apply_loop.pop_paused_done()) is not None:
             waiters.append(paused_done)
-        for done in self._proposals.pop_all() + waiters:
+        for done in self._proposals.pop_all() + self.disk_queue.pop_all() + waiters:
             self._respond(done, Applied(self.store.revision, b"", self._stopped))
         for read_done in self._reads.pop_all():
             self._respond(read_done, self._stopped)

@@ -37,6 +37,12 @@ MAX_WRITE_FACTOR = 8
 So a ninth of the files may still be garbage when the disk counts as full.
 """
 
+BURST_DIVISOR = 4
+"""The pending proposals may take the spare space divided by this number (member/disk_queue.py).
+
+A write needs its size in the log and again in the snapshot. The other half is a margin for the estimate.
+"""
+
 Until = Callable[[Callable[[], bool]], Awaitable[None]]
 Done = Callable[[EtcdError | OSError | None], object]
 
@@ -86,6 +92,9 @@ class DiskSpace:
         self._update_space(needed_bytes)
         if member.leader:
             self._update_alarm()
+        member.disk_queue.room_bytes = None
+        if not member.has_no_space_alarm:  # under the alarm, the writes that wait are rejected
+            member.disk_queue.room_bytes = max(storage.free_bytes - needed_bytes, 0) // BURST_DIVISOR
         if self._task is not None:
             return
         is_urgent = storage.saves_only_on_request and member.has_disk_space and not self._has_failed

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvcluster.errors import NoSpaceError
+from kvcluster.errors import NoSpaceError, RequestTimeoutError, StoppedError
 from tests.kvcluster.member.network import Network, Results, grant, put
 
 
@@ -32,3 +32,15 @@ def test_a_member_that_lags_accepts_a_write_after_the_alarm_was_disarmed():
     result = put(follower, b"k")
     network.tick(3)
     assert result.only.error is None
+
+
+def test_writes_that_wait_for_room_time_out_and_fail_with_the_member():
+    network = Network(3, request_timeout_ticks=3)
+    leader = network.settle()
+    leader.disk_queue.room_bytes = 0
+    network.hosts[leader.id].is_cut = True
+    results = [put(leader, b"k"), put(leader, b"k")]
+    network.tick(3)
+    results += [put(leader, b"k"), put(leader, b"k")]
+    leader.stop()
+    assert [type(result.only.error) for result in results] == 2 * [RequestTimeoutError] + 2 * [StoppedError]

@@ -81,6 +81,15 @@ async def test_a_disk_that_the_log_has_filled_can_be_freed(
     await server.stop()
 
 
+async def test_a_burst_that_is_larger_than_the_disk_does_not_block_the_log(start: StartServer, small_disk: Path):
+    server = await start(data_dir=str(small_disk / "m"))
+    puts = [client_of(server).put(b"k%04d" % number, 10 * VALUE) for number in range(60)]
+    results = await asyncio.gather(*puts, return_exceptions=True)
+    assert {type(result) for result in results if isinstance(result, Exception)} == {NoSpaceError}
+    await free(server, 10)
+    await server.stop()
+
+
 async def test_a_small_store_can_write_more_than_its_disk_holds(start: StartServer, small_disk: Path):
     server = await start(data_dir=str(small_disk / "m"))
     client = client_of(server)

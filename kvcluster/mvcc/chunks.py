@@ -7,8 +7,7 @@
 Reading beyond the section raises EOFError, and so does a section that is longer than the remaining bytes.
 
 Chunks may still be arriving from another member. A decoder is therefore a generator, which waits for the bytes that it needs:
-
-    header = yield from reader.receive(8)
+`header = yield from reader.receive(8)`.
 """
 
 from __future__ import annotations

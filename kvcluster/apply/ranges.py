@@ -133,7 +133,8 @@ def _emit_sorted(
     while not cursor.is_done:
         kvs = _filter(cursor.read(), request)
         matching += len(kvs)
-        runs.append(deque(sorted(kvs, key=sort_key, reverse=is_descending)))
+        if kvs:
+            runs.append(deque(sorted(kvs, key=sort_key, reverse=is_descending)))
         yield cursor.cost
     ordered = yield from merge_runs(runs, sort_key, step_records, reverse=is_descending)
     for kvs in batched(islice(ordered, limit or None), step_records):

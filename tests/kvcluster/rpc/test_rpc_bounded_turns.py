@@ -27,9 +27,10 @@ from .conftest import Bench, FakeCall
 
 pytestmark = pytest.mark.pure  # compiled code cannot be traced
 
-N = 64
+N = 100
+"""Large enough that every kind of work fills a turn."""
 STEP_RECORDS = 4
-LEASE = 7
+LEASE = 7000
 OLD, NEWEST = -2, -3
 """Placeholders for revisions, which depend on the size of the store."""
 
@@ -168,7 +169,7 @@ class Meter:
         member = self._bench.member
         revisions = {OLD: member.store.compacted_revision + 1, NEWEST: member.store.revision}
         request = message_factory.GetMessageClass(METHODS[path].input_type)(**fill_in(options, revisions))
-        state_before = (member.applied_index, len(member.hub))
+        state_before = self._summarize_state()
         most = Work(0, 0)
         self._lines = 0
         self._seen_keys.clear()
@@ -181,9 +182,20 @@ class Meter:
                 self._seen_keys.clear()
         finally:
             sys.settrace(tracer)
-        if (member.applied_index, len(member.hub)) != state_before:
+        if self._summarize_state() != state_before:
             self._bench = build_bench(self._key_count)
         return most
+
+    def _summarize_state(self) -> tuple[int, ...]:
+        """Changes if a request leaves the store unfit for the next one."""
+        state = self._bench.member.applier.state
+        return (
+            state.store.revision,
+            state.store.compacted_revision,
+            len(state.lessor),
+            len(state.hub),
+            len(state.alarms),
+        )
 
     def _turns(self, path: str, request: Any) -> Iterator[None]:
         bench = self._bench

@@ -25,33 +25,24 @@ _encode_repeated: Final = lru_cache(maxsize=1024)(encode_varint)
 """Encodes lengths and versions, which repeat often."""
 
 
-class FieldPrefixes:
-    """Encodes the tag and the length of one field. Hot loops look into the cache `known` first, which saves a call.
+MAX_TAGGED_VARINTS: Final = 16_384
+"""A TaggedVarints with this many entries, which take about 1.5 MB, is cleared. It covers all sizes of small values."""
+
+
+class TaggedVarints(dict[int, bytes]):
+    """A cache of a tag followed by a varint, such as the tag and the length of a field. A hit costs no function call.
 
     All stores can share it: it holds nothing of any store, and an entry never changes.
     """
 
-    __slots__ = ("known", "_tag")
-
     def __init__(self, tag: bytes) -> None:
-        self.known: dict[int, bytes] = {}
         self._tag = tag
 
-    def encode(self, size: int) -> bytes:
-        prefix = self._tag + encode_varint(size)
-        if size < 0x4000:  # small sizes repeat often
-            self.known[size] = prefix
-        return prefix
-
-
-def encode_head(key: bytes, create_revision: int, mod_revision: int, version: int) -> bytes:
-    """Encodes the fields of an mvccpb.KeyValue that precede its value."""
-    if not (key and create_revision and mod_revision and version):
-        return encode_key_value(key, b"", create_revision, mod_revision, version, 0)
-    key_size = _encode_repeated(len(key))
-    modified = encode_varint(mod_revision)
-    created = modified if create_revision == mod_revision else encode_varint(create_revision)
-    return b"".join((b"\x0a", key_size, key, b"\x10", created, b"\x18", modified, b"\x20", _encode_repeated(version)))
+    def __missing__(self, number: int) -> bytes:
+        if len(self) >= MAX_TAGGED_VARINTS:
+            self.clear()
+        encoded = self[number] = self._tag + encode_varint(number)
+        return encoded
 
 
 def encode_key_value(

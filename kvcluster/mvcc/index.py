@@ -29,7 +29,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
-from operator import attrgetter
+from operator import attrgetter, getitem
 from typing import Final
 
 from kvcluster.mvcc.cold_index import ColdContent, ColdIndex
@@ -164,11 +164,9 @@ class KeyIndex:
                     cold_count += 1
         self.live.remove_run(key, len(keys) - cold_count)
 
-        # The lookups have a loop of their own, because the CPU then waits for several cache misses at the same time.
-        stored = [tables[hash(live_key) & _MASK][live_key] for live_key in keys]
         tombstones: list[KeyValue] = []
         prevs: list[KeyValue] = []
-        for versions in stored:
+        for versions in _look_up(self.tables, keys):
             if isinstance(versions, list):
                 prev = versions[-1]
                 tombstone = KeyValue(prev.key, b"", 0, revision, 0)
@@ -357,10 +355,8 @@ class KeyIndex:
         if next_key is not None:
             del keys[bisect_left(keys, next_key) :]
 
-        tables = self.tables
-        stored = [tables[hash(hot_key) & _MASK][hot_key] for hot_key in keys]  # `_table_of`, inlined: 20 % of a range
         kvs: list[KeyValue] = []
-        for versions in stored:
+        for versions in _look_up(self.tables, keys):
             newest = versions[-1] if isinstance(versions, list) else versions
             if newest.mod_revision > revision:
                 older = version_at(versions, revision)
@@ -420,3 +416,9 @@ def _append(table: dict[bytes, Versions], versions: Versions, kv: KeyValue) -> N
         versions.append(kv)
     else:
         table[kv.key] = [versions, kv]
+
+
+def _look_up(tables: tuple[dict[bytes, Versions], ...], keys: list[bytes]) -> list[Versions]:
+    """Returns the versions of hot keys. In such short loops, the CPU waits for several cache misses at the same time."""
+    key_tables = [tables[hash(key) & _MASK] for key in keys]
+    return list(map(getitem, key_tables, keys))

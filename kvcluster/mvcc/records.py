@@ -25,13 +25,13 @@ Upstream: api/mvccpb.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Sequence
+from operator import attrgetter
 from typing import Final, NamedTuple
 from zlib import crc32
 
 from kvcluster.encoding.packed import MIN_BYTES, Packed
-from kvcluster.encoding.varints import encode_varint
-from kvcluster.mvcc.encoding import FieldPrefixes, encode_head, encode_key_value, splice_event
+from kvcluster.mvcc.encoding import TaggedVarints, encode_key_value, splice_event
 
 # mvccpb.Event.EventType
 PUT: Final = 0
@@ -240,15 +240,26 @@ def _wire_for(event: Event, kv: KeyValue, cache: WireCache) -> bytes:
     return wire
 
 
-RANGE_KVS: Final = FieldPrefixes(b"\x12")
+RANGE_KVS: Final = TaggedVarints(b"\x12")
 """The field RangeResponse.kvs, for `encode_pairs`."""
-DELETED_KVS: Final = FieldPrefixes(b"\x1a")
+DELETED_KVS: Final = TaggedVarints(b"\x1a")
 """The field DeleteRangeResponse.prev_kvs, for `encode_pairs`."""
-_VALUE: Final = FieldPrefixes(b"\x2a")
+
+# The fields of an mvccpb.KeyValue.
+_KEY: Final = TaggedVarints(b"\x0a")
+_VERSION: Final = TaggedVarints(b"\x20")
+_VALUE: Final = TaggedVarints(b"\x2a")
+_LEASE: Final = TaggedVarints(b"\x30")
+# Revisions hardly repeat, but their halves do: the tag with the lowest seven bits, and the varint of the other bits.
+_CREATED_LOW: Final = tuple(bytes((0x10, 0x80 | bits)) for bits in range(0x80))
+_MODIFIED_LOW: Final = tuple(bytes((0x18, 0x80 | bits)) for bits in range(0x80))
+_REVISION_HIGH: Final = TaggedVarints(b"")
+
+_stored_value_of: Final = attrgetter("_value")
 
 
 def encode_pairs(
-    kvs: Iterable[KeyValue], field: FieldPrefixes = RANGE_KVS, *, keys_only: bool = False, with_lease: bool = True
+    kvs: Sequence[KeyValue], field: TaggedVarints = RANGE_KVS, *, keys_only: bool = False, with_lease: bool = True
 ) -> list[bytes]:
     """Encodes pairs as the elements of a repeated field. Returns pieces to concatenate.
 
@@ -257,32 +268,41 @@ def encode_pairs(
     """
     pieces: list[bytes] = []
     fields: list[bytes] = []
-    pair_prefixes, value_prefixes = field.known, _VALUE.known
-    for kv in kvs:
+    # The values are fetched in a loop of their own, because the CPU then waits for several cache misses at the same time.
+    values = [b""] * len(kvs) if keys_only else list(map(_stored_value_of, kvs))
+    for kv, stored in zip(kvs, values):  # noqa: B905 - `strict` would slow down the read of one key
+        # The head has the fields before the value.
         head = kv._head
         if head is None:
-            head = encode_head(kv.key, kv.create_revision, kv.mod_revision, kv.version)
+            key, created, modified = kv.key, kv.create_revision, kv.mod_revision
+            if created >= 0x80 and modified >= 0x80 and key and kv.version:
+                head = b"".join((
+                    _KEY[len(key)], key,
+                    _CREATED_LOW[created & 0x7F], _REVISION_HIGH[created >> 7],
+                    _MODIFIED_LOW[modified & 0x7F], _REVISION_HIGH[modified >> 7],
+                    _VERSION[kv.version],
+                ))  # fmt: skip
+            else:
+                head = encode_key_value(key, b"", created, modified, kv.version, 0)
             if len(head) <= MAX_HEAD_BYTES:
                 kv._head = head
+
         size = len(head)
         lease = b""
         if kv.lease and with_lease:
-            lease = b"\x30" + encode_varint(kv.lease)
+            lease = _LEASE[kv.lease]
             size += len(lease)
-        if keys_only or not kv._value:
-            fields += (pair_prefixes.get(size) or field.encode(size), head, lease)
-            continue
-        stored = kv._value
-        value = stored if isinstance(stored, bytes) else stored.unpack()
+        value = stored if type(stored) is bytes else kv.value
         value_size = len(value)
-        value_prefix = value_prefixes.get(value_size) or _VALUE.encode(value_size)
-        size += len(value_prefix) + value_size
-        pair_prefix = pair_prefixes.get(size) or field.encode(size)
-        if value_size <= SMALL_BYTES:
-            fields += (pair_prefix, head, value_prefix, value, lease)
+        if not value_size:
+            fields += (field[size], head)
         else:
-            fields += (pair_prefix, head, value_prefix)
-            pieces += (b"".join(fields), value)
-            fields = [lease]
+            value_prefix = _VALUE[value_size]
+            fields += (field[size + len(value_prefix) + value_size], head, value_prefix, value)
+            if value_size > SMALL_BYTES:
+                pieces += (b"".join(fields[:-1]), value)
+                fields = []
+        if lease:
+            fields.append(lease)
     pieces.append(b"".join(fields))
     return pieces

@@ -94,7 +94,8 @@ class ReadView:
 
     def cursor(self, key: bytes, range_end: bytes, revision: int = 0, limit: int = 0) -> Cursor:
         """Returns a cursor over the first `limit` (<= 0: all) pairs of a range. Raises the errors of `resolve`."""
-        return Cursor(self._index, key, end_of(key, range_end), self.resolve(revision), limit, self.step_records)
+        revision = self.resolve(revision) if revision else self.revision
+        return Cursor(self._index, key, end_of(key, range_end), revision, limit, self.step_records)
 
     def count(self, key: bytes, range_end: bytes, revision: int = 0) -> Steps[int]:
         """Counts the keys of a range. Raises the errors of `resolve`.

@@ -67,7 +67,7 @@ def test_a_read_caches_no_value_and_no_long_key():
     assert encode_pairs([short, long]) == encode_pairs([short, long])
     assert short._wire is None and len(short._head) < 20
     assert long._wire is None and long._head is None
-    assert "encode_head" not in calls_of(lambda: encode_pairs([short]))
+    assert "encode_key_value" not in calls_of(lambda: encode_pairs([short]))
 
 
 def test_events_of_one_store_do_not_evict_the_encoded_bytes_of_another():

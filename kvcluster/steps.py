@@ -62,6 +62,15 @@ def batched(items: Iterable[T], size: int) -> Iterator[list[T]]:
         yield batch
 
 
+def sort_in_steps(items: Sequence[T], key: Callable[[T], Any], step_records: int) -> Steps[Iterator[T]]:
+    """Sorts a list that nobody changes meanwhile. Returns the iterator of `merge_runs`."""
+    runs: list[deque[T]] = []
+    for batch in batched(items, step_records):
+        runs.append(deque(sorted(batch, key=key)))
+        yield RECORD_COST * len(batch)
+    return (yield from merge_runs(runs, key, step_records))
+
+
 def merge_runs(
     runs: Sequence[deque[T]], key: Callable[[T], Any], step_records: int, *, reverse: bool = False
 ) -> Steps[Iterator[T]]:

@@ -24,8 +24,7 @@ later than the lease's expiry; a follower has none.
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heappush, heapreplace
 from math import ceil
 from typing import Final
@@ -34,7 +33,7 @@ from sortedcontainers import SortedList
 
 from kvcluster.errors import LeaseExistsError, LeaseNotFoundError, LeaseTtlTooLargeError, NotLeaderError
 from kvcluster.lease.snapshot import LeaseRecord, encode_snapshot, read_snapshot, receive_from
-from kvcluster.steps import RECORD_COST, Steps, batched, merge_runs
+from kvcluster.steps import Steps, sort_in_steps
 
 # lease.MaxLeaseTTL, in seconds: about 285 years.
 MAX_TTL_S: Final = 9_000_000_000
@@ -256,13 +255,9 @@ class Lessor:
         """
         return sorted(self._leases.values(), key=_expiry_order)
 
-    def leases_in_steps(self, step_records: int) -> Steps[Iterator[Lease]]:
-        """Sorts the leases that exist at the first step, like `leases`. Read the result in steps too."""
-        runs: list[deque[Lease]] = []
-        for leases in batched(list(self._leases.values()), step_records):
-            runs.append(deque(sorted(leases, key=_expiry_order)))
-            yield RECORD_COST * len(leases)
-        return (yield from merge_runs(runs, _expiry_order, step_records))
+    def sort_leases(self, step_records: int, key: Callable[[Lease], int] = _expiry_order) -> Steps[Iterator[Lease]]:
+        """Returns steps that sort the leases that exist now, by default like `leases`. Read their result in steps too."""
+        return sort_in_steps(list(self._leases.values()), key, step_records)
 
     def __len__(self) -> int:
         return len(self._leases)

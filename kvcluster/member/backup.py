@@ -23,15 +23,15 @@ from typing import Final
 from kvcluster import pb
 from kvcluster.apply import State
 from kvcluster.bolt import BoltWriter
+from kvcluster.lease import Lease
 from kvcluster.mvcc import HistoryWalk
+from kvcluster.steps import RECORD_COST, STEP_BYTES, Steps, batched
 
 Items = list[tuple[bytes, bytes]]
 
 REVISION: Final = struct.Struct(">QcQ")
 NUMBER: Final = struct.Struct(">Q")
 STORAGE_VERSION: Final = b"3.6.0"
-MAX_STEP_BYTES: Final = 256 << 10
-"""A step ends when it has built this many bytes, so that large values make no long steps: 64 pages."""
 
 
 class Backup:
@@ -49,13 +49,12 @@ class Backup:
         self._walk = state.store.begin_history_walk()
         self._is_capturing = True
         self._small = _small_buckets(state, applied_index, term, self._walk)
-        self._leases = state.lessor.leases()  # their IDs and TTLs never change
-        self._leases.sort(key=lambda lease: lease.id % (1 << 64))
-        self._work = self._write()
+        self._leases: list[Lease] = []  # their IDs and TTLs never change
+        self._work = self._write(state.lessor.sort_leases(self._store.step_records, lambda lease: lease.id % (1 << 64)))
 
     def step(self, budget: int) -> bool:
         """Handles up to `budget` items. Returns whether there is more to do."""
-        remaining_bytes = MAX_STEP_BYTES
+        remaining_bytes = STEP_BYTES
         for size_bytes in self._work:
             budget -= 1
             remaining_bytes -= size_bytes
@@ -73,11 +72,13 @@ class Backup:
             self._is_capturing = False
             self._store.end_history_walk()
 
-    def _write(self) -> Iterator[int]:
+    def _write(self, lease_sorting: Steps[Iterator[Lease]]) -> Iterator[int]:
         """Yields the size of the pages that each item has completed."""
         for _ in self._walk.capture():
             yield 0
         self._end_capture()
+        for _ in self._collect_leases(lease_sorting):
+            yield STEP_BYTES  # each of these is a whole step
         first_pass = BoltWriter()
         for pages in self._build_pages(first_pass):
             yield sum(map(len, pages))
@@ -88,6 +89,12 @@ class Backup:
             self.chunks += pages
             yield sum(map(len, pages))
         assert second_pass.chunks == first_pass.chunks, "both passes must build the same file"
+
+    def _collect_leases(self, sorting: Steps[Iterator[Lease]]) -> Steps[None]:
+        ordered = yield from sorting
+        for leases in batched(ordered, self._store.step_records):
+            self._leases += leases
+            yield RECORD_COST * len(leases)
 
     def _build_pages(self, writer: BoltWriter) -> Iterator[list[bytes]]:
         """Writes all buckets, and yields the pages that each item has completed."""

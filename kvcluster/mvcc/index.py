@@ -64,12 +64,6 @@ TABLES: Final = 64
 With a million keys, each has about 16,000, so that it doubles within a millisecond. The pause grows with the store.
 """
 
-STRIDE: Final = 256
-"""Number of keys that `walk` looks up at once.
-
-Each stride searches the sorted lists again. A longer one searches less often, but makes a longer pause.
-"""
-
 _MASK: Final = TABLES - 1  # selects the last bits of a hash
 
 _key_of = attrgetter("key")
@@ -78,7 +72,7 @@ _key_of = attrgetter("key")
 class KeyIndex:
     """All stored versions by key."""
 
-    __slots__ = ("tables", "live", "dead", "cold", "size_bytes", "_deleted_revision")
+    __slots__ = ("tables", "live", "dead", "cold", "size_bytes", "_stride", "_deleted_revision")
 
     def __init__(self, limits: TierLimits) -> None:
         self.tables: tuple[dict[bytes, Versions], ...] = tuple({} for _ in range(TABLES))
@@ -86,6 +80,7 @@ class KeyIndex:
         self.dead = SortedKeys()
         self.cold = ColdIndex(limits.leaf_keys)
         self.size_bytes = 0
+        self._stride = limits.slab_records  # the number of keys that `walk` looks up at once
         self._deleted_revision = 0  # no tombstone is newer, so a read from this revision on can ignore the dead keys
 
     def _table_of(self, key: bytes) -> dict[bytes, Versions]:
@@ -376,17 +371,17 @@ class KeyIndex:
         Meanwhile keys may be changed and move between the tiers, but not be compacted. Such changes may be missed.
         """
         key = b""
-        while stride := self._versions_from(key, only_hot):
-            yield from stride
-            key = newest_of(stride[-1]).key + b"\0"  # the smallest key after the last one visited
+        while found := self._versions_from(key, only_hot, self._stride):
+            yield from found
+            key = newest_of(found[-1]).key + b"\0"  # the smallest key after the last one visited
 
-    def _versions_from(self, key: bytes, only_hot: bool) -> list[Versions]:
-        """Returns the versions of the next STRIDE keys from `key` on."""
-        keys = sorted(self.live.between(key, None, STRIDE) + self.dead.between(key, None, STRIDE))[:STRIDE]
+    def _versions_from(self, key: bytes, only_hot: bool, stride: int) -> list[Versions]:
+        """Returns the versions of the next `stride` keys from `key` on."""
+        keys = sorted(self.live.between(key, None, stride) + self.dead.between(key, None, stride))[:stride]
         if only_hot:
             return [self.versions_of(hot_key) for hot_key in keys]
-        cold = {kv.key: kv for kv in self.cold.select(key, keys[-1] if len(keys) == STRIDE else None, STRIDE)}
-        return [cold.get(next_key) or self.versions_of(next_key) for next_key in sorted([*keys, *cold])[:STRIDE]]
+        cold = {kv.key: kv for kv in self.cold.select(key, keys[-1] if len(keys) == stride else None, stride)}
+        return [cold.get(next_key) or self.versions_of(next_key) for next_key in sorted([*keys, *cold])[:stride]]
 
     def check_invariants(self) -> None:
         """Raises AssertionError if an invariant is broken. For tests."""

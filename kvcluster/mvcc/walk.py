@@ -22,9 +22,6 @@ from kvcluster.mvcc.keyindex import version_at
 from kvcluster.mvcc.records import KeyValue
 from kvcluster.mvcc.slabs import Slab
 
-RUN_RECORDS: Final = 512
-"""The number of hot records that are sorted together: as many as a slab has. Each run takes about 300 bytes in the merge."""
-
 FIRST_CHANGE: Final = 2
 
 
@@ -47,12 +44,15 @@ def _read_run(run: _Run) -> Iterator[KeyValue]:
 class HistoryWalk:
     """An incremental iteration over all versions of a store. Store.begin_history_walk creates it."""
 
-    __slots__ = ("revision", "compacted_revision", "_sources", "_base", "_changes")
+    __slots__ = ("revision", "compacted_revision", "_sources", "_base", "_changes", "_step_records")
 
-    def __init__(self, index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int) -> None:
+    def __init__(
+        self, index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int, step_records: int
+    ) -> None:
         self.revision = revision
         self.compacted_revision = compacted_revision
         self._sources: tuple[KeyIndex, EventHistory] | None = (index, history)  # None once they are captured
+        self._step_records = step_records  # also the number of hot records that are sorted together
         self._base: list[_Run] = []
         self._changes: list[_Run] = []
 
@@ -85,7 +85,7 @@ class HistoryWalk:
             kv = version_at(versions, self.compacted_revision)
             if kv is not None and kv.mod_revision < self.compacted_revision:
                 run.append(kv)
-            if len(run) == RUN_RECORDS:
+            if len(run) == self._step_records:
                 self._base.append(sorted(run, key=order))
                 run = []
             yield None

@@ -132,7 +132,7 @@ class LeaseService:
     def _list(self, call: ServiceCall) -> Steps[None]:
         member = self._member
         pieces = [member.header(member.store.revision)]
-        ordered = yield from member.lessor.leases_in_steps(member.config.step_records)
+        ordered = yield from member.lessor.sort_leases(member.config.step_records)
         for leases in batched(ordered, member.config.step_records):
             self._check_readable(call, leases)
             statuses = [pb.LeaseStatus(ID=lease.id) for lease in leases]

@@ -115,7 +115,7 @@ class RpcServices:
         self._recipes = Recipes(member, authorizer, fair_queue)
         lock = LockService(member)
         election = ElectionService(member)
-        self._snapshots = SnapshotService(member, authorizer)
+        self._snapshots = SnapshotService(member, authorizer, fair_queue)
         self.watch = WatchService(
             member,
             authorizer,

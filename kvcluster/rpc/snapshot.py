@@ -19,13 +19,13 @@ from kvcluster import pb
 from kvcluster.encoding.chunking import resize_chunks
 from kvcluster.member import Backup, Member
 from kvcluster.rpc.authorizer import RpcAuthorizer
+from kvcluster.rpc.fair import FairQueue
 from kvcluster.rpc.version import CLUSTER_VERSION
+from kvcluster.steps import Steps
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
 
 CHUNK_BYTES: Final = 32 * 1024
 """etcd's snapshotSendBufferSize."""
-STEP_ITEMS: Final = 1000
-"""Number of items written in one background step: some milliseconds."""
 MAX_STALL_S: Final = 30
 """How long a download waits for a client that does not read. It is as long as a member waits for a peer (PeerLimits)."""
 
@@ -33,14 +33,15 @@ MAX_STALL_S: Final = 30
 class SnapshotService:
     """The downloads of one member."""
 
-    def __init__(self, member: Member, authorizer: RpcAuthorizer) -> None:
+    def __init__(self, member: Member, authorizer: RpcAuthorizer, fair_queue: FairQueue) -> None:
         self._member = member
         self._authorizer = authorizer
+        self._fair_queue = fair_queue
         self._stalled: dict[SnapshotStream, int] = {}
         """The downloads that wait for their clients, and the tick at which each has begun to wait."""
 
     def open(self, call: ServiceCall) -> SnapshotStream:
-        return SnapshotStream(call, self._member, self._authorizer, self._stalled)
+        return SnapshotStream(call, self._member, self._authorizer, self._fair_queue, self._stalled)
 
     def tick(self) -> None:
         """Fails the downloads that have waited for MAX_STALL_S."""
@@ -54,11 +55,17 @@ class SnapshotStream:
     """The handler of one Snapshot call (implements ServerStreamHandler). It is in `stalled` while it waits for its client."""
 
     def __init__(
-        self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer, stalled: dict[SnapshotStream, int]
+        self,
+        call: ServiceCall,
+        member: Member,
+        authorizer: RpcAuthorizer,
+        fair_queue: FairQueue,
+        stalled: dict[SnapshotStream, int],
     ) -> None:
         self._call = call
         self._member = member
         self._authorizer = authorizer
+        self._fair_queue = fair_queue
         self._stalled = stalled
         self._backup: Backup | None = None
         self._digest = hashlib.sha256()
@@ -71,15 +78,19 @@ class SnapshotStream:
         member = self._member
         if self._backup is None:  # a second request would leave the first backup open
             self._backup = Backup(member.applier.state, member.applied_index, member.applied_term)
-            member.deferred_calls.append(self._step)
+            member.deferred_calls.append(self._enqueue)
 
-    def _step(self) -> None:
-        """Builds and sends the next bytes of the file."""
-        backup = self._backup
-        if backup is None or not self._call.is_active:
+    def _enqueue(self) -> None:
+        """Queues the next step, so that many downloads together do no more work in a turn than other reads."""
+        if self._backup is not None:
+            self._fair_queue.run(self._call, self._step(self._backup), lambda: self._member.config.step_records)
+        if not self._call.is_active:
             self.on_cancel()
-            return
-        has_more = backup.step(STEP_ITEMS)
+
+    def _step(self, backup: Backup) -> Steps[None]:
+        """Builds and sends the next bytes of the file."""
+        config = self._member.config
+        has_more = backup.step(config.step_records)
         pieces = list(resize_chunks(backup.chunks, CHUNK_BYTES))
         backup.chunks.clear()
         if has_more and pieces and len(pieces[-1]) < CHUNK_BYTES:  # as in etcd, only the last piece is shorter
@@ -95,7 +106,8 @@ class SnapshotStream:
         elif pieces and self._call.buffered_bytes > HIGH_WATER_BYTES:
             self._stalled[self] = self._member.now_tick
         else:
-            self._member.deferred_calls.append(self._step)
+            self._member.deferred_calls.append(self._enqueue)
+        yield config.turn_cost // 4  # a step takes some milliseconds, whether it measures the file or sends it
 
     def _send(self, blob: bytes, remaining_bytes: int) -> None:
         response = pb.SnapshotResponse(blob=blob, remaining_bytes=remaining_bytes, version=CLUSTER_VERSION)
@@ -116,5 +128,4 @@ class SnapshotStream:
 
     def on_drain(self) -> None:
         if self._stalled.pop(self, None) is not None:
-            # At once, because the output is what schedules the member's next turn.
-            self._step()
+            self._enqueue()

@@ -24,7 +24,6 @@ from kvcluster.mvcc import (
     chunks,
     cold_index,
     history,
-    index,
 )
 from kvcluster.mvcc.slabs import MAX_RECORD_BYTES
 from kvcluster.steps import finish
@@ -179,7 +178,6 @@ class Twins:
 @pytest.mark.parametrize("seed", [*range(16), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(16, 200))])
 def test_clients_cannot_observe_the_tiers(monkeypatch: pytest.MonkeyPatch, seed: int):
     monkeypatch.setattr(history, "BLOCK", 5)
-    monkeypatch.setattr(index, "STRIDE", 7)
     twins = Twins(seed)
     weights = {
         twins.put: 15, twins.transact: 15, twins.read: 40, twins.read_history: 5, twins.compact: 2,

@@ -14,7 +14,7 @@ state       the replicated state
 from kvcluster.apply import ops, txn_plan
 from kvcluster.apply.alarm import NOSPACE, alarms_body, has_puts
 from kvcluster.apply.applied import Applied
-from kvcluster.apply.applier import Applier, check_forwarded
+from kvcluster.apply.applier import Applier, check_forwarded, find_revoked_lease
 from kvcluster.apply.auth import check_access, check_keys, check_lease_keys, check_txn_access, encode_identity
 from kvcluster.apply.checks import MAX_TXN_OPS, check_delete_range, check_put, check_range, check_txn, is_serializable
 from kvcluster.apply.kv import encode_put

@@ -89,6 +89,18 @@ def check_forwarded(op: int, payload: bytes) -> Any:
         raise ValueError(f"a forwarded request of kind {op} cannot be proposed: {error!r}") from error
 
 
+def find_revoked_lease(op: int, payload: bytes) -> int:
+    """Returns the ID of the lease that an entry tries to revoke, or 0 for any other entry."""
+    try:
+        if op == ops.LEASE_REVOKE + ops.AUTHORIZED:
+            payload = split_identity(payload)[1]
+        elif op != ops.LEASE_REVOKE:
+            return 0
+        return pb.LeaseRevokeRequest.FromString(payload).ID
+    except Exception:  # `Applier.begin` rejects such an entry
+        return 0
+
+
 class Applier:
     """Applies log entries to `state`, the replicated state machine, and serves reads from it."""
 

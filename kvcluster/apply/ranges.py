@@ -26,6 +26,7 @@ NONE: Final = 0
 ASCEND: Final = 1
 DESCEND: Final = 2
 BY_KEY: Final = 0
+BY_VALUE: Final = 4
 
 _SORT_KEYS: Final[dict[int, Callable[[KeyValue], Any]]] = {
     0: attrgetter("key"),
@@ -118,24 +119,27 @@ def _emit_sorted(
     matching = 0
 
     # With a small limit, as in "the oldest key of a lock", it is enough to keep the best pairs so far.
-    if 0 < limit <= step_records:
-        best: list[KeyValue] = []
-        while True:
-            kvs = _filter(cursor.read(), request)
-            matching += len(kvs)
-            best = sorted(best + kvs, key=sort_key, reverse=is_descending)[:limit]
-            if cursor.is_done:
-                yield cursor.cost + emit(best)
-                return matching
-            yield cursor.cost
-
+    keeps_only_best = 0 < limit <= step_records
+    best: list[KeyValue] = []
     runs: list[deque[KeyValue]] = []
     while not cursor.is_done:
         kvs = _filter(cursor.read(), request)
         matching += len(kvs)
-        if kvs:
+        cost = cursor.cost
+        if request.sort_target == BY_VALUE:
+            # An old version may be compressed, and each read of its value may decompress a whole group of values.
+            kvs = [kv.unpacked() for kv in kvs]
+            cost += sum([kv.size_bytes for kv in kvs])
+        if keeps_only_best:
+            best = sorted(best + kvs, key=sort_key, reverse=is_descending)[:limit]
+            if cursor.is_done:
+                cost += emit(best)
+        elif kvs:
             runs.append(deque(sorted(kvs, key=sort_key, reverse=is_descending)))
-        yield cursor.cost
+        yield cost
+    if keeps_only_best:
+        return matching
+
     ordered = yield from merge_runs(runs, sort_key, step_records, reverse=is_descending)
     for kvs in batched(islice(ordered, limit or None), step_records):
         yield RECORD_COST * len(kvs) + emit(kvs)

@@ -7,7 +7,7 @@
 So a rejected transaction changes nothing. The results of the compares are kept as a list, in the order in which the transactions
 are visited.
 
-A compare or an operation on a range runs in steps (kvcluster/steps.py).
+Reads, and compares and deletes of a range, run in steps (kvcluster/steps.py).
 
 Upstream: server/etcdserver/txn.
 """

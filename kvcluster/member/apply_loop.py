@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from kvcluster.apply import Applied, Applier
+from kvcluster.apply import Applied, Applier, find_revoked_lease
 from kvcluster.member.proposals import ENTRY_HEADER_BYTES, Done, Proposals
-from kvcluster.raft import Entry
+from kvcluster.raft import Entry, RawNode
 from kvcluster.steps import Steps
 
 
@@ -99,3 +99,25 @@ class ApplyLoop:
         """Removes and returns the callback of the paused entry, if this member has proposed that entry."""
         done, self._paused_done = self._paused_done, None
         return done
+
+
+class PendingRevocations:
+    """Finds the revocations that are committed, but wait behind a large write. Each entry is looked at once."""
+
+    __slots__ = ("_node", "_scanned_index", "_indexes")
+
+    def __init__(self, node: RawNode) -> None:
+        self._node = node
+        self._scanned_index = 0
+        self._indexes: dict[int, int] = {}  # lease → the index of its last revocation
+
+    def includes(self, lease: int) -> bool:
+        """Returns whether a committed entry that is not applied completely revokes the lease."""
+        node = self._node
+        if self._scanned_index < node.commit:
+            self._indexes = {id: index for id, index in self._indexes.items() if index > node.applied}
+            for entry in node.committed_after(max(self._scanned_index, node.applied)):
+                if entry.data and (revoked := find_revoked_lease(entry.data[0], entry.data[ENTRY_HEADER_BYTES:])):
+                    self._indexes[revoked] = entry.index
+            self._scanned_index = node.commit
+        return self._indexes.get(lease, 0) > node.applied

@@ -8,6 +8,7 @@ Followers may apply an entry before their leader does, and a leader may have bee
 no response is older than what the requesting member or its client has seen, the leader waits before it responds:
 
 - For an unknown lease, it waits for a read barrier, because the lease may just have been granted.
+- During a large write, which may take longer than a TTL, it waits only if a committed entry revokes the lease.
 - For a renewal by one of its own clients, it does not wait (etcd: FastLeaseKeepAlive).
 - Otherwise it waits until it has applied all entries that were committed when the request arrived.
 
@@ -24,8 +25,17 @@ from functools import partial
 
 from kvcluster.errors import EtcdError, NoLeaderError, RequestTimeoutError, TooManyRequestsError
 from kvcluster.lease import Lessor
+from kvcluster.member.apply_loop import PendingRevocations
 from kvcluster.member.config import MemberConfig
-from kvcluster.member.peer_messages import IN_SYNC, NOT_LEADER, RENEW, TIME_TO_LIVE, LeaseRequest, LeaseResponse
+from kvcluster.member.peer_messages import (
+    IN_SYNC,
+    NOT_LEADER,
+    RENEW,
+    TIME_TO_LIVE,
+    TIME_TO_LIVE_AND_KEYS,
+    LeaseRequest,
+    LeaseResponse,
+)
 from kvcluster.member.reads import Done
 from kvcluster.raft import NO_MEMBER
 
@@ -40,7 +50,7 @@ class LeaderRequests:
     """
 
     __slots__ = ("outbox", "_config", "_member", "_lessor", "_in_sync", "_respond", "_when_applied", "_read_barrier", "_number",
-                 "_pending", "_unsent", "_leader", "_now_tick", "_stopped")  # fmt: skip
+                 "_pending", "_unsent", "_leader", "_timeout_tick", "_stopped", "pending_revocations")  # fmt: skip
 
     def __init__(
         self,
@@ -60,6 +70,8 @@ class LeaderRequests:
             read_barrier: The member's method of that name.
         """
         self.outbox: list[LeaseRequest | LeaseResponse] = []
+        self.pending_revocations: PendingRevocations | None = None
+        """Set by the member while a large write is paused."""
         self._config = config
         self._member = config.id
         self._lessor = lessor
@@ -68,7 +80,7 @@ class LeaderRequests:
         self._when_applied = when_applied
         self._read_barrier = read_barrier
         self._leader = NO_MEMBER
-        self._now_tick = 0
+        self._timeout_tick = 0
         self._stopped: EtcdError | None = None
         # Each incarnation of a member has its own range of request numbers, so that late responses to an earlier
         # incarnation match no request.
@@ -99,7 +111,7 @@ class LeaderRequests:
             done(TooManyRequestsError())
         else:
             self._number += 1
-            self._pending[self._number] = (kind, lease, done, self._now_tick + self._config.request_timeout_ticks)
+            self._pending[self._number] = (kind, lease, done, self._timeout_tick + self._config.request_timeout_ticks)
             self._unsent[self._number] = None
             self.flush(self._leader)
 
@@ -127,12 +139,14 @@ class LeaderRequests:
             respond(None)
         elif self._lessor.find(request.lease) is None:
             self._read_barrier(respond)
+        elif self.pending_revocations is not None and request.type != TIME_TO_LIVE_AND_KEYS:
+            if self.pending_revocations.includes(request.lease):
+                self._when_applied(respond)
+            else:
+                respond(None)
         elif request.sender == self._member and request.type == RENEW:
             respond(None)
         else:
-            # A large write may delay the response for seconds. The lease must not expire because of that.
-            if request.type == RENEW and not self._lessor.is_expired(request.lease):
-                self._lessor.renew(request.lease)
             self._when_applied(respond)
 
     def _send_response(self, request: LeaseRequest, error: EtcdError | None) -> None:
@@ -159,10 +173,10 @@ class LeaderRequests:
         """Marks all pending requests for resending."""
         self._unsent = dict.fromkeys(self._pending)
 
-    def tick(self, now_tick: int) -> None:
-        """Fails the requests that have timed out, and periodically retries the others."""
-        self._now_tick = now_tick
-        for number in [number for number, (_, _, _, deadline) in self._pending.items() if deadline <= now_tick]:
+    def tick(self, now_tick: int, timeout_tick: int) -> None:
+        """Fails the requests that have timed out by the member's clock for timeouts, and periodically retries the others."""
+        self._timeout_tick = timeout_tick
+        for number in [number for number, (_, _, _, deadline) in self._pending.items() if deadline <= timeout_tick]:
             _, _, done, _ = self._pending.pop(number)
             self._unsent.pop(number, None)
             self._respond(done, NoLeaderError() if self._leader == NO_MEMBER else RequestTimeoutError())

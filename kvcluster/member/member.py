@@ -55,7 +55,7 @@ from kvcluster.errors import (
     TooManyRequestsError,
 )
 from kvcluster.lease import Lessor
-from kvcluster.member.apply_loop import ApplyLoop
+from kvcluster.member.apply_loop import ApplyLoop, PendingRevocations
 from kvcluster.member.config import MemberConfig, MemberRecord
 from kvcluster.member.disk_queue import DiskQueue, HeldWrite
 from kvcluster.member.header import HeaderCache
@@ -405,7 +405,7 @@ class Member:
             self._respond(done, Applied(self.store.revision, b"", RequestTimeoutError()))
         for read_done in self._reads.expire(self._timeout_tick):
             self._respond(read_done, RequestTimeoutError())
-        self.leader_requests.tick(self.now_tick)
+        self.leader_requests.tick(self.now_tick, self._timeout_tick)
         self._snapshot_receiver.tick(self.applied_index)
         self._is_tiering_due = not self._replay_end  # during the replay, it would delay the first response
         self.leadership.complete_transfers(self.now_tick)
@@ -721,8 +721,10 @@ class Member:
         count, size_bytes, dones, responses = self._apply_loop.run(entries)
         is_paused = count < len(entries)
         if is_paused or self.is_write_paused:
-            self.is_write_paused = self.log.is_write_paused = is_paused
             self._node.report_applied(entries[0].index + count - 1, is_paused=is_paused)
+        if is_paused != self.is_write_paused:
+            self.is_write_paused = self.log.is_write_paused = is_paused
+            self.leader_requests.pending_revocations = PendingRevocations(self._node) if is_paused else None
         if not count:
             return dones, responses
         # Once for the batch, so that a watcher gets one delivery for all of its entries (decision 0003).

@@ -108,6 +108,12 @@ class KeyValue:
     def clear_wire_cache(self) -> None:
         self._wire = None
 
+    def unpacked(self) -> KeyValue:
+        """Returns this record, or a copy of it whose value is not compressed, for code that reads the value repeatedly."""
+        if isinstance(self._value, bytes):
+            return self
+        return KeyValue(self.key, self.value, self.create_revision, self.mod_revision, self.version, self.lease)
+
     def without_value(self) -> KeyValue:
         """Returns a copy without the value, for keys_only responses."""
         return KeyValue(self.key, b"", self.create_revision, self.mod_revision, self.version, self.lease)

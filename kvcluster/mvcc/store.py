@@ -218,7 +218,7 @@ class Store:
     def count_small_revisions(self, from_revision: int, limit_revisions: int, limit_events: int) -> int:
         """Returns how many revisions `batches` can read in one step: up to either limit, or to the first large revision."""
         count = 0
-        for size in self._history.sizes(from_revision, limit_revisions):
+        for size in self._history.sizes(from_revision, min(limit_revisions, limit_events)):
             if size > self.max_small_events or limit_events <= 0:
                 break
             limit_events -= size
@@ -268,7 +268,7 @@ class Store:
         """
         if budget < 1:
             raise ValueError("budget must be at least 1 record")
-        if self._holds or self._txn is not None:  # a walk may still be reading the content from before the last `adopt`
+        if self._holds:  # a walk may still be reading the content from before the last `adopt`
             return False
         # Each view holds back only the compactions that came after it. So overlapping reads cannot delay one forever.
         target = self.compacted_revision

@@ -23,6 +23,7 @@ may be no ReadState: the caller retries the request.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
@@ -422,6 +423,11 @@ class RawNode:
     def applied(self) -> int:
         """The last committed index that was returned in a Ready that has been advanced."""
         return self._raft.log.applied
+
+    def committed_after(self, index: int) -> list[Entry]:
+        """Returns the committed entries after `index`, which must be at least `applied`. No snapshot may be pending."""
+        log = self._raft.log
+        return log.slice(index + 1, log.committed + 1, sys.maxsize)
 
     def status(self) -> Status:
         """Returns the state of this member and, on the leader, the progress of all members."""

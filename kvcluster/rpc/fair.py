@@ -57,6 +57,7 @@ class Size(Enum):
     FEW = "few"
     PAGE = "page"  # up to two steps
     LONG = "long"
+    CHUNK = "chunk"  # of a stream, which holds history, and so must not wait behind a call that waits for room
 
 
 Lane = tuple[str, Size]
@@ -100,13 +101,14 @@ class FairQueue:
         self._member = member
         self._is_due = False
 
-    def run(self, call: ServiceCall, steps: Steps[None], estimate_keys: Callable[[], int]) -> None:
+    def run(self, call: ServiceCall, steps: Steps[None], estimate_keys: Callable[[], int] | None) -> None:
         """Runs a request now, or over later turns. Fails the call if its client has too many queued requests.
 
         Args:
             call: If it is cancelled, the remaining steps are closed.
             steps: They respond to the call. An EtcdError that they raise fails the call.
             estimate_keys: Returns how many keys the request reads. It is called only if the request has to wait.
+                None for the chunk of a stream.
         """
         if not call.is_active:
             return
@@ -115,9 +117,11 @@ class FairQueue:
             return
 
         config = self._member.config
-        key_count = estimate_keys()
+        key_count = config.step_records if estimate_keys is None else estimate_keys()
         page_keys = 2 * config.step_records
-        if key_count > page_keys:
+        if estimate_keys is None:
+            size = Size.CHUNK
+        elif key_count > page_keys:
             size = Size.LONG
         elif key_count > FEW_KEYS:
             size = Size.PAGE

@@ -111,11 +111,7 @@ class RangeStream:
             self._call.finish(*status_of(error))
             return
         self._streams.pinned[self] = view
-        self._enqueue(self._count(view))
-
-    def _enqueue(self, steps: Steps[None]) -> None:
-        # However many keys a chunk has, it takes no more memory than a page.
-        self._streams.fair_queue.run(self._call, steps, lambda: self._member.config.step_records)
+        self._streams.fair_queue.run(self._call, self._count(view), None)
 
     def _count(self, view: ReadView) -> Steps[None]:
         """Counts the keys first, which tells the stream which chunk is its last."""
@@ -133,7 +129,7 @@ class RangeStream:
         view = self._streams.pinned.get(self)
         self._is_stalled = self._call.buffered_bytes > HIGH_WATER_BYTES
         if view is not None and not self._is_stalled:
-            self._enqueue(self._send_chunk(view))
+            self._streams.fair_queue.run(self._call, self._send_chunk(view), None)
 
     def _send_chunk(self, view: ReadView) -> Steps[None]:
         request = self._request

@@ -83,7 +83,7 @@ class SnapshotStream:
     def _enqueue(self) -> None:
         """Queues the next step, so that many downloads together do no more work in a turn than other reads."""
         if self._backup is not None:
-            self._fair_queue.run(self._call, self._step(self._backup), lambda: self._member.config.step_records)
+            self._fair_queue.run(self._call, self._step(self._backup), None)
         if not self._call.is_active:
             self.on_cancel()
 

@@ -59,13 +59,27 @@ def test_a_large_write_delays_requests_but_causes_no_election_and_no_timeout(net
     assert read.only is None
 
 
-def test_a_lease_does_not_expire_because_its_renewal_waits(network: Network) -> None:
+def test_a_lease_is_renewed_during_a_large_write(network: Network) -> None:
     begin_delete(network)
     renewed = Results()
     network.follower().leader_requests.renew(7, renewed)
-    network.tick(50)
-    resume(network)
+    network.pump()
     assert renewed.only.ttl_s == 2
+
+
+def test_a_lease_is_not_renewed_after_a_faster_member_has_revoked_it(network: Network) -> None:
+    leader, follower = network.settle(), network.follower()
+    begin_delete(network)
+    network.hosts[follower.id].background_steps = None
+    revoked, renewed = Results(), Results()
+    follower.propose(ops.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=7).SerializeToString(), revoked)
+    network.tick(2)
+    assert revoked.only.error is None
+    for member in (leader, follower):
+        member.leader_requests.renew(7, renewed)
+    network.pump()
+    resume(network)
+    assert [response.ttl_s for response in renewed] == [0, 0]
 
 
 def test_a_member_that_stops_during_a_large_write_applies_it_after_its_restart(network: Network) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvcluster import pb
+from kvcluster.encoding.packed import GroupCompressor
 from tests.call_counter import calls_of
 
 from .conftest import Bench, FakeCall
@@ -72,3 +73,16 @@ def test_synced_watcher_takes_two_calls_per_event(bench: Bench) -> None:
         return len(names)
 
     assert (calls_of_a_put(110) - calls_of_a_put(10)) / 100 <= 2
+
+
+@pytest.mark.parametrize("limit", [0, 8])
+def test_a_sort_by_value_decompresses_each_value_once(limit: int) -> None:
+    bench = Bench(step_records=8)
+    compressor = GroupCompressor()
+    for number in range(64):
+        bench.put(b"k%02d" % number, bytes(1000))
+        compressor.add(bench.member.store.get(b"k%02d" % number))
+    request = pb.RangeRequest(
+        key=b"k", range_end=b"l", limit=limit, sort_target=pb.RangeRequest.VALUE, sort_order=pb.RangeRequest.ASCEND
+    )
+    assert calls_of(lambda: bench.call("KV/Range", request)).count("unpack") == 64

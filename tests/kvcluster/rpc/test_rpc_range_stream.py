@@ -9,7 +9,7 @@ import pytest
 from kvcluster import pb
 from kvcluster.rpc.range_stream import MAX_STALL_S
 
-from .conftest import Bench
+from .conftest import Bench, FakeCall
 
 INVALID, OUT_OF_RANGE, UNIMPLEMENTED = 3, 11, 12
 PATH = "/etcdserverpb.KV/RangeStream"
@@ -118,6 +118,18 @@ def test_stalled_stream_that_holds_nothing_back_may_wait(filled: Bench) -> None:
     assert compact_physically(filled, 301).status == (0, "")
     filled.tick(20 * MAX_STALL_S)
     assert len(join(read_rest(filled, stream))[0]) == 300
+
+
+def test_stream_does_not_wait_behind_a_call_that_waits_for_room(filled: Bench) -> None:
+    """There it would hold its history without a limit, because it would not count as stalled."""
+    request = pb.RangeRequest(key=b"k", range_end=b"l")
+    waiting, other = FakeCall(), FakeCall()
+    waiting.has_room = lambda is_large: False
+    waiting.wait_for_room = lambda callback: None
+    for call in (waiting, other):
+        filled.services.methods[b"/etcdserverpb.KV/Range"].handler(call, request.SerializeToString())
+    assert start_stream(filled, request).call.status == (0, "")
+    assert waiting.status is None
 
 
 def test_cancelled_stream_holds_nothing_back(filled: Bench) -> None:

@@ -20,6 +20,7 @@ from contextlib import suppress
 
 from kvcluster.errors import EtcdError, RequestTimeoutError, StoppedError, TooManyRequestsError
 from kvcluster.member import Applied, Member, estimate_snapshot_bytes
+from kvcluster.raft import Snapshot
 from kvcluster.server.disk_writer import DiskWriter
 from kvcluster.wal import MAX_LOG_BYTES, RESERVE_BYTES, SEGMENT_BYTES, DiskStorage
 
@@ -81,6 +82,18 @@ class DiskSpace:
         self._waiters.append(done)
         self._wake()
 
+    def admits(self, snapshot: Snapshot) -> bool:
+        """Returns whether a snapshot from the leader fits on the disk. If not, it must be dropped before Raft gets it.
+
+        Otherwise the member would retry the write forever, even after the cluster has deleted keys. Now the leader sends
+        another snapshot, which may be smaller.
+        """
+        missing_bytes = snapshot.size_bytes - self._storage.free_bytes
+        if missing_bytes <= 0 or snapshot.index <= self._member.commit_index:  # an outdated snapshot is never written
+            return True
+        log.error("dropped the leader's snapshot: the disk needs %d more bytes for it", missing_bytes)
+        return False
+
     def observe(self) -> None:
         """Updates the alarm, and starts the work that is due. Call it in each turn."""
         storage, member = self._storage, self._member
@@ -116,7 +129,9 @@ class DiskSpace:
         storage, member = self._storage, self._member
         if member.has_disk_space:
             # While one snapshot replaces another, both are on the disk. That is what the room is kept for.
-            is_short = storage.free_bytes < needed_bytes and not self._writer.is_saving
+            is_receiving = storage.first_index() > member.applied_index + 1
+            is_replacing = is_receiving or self._writer.is_saving
+            is_short = storage.free_bytes < needed_bytes and not is_replacing
             if storage.is_full or is_short:
                 log.error(
                     "the disk is full: writes are rejected until there is space (%d bytes are free, a snapshot needs %d)",

@@ -35,7 +35,10 @@ from kvcluster.apply.wire import (
 )
 from kvcluster.errors import CompactedError, EtcdError, FutureRevisionError, KeyNotFoundError
 from kvcluster.mvcc import KeyValue, ReadView, Txn
-from kvcluster.steps import Steps
+from kvcluster.steps import RECORD_COST, Steps
+
+FEW_OPS: Final = 4
+"""A transaction with more operations counts towards the budget of a turn. Hundreds of them may have waited for a large write."""
 
 # Compare.target
 VERSION_TARGET: Final = 0
@@ -225,6 +228,8 @@ def _apply_in_steps(state: State, plan: TxnPlan, needs_response: bool) -> Steps[
         txn.rollback()
         return Applied(store.revision, b"", error)
     pieces = yield from _execute(txn.view, txn, plan, iter(choices), needs_response)
+    if len(path) > FEW_OPS:
+        yield 2 * RECORD_COST * len(path)  # parsing and writing a record take twice as long as deleting one
     yield from commit(state, txn)
     return Applied.from_pieces(store.revision, pieces)
 

@@ -147,7 +147,9 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
                 "anyone who can connect to %s can write as a member; --peer-secret-file prevents it",
                 config.listen_peer_urls[0],
             )
-        GcTuner().start()
+        gc_tuner = GcTuner()
+        gc_tuner.start()
+        server.driver.on_tick.append(gc_tuner.tick)
         gc.enable()  # cli/__init__.py disabled GC for the imports and for loading the data
         announce(f"serving on {server.client_url}")
         tasks.append(asyncio.ensure_future(_report_ready(server)))

@@ -1,10 +1,11 @@
 """Reads at a fixed revision, in steps, while the store goes on changing. Upstream: ReadView in server/storage/mvcc/kv.go.
 
-    with store.view() as view:                  # physical compaction now keeps what the view can read
-        cursor = view.cursor(b"a", b"z")
-        while not cursor.is_done:
-            kvs = cursor.read()                 # a bounded number of records
-            yield cursor.cost                   # writes, compactions and snapshots may happen here
+    def list_keys(store, keys):
+        with store.view() as view:                      # physical compaction now keeps what the view can read
+            cursor = view.cursor(b"a", b"z")
+            while not cursor.is_done:
+                keys += [kv.key for kv in cursor.read()]    # a bounded number of records
+                yield cursor.cost                       # writes, compactions and snapshots may happen here
 
 A view copies nothing. A write only adds versions with higher revisions, which the view skips. A cursor remembers the next key
 instead of a position, so keys may be added, and may move between the hot and the cold tier. If a snapshot replaces the content

@@ -54,6 +54,9 @@ OLD = 30
 SLOW_COLLECTION_S = 0.002
 """A lower value freezes more objects that would have become garbage; a higher one allows longer pauses."""
 
+MAX_YOUNG_TICKS = 5
+"""A member collects its young objects at least this often: every 0.5 s, in which it creates about 100,000 records."""
+
 
 _running: list[GcTuner] = []
 _saved_thresholds = gc.get_threshold()
@@ -80,6 +83,7 @@ class GcTuner:
         self._clock = clock
         self._freeze = freeze
         self._began_s = 0.0
+        self._young_ticks = 0  # since the last collection of the middle generation
 
     def start(self) -> None:
         """Freezes all current objects, which stay for the life of the server."""
@@ -101,6 +105,16 @@ class GcTuner:
             gc.set_threshold(*_saved_thresholds)
             gc.unfreeze()
 
+    def tick(self) -> None:
+        """Collects the young objects if Python has not done that for MAX_YOUNG_TICKS.
+
+        Python counts new objects minus freed ones. While a compaction frees as many records as writes create, it starts no
+        collection. The next one would then visit all of these new records, and has taken 0.2 s.
+        """
+        self._young_ticks += 1
+        if self._young_ticks >= MAX_YOUNG_TICKS:
+            gc.collect(1)
+
     def collect_frozen(self) -> None:
         """Frees frozen objects that have become garbage. Visits every object of the process."""
         gc.unfreeze()
@@ -112,6 +126,8 @@ class GcTuner:
         if phase == "start":
             self._began_s = self._clock()
             return
+        if info["generation"] > 0:
+            self._young_ticks = 0
         young = gc.get_threshold()[0]
         if info["generation"] > 0 and self._clock() - self._began_s > SLOW_COLLECTION_S:
             self.freezes += 1

@@ -201,3 +201,11 @@ def test_overlapping_reads_do_not_hold_back_a_compaction_forever(bench: Bench) -
     while compaction.status is None:
         run_turn(bench)
     assert sum(read.status is None for read in reads) > 20
+
+
+def test_a_backlog_of_transactions_is_applied_over_several_turns() -> None:
+    bench = Bench()
+    request = pb.TxnRequest(success=[{"request_put": {"key": b"k%d" % number}} for number in range(128)])
+    calls = [begin(bench, "KV/Txn", request) for _ in range(100)]
+    run_turn(bench)
+    assert calls[0].status is not None and calls[-1].status is None

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import gc
 import itertools
+import weakref
 
 from kvcluster import connect
-from kvcluster.process.gc_tuning import SLOW_COLLECTION_S, YOUNG, GcTuner
+from kvcluster.process.gc_tuning import MAX_YOUNG_TICKS, SLOW_COLLECTION_S, YOUNG, GcTuner
 from kvcluster.server import Server
 
 
@@ -90,3 +91,18 @@ async def test_closed_connection_leaves_no_reference_cycles(server: Server):
         gc.garbage.clear()
         gc.enable()
     assert left == []
+
+
+def test_young_objects_are_collected_even_if_their_number_does_not_grow():
+    tuner = GcTuner()
+    tuner.start()
+    try:
+        cycle = type("Node", (), {})()
+        cycle.itself = cycle
+        reference = weakref.ref(cycle)
+        del cycle
+        for _ in range(MAX_YOUNG_TICKS):
+            tuner.tick()
+        assert reference() is None
+    finally:
+        tuner.stop()

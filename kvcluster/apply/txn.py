@@ -168,12 +168,16 @@ def _execute(
     """Executes the chosen branch, and returns the pieces of the TxnResponse body. `txn` is None if the plan only reads."""
     succeeded = next(choices)
     pieces = [SUCCEEDED] if succeeded else []
-    header_revision = 0
-    header = b""
+    put_response = b""  # it is the same for all puts without prev_kv
     for kind, request in plan.success if succeeded else plan.failure:
         if kind == PUT:
             assert txn is not None
-            tag, body = b"\x12", [_put(txn, request)]
+            prev_kv = _put(txn, request)
+            if not prev_kv:
+                put_response = put_response or response_prefix(b"\x12", revision_header(txn.revision), 0)
+                pieces.append(put_response)
+                continue
+            tag, body = b"\x12", [prev_kv]
         elif kind == RANGE:
             if not needs_response:
                 continue
@@ -191,13 +195,8 @@ def _execute(
 
         # The header of a nested response holds only the revision, and that of a nested transaction is empty.
         revision = view.revision if txn is None else txn.revision
-        if revision != header_revision:
-            header_revision = revision
-            header = revision_header(revision)
-        body_bytes = 0
-        for piece in body:
-            body_bytes += len(piece)
-        pieces.append(response_prefix(tag, EMPTY_HEADER if kind == TXN else header, body_bytes))
+        header = EMPTY_HEADER if kind == TXN else revision_header(revision)
+        pieces.append(response_prefix(tag, header, sum(map(len, body))))
         pieces += body
     return pieces
 

@@ -25,6 +25,7 @@ from kvcluster.configuration.settings import build, split_list
 from kvcluster.configuration.tls_files import TlsFiles
 from kvcluster.errors import ConfigError, KvClusterError, MemberRemovedError
 from kvcluster.peer import PeerRejectedError
+from kvcluster.process.free_memory import keep_free_memory
 from kvcluster.process.gc_tuning import GcTuner
 from kvcluster.process.systemd import notify_ready
 from kvcluster.process.tasks import cancel_tasks
@@ -147,6 +148,7 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
                 "anyone who can connect to %s can write as a member; --peer-secret-file prevents it",
                 config.listen_peer_urls[0],
             )
+        keep_free_memory()
         gc_tuner = GcTuner()
         gc_tuner.start()
         server.driver.on_tick.append(gc_tuner.tick)

@@ -24,6 +24,7 @@ later than the lease's expiry; a follower has none.
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heappush, heapreplace
 from math import ceil
@@ -45,6 +46,9 @@ RETRY_S: Final = 3
 # rebuilt after almost every revocation.
 _DEAD_ENTRIES_MIN: Final = 64
 
+# Most leases have one key, for which a plain list saves 400 bytes. A removal from it compares up to this many keys.
+_MAX_LISTED_KEYS: Final = 32
+
 
 class Lease:
     """One lease, read-only for callers. `expiry_tick` is None on a follower, where leases do not expire."""
@@ -55,7 +59,7 @@ class Lease:
         self.id = id
         self.ttl_s = ttl_s
         self.expiry_tick: int | None = None
-        self.keys: SortedList = SortedList()
+        self.keys: list[bytes] | SortedList = []
         """The attached keys. They are kept in order, because sorting a million keys would stop the member."""
         self._order = order
 
@@ -143,7 +147,12 @@ class Lessor:
             if previous is not None:
                 previous.keys.remove(key)
             self._lease_of[key] = lease
-            lease.keys.add(key)
+            if isinstance(lease.keys, list):
+                insort(lease.keys, key)
+                if len(lease.keys) > _MAX_LISTED_KEYS:
+                    lease.keys = SortedList(lease.keys)
+            else:
+                lease.keys.add(key)
 
     def detach(self, key: bytes, id: int = 0) -> None:
         """Detaches a key from lease `id`, or from any lease if `id` is 0.

@@ -29,9 +29,15 @@ from kvcluster.mvcc.records import KeyValue
 from kvcluster.mvcc.slabs import Slab
 
 CACHE_BYTES: Final = 16 << 20
-"""Limit on the memory of the decoded records. When it is reached, the cache is cleared.
+"""Limit on the memory of the decoded records. A full cache is cleared.
 
 It holds about 25,000 records of 256 bytes. A read that misses it costs about 5 µs more (decision 0039).
+"""
+
+MAX_UNCACHED_RECORDS: Final = 100_000
+"""Ranges do not clear a full cache until they have read this many records, about four times its capacity.
+
+Otherwise a list that is a little larger than the cache would evict every record just before its next use.
 """
 
 _DECODED_OVERHEAD_BYTES: Final = 384
@@ -85,7 +91,7 @@ class ColdIndex:
 
     __slots__ = ("count", "live_bytes", "slab_records", "slab_bytes", "_leaf_keys", "_bounds", "_leaves", "_slabs",
                  "_slab_number", "_sparse", "_is_shared", "_cache", "_cache_by_key",
-                 "_cache_bytes")  # fmt: skip
+                 "_cache_bytes", "_uncached_records")  # fmt: skip
 
     def __init__(self, leaf_keys: int) -> None:
         self.count = self.live_bytes = self.slab_records = self.slab_bytes = 0
@@ -99,6 +105,7 @@ class ColdIndex:
         self._cache: dict[int, KeyValue] = {}  # by location
         self._cache_by_key: dict[bytes, KeyValue] = {}  # those of its records that `find` has returned
         self._cache_bytes = 0
+        self._uncached_records = 0  # read by ranges since the cache is full
 
     # -- snapshots --------------------------------------------------------------------------------------------------
 
@@ -251,7 +258,11 @@ class ColdIndex:
         if position < 0:
             return None
         location = leaf.locations[position]
-        kv = self._cache.get(location) or self._decode(location)
+        kv = self._cache.get(location)
+        if kv is None:
+            if self._cache_bytes >= CACHE_BYTES:
+                self._clear_cache()
+            kv = self._decode(location)
         self._cache_by_key[kv.key] = kv
         return kv
 
@@ -270,7 +281,12 @@ class ColdIndex:
     def select(self, key: bytes, end: bytes | None, limit: int = 0) -> list[KeyValue]:
         """Returns the first `limit` (<= 0: all) records of a range, in order."""
         cached = self._cache.get
-        return [cached(location) or self._decode(location) for location in self._locations(key, end, limit)]
+        locations = self._locations(key, end, limit)
+        if self._cache_bytes >= CACHE_BYTES:
+            self._uncached_records += len(locations)
+            if self._uncached_records > MAX_UNCACHED_RECORDS:
+                self._clear_cache()
+        return [cached(location) or self._decode(location) for location in locations]
 
     def _locations(self, key: bytes, end: bytes | None, limit: int) -> list[int]:
         if end is not None and key >= end:
@@ -313,14 +329,17 @@ class ColdIndex:
         slabs = self._slabs
         return [slabs[location >> _POSITION_BITS].key_at(location & _POSITION_MASK) for location in locations]
 
+    def _clear_cache(self) -> None:
+        self._cache.clear()
+        self._cache_by_key.clear()
+        self._cache_bytes = self._uncached_records = 0
+
     def _decode(self, location: int) -> KeyValue:
-        """Decodes a record, and caches it."""
-        if self._cache_bytes >= CACHE_BYTES:
-            self._cache.clear()
-            self._cache_by_key.clear()
-            self._cache_bytes = 0
-        kv = self._cache[location] = self._slabs[location >> _POSITION_BITS].record_at(location & _POSITION_MASK)
-        self._cache_bytes += len(kv.key) + kv.size_bytes + _DECODED_OVERHEAD_BYTES
+        """Decodes a record, and caches it if there is room."""
+        kv = self._slabs[location >> _POSITION_BITS].record_at(location & _POSITION_MASK)
+        if self._cache_bytes < CACHE_BYTES:
+            self._cache[location] = kv
+            self._cache_bytes += len(kv.key) + kv.size_bytes + _DECODED_OVERHEAD_BYTES
         return kv
 
     def check_invariants(self) -> None:

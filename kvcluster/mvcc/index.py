@@ -8,6 +8,9 @@ also determine the revision of each change.
     dead       SortedKeys   keys whose newest version is a tombstone, still needed for reads in the past
     cold       ColdIndex    further live keys, each with one version, which is in a slab (tiering.py)
 
+`live` and `dead` refer to the same `Versions` objects as the tables, so a range needs no lookups. A put has to update them only
+if it turns a single record into a list.
+
 A key is either hot (in the tables) or cold. A change first promotes a cold key to the tables; a read looks at both.
 
 Live and dead keys are separate, so that the most common read, "the newest pairs of a range", skips all tombstones, and a count
@@ -29,7 +32,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
-from operator import attrgetter, getitem
+from operator import attrgetter
 from typing import Final
 
 from kvcluster.mvcc.cold_index import ColdContent, ColdIndex
@@ -76,8 +79,8 @@ class KeyIndex:
 
     def __init__(self, limits: TierLimits) -> None:
         self.tables: tuple[dict[bytes, Versions], ...] = tuple({} for _ in range(TABLES))
-        self.live = SortedKeys()
-        self.dead = SortedKeys()
+        self.live: SortedKeys[Versions] = SortedKeys()
+        self.dead: SortedKeys[Versions] = SortedKeys()
         self.cold = ColdIndex(limits.leaf_keys)
         self.size_bytes = 0
         self._stride = limits.slab_records  # the number of keys that `walk` looks up at once
@@ -104,7 +107,7 @@ class KeyIndex:
             prev = None
             kv = KeyValue(key, value, revision, revision, 1, lease)
             table[key] = kv
-            self.live.add(key)
+            self.live.add(key, kv)
         else:
             before = versions[-1] if isinstance(versions, list) else versions
             key = before.key
@@ -115,11 +118,12 @@ class KeyIndex:
                 prev = None
                 kv = KeyValue(key, value, revision, revision, 1, lease)
                 self.dead.remove(key)
-                self.live.add(key)
+                self.live.add(key, versions)
             if isinstance(versions, list):
                 versions.append(kv)
             else:
-                table[key] = [before, kv]
+                versions = table[key] = [before, kv]
+                self.live.replace(key, versions)
         self.size_bytes += len(key) + len(value) + VERSION_OVERHEAD_BYTES
         return Event(PUT, kv, prev)
 
@@ -135,10 +139,9 @@ class KeyIndex:
             return None
         key = prev.key
         tombstone = KeyValue(key, b"", 0, revision, 0)
-        _append(table, versions, tombstone)
         if hot is not None:
             self.live.remove(key)
-        self.dead.add(key)
+        self.dead.add(key, _append(table, versions, tombstone))
         self.size_bytes += len(key) + VERSION_OVERHEAD_BYTES
         self._deleted_revision = revision
         return Event(DELETE, tombstone, prev)
@@ -147,21 +150,22 @@ class KeyIndex:
         self, key: bytes, end: bytes | None, limit: int, revision: int
     ) -> tuple[list[KeyValue], list[KeyValue]]:
         """Deletes the first `limit` live keys of [key, end). Returns their tombstones and their last versions, in order."""
-        tables = self.tables
-        keys = self.live.between(key, end, limit)
-        cold_count = 0
-        if self.cold.count:
-            cold_keys = self.cold.keys_between(key, end, limit)
-            if cold_keys:
-                keys = sorted(keys + cold_keys)[:limit]
-                for kv in self.cold.pop_between(key, keys[-1] + b"\0"):
-                    tables[hash(kv.key) & _MASK][kv.key] = kv
-                    cold_count += 1
-        self.live.remove_run(key, len(keys) - cold_count)
+        stored = self.live.between(key, end, limit)
+        cold_keys = self.cold.keys_between(key, end, limit) if self.cold.count else []
+        if len(stored) + len(cold_keys) > limit:
+            hot_keys = list(map(_key_of_versions, stored))
+            first_kept = sorted(hot_keys + cold_keys)[limit]
+            del stored[bisect_left(hot_keys, first_kept) :]
+            del cold_keys[bisect_left(cold_keys, first_kept) :]
+        self.live.remove_run(key, len(stored))
+        if cold_keys:
+            stored += self.cold.pop_between(key, cold_keys[-1] + b"\0")
+            stored.sort(key=_key_of_versions)
 
+        tables = self.tables
         tombstones: list[KeyValue] = []
         prevs: list[KeyValue] = []
-        for versions in _look_up(self.tables, keys):
+        for position, versions in enumerate(stored):
             if isinstance(versions, list):
                 prev = versions[-1]
                 tombstone = KeyValue(prev.key, b"", 0, revision, 0)
@@ -169,10 +173,11 @@ class KeyIndex:
             else:
                 prev = versions
                 tombstone = KeyValue(prev.key, b"", 0, revision, 0)
-                tables[hash(prev.key) & _MASK][prev.key] = [prev, tombstone]
+                stored[position] = tables[hash(prev.key) & _MASK][prev.key] = [prev, tombstone]
             tombstones.append(tombstone)
             prevs.append(prev)
-        self.dead.add_sorted([kv.key for kv in prevs])  # not `keys`, which has copies of the cold ones
+        keys = list(map(_key_of, prevs))
+        self.dead.add_sorted(keys, stored)
         self.size_bytes += sum(map(len, keys)) + len(keys) * VERSION_OVERHEAD_BYTES
         if keys:
             self._deleted_revision = revision
@@ -185,20 +190,18 @@ class KeyIndex:
         versions = table[key]
         assert newest_of(versions) is kv, "only the newest change can be undone"
         self.size_bytes -= version_size_bytes(kv)
-        if kv.version:
-            self.live.remove(key)
-        else:
-            self.dead.remove(key)
+        self._keys_like(kv).remove(key)
         if not isinstance(versions, list):
             del table[key]
             return
         versions.pop()
-        if versions[-1].version:
-            self.live.add(key)
-        else:
-            self.dead.add(key)
         if len(versions) == 1:
             table[key] = versions[0]
+        self._keys_like(versions[-1]).add(key, table[key])
+
+    def _keys_like(self, newest: KeyValue) -> SortedKeys[Versions]:
+        """Returns `live` or `dead`, for a key with this newest version."""
+        return self.live if newest.version else self.dead
 
     def compact_key(self, key: bytes, revision: int) -> None:
         """Drops the versions of one key that compaction at `revision` makes invisible (keyindex.count_superseded)."""
@@ -216,12 +219,12 @@ class KeyIndex:
             self.dead.remove(key)
         elif dropped == len(listed) - 1:
             table[key] = listed[-1]
+            self._keys_like(listed[-1]).replace(key, listed[-1])
         else:
             del listed[:dropped]
 
     def load(self, kvs: Iterable[KeyValue]) -> None:
         """Adds versions from a snapshot. Each must be the newest of its key so far. Version 0 marks a tombstone."""
-        created: list[bytes] = []  # Live keys are inserted in bulk, which is faster.
         size_bytes = 0
         for kv in kvs:
             key = kv.key
@@ -233,21 +236,16 @@ class KeyIndex:
                 self._deleted_revision = max(self._deleted_revision, kv.mod_revision)
             versions = table.setdefault(key, kv)
             if versions is kv:
-                if kv.version:
-                    created.append(key)
-                else:
-                    self.dead.add(key)
+                self._keys_like(kv).add(key, kv)
                 continue
             before = newest_of(versions)
             key = kv.key = before.key
-            _append(table, versions, kv)
+            appended = _append(table, versions, kv)
             if (before.version == 0) != (kv.version == 0):
-                self.live.add_sorted(sorted(created))  # the key may be in `created`
-                created.clear()
-                source, target = (self.dead, self.live) if kv.version else (self.live, self.dead)
-                source.remove(key)
-                target.add(key)
-        self.live.add_sorted(sorted(created))
+                self._keys_like(before).remove(key)
+                self._keys_like(kv).add(key, appended)
+            elif appended is not versions:
+                self._keys_like(kv).replace(key, appended)
         self.size_bytes += size_bytes
 
     # -- tiers ------------------------------------------------------------------------------------------------------
@@ -293,7 +291,7 @@ class KeyIndex:
         kv = self.cold.pop(key)
         if kv is not None:
             self._table_of(key)[kv.key] = kv
-            self.live.add(kv.key)
+            self.live.add(kv.key, kv)
         return kv
 
     # -- reads ------------------------------------------------------------------------------------------------------
@@ -339,19 +337,19 @@ class KeyIndex:
         """
         # Each tier is asked for one key too many. If it has that key, the scan ends before it.
         next_key: bytes | None = None
-        keys = self.live.between(key, end, max_keys + 1)
-        if revision < self._deleted_revision:
-            keys = sorted(keys + self.dead.between(key, end, max_keys + 1))
-        if len(keys) > max_keys:
-            next_key = end = keys[max_keys]
+        hot = self.live.between(key, end, max_keys + 1)
+        if revision < self._deleted_revision and (dead := self.dead.between(key, end, max_keys + 1)):
+            hot = sorted(hot + dead, key=_key_of_versions)
+        if len(hot) > max_keys:
+            next_key = end = _key_of_versions(hot[max_keys])
         cold = self.cold.select(key, end, max_keys + 1) if self.cold.count else []
         if len(cold) > max_keys:
             next_key = cold.pop().key
         if next_key is not None:
-            del keys[bisect_left(keys, next_key) :]
+            del hot[bisect_left(hot, next_key, key=_key_of_versions) :]
 
         kvs: list[KeyValue] = []
-        for versions in _look_up(self.tables, keys):
+        for versions in hot:
             newest = versions[-1] if isinstance(versions, list) else versions
             if newest.mod_revision > revision:
                 older = version_at(versions, revision)
@@ -361,9 +359,9 @@ class KeyIndex:
                 kvs.append(newest)
         if cold:
             kvs += [kv for kv in cold if kv.mod_revision <= revision]
-            if keys:
+            if hot:
                 kvs.sort(key=_key_of)  # two sorted runs, which the sort merges in one pass
-        return kvs, len(keys) + len(cold), next_key
+        return kvs, len(hot) + len(cold), next_key
 
     def walk(self, *, only_hot: bool = False) -> Iterator[Versions]:
         """Yields the versions of all keys, or of the hot ones, in key order.
@@ -377,11 +375,13 @@ class KeyIndex:
 
     def _versions_from(self, key: bytes, only_hot: bool, stride: int) -> list[Versions]:
         """Returns the versions of the next `stride` keys from `key` on."""
-        keys = sorted(self.live.between(key, None, stride) + self.dead.between(key, None, stride))[:stride]
-        if only_hot:
-            return [self.versions_of(hot_key) for hot_key in keys]
-        cold = {kv.key: kv for kv in self.cold.select(key, keys[-1] if len(keys) == stride else None, stride)}
-        return [cold.get(next_key) or self.versions_of(next_key) for next_key in sorted([*keys, *cold])[:stride]]
+        found = self.live.between(key, None, stride) + self.dead.between(key, None, stride)
+        found = sorted(found, key=_key_of_versions)[:stride]
+        if not only_hot:
+            end = _key_of_versions(found[-1]) if len(found) == stride else None
+            found += self.cold.select(key, end, stride)
+            found = sorted(found, key=_key_of_versions)[:stride]
+        return found
 
     def check_invariants(self) -> None:
         """Raises AssertionError if an invariant is broken. For tests."""
@@ -392,6 +392,9 @@ class KeyIndex:
         assert dead == sorted(
             key for table in self.tables for key, versions in table.items() if not newest_of(versions).version
         )
+        for keys in (self.live, self.dead):
+            for key, stored in zip(keys, keys.between(b"", None, len(keys)), strict=True):
+                assert stored is self.versions_of(key)
         self.cold.check_invariants()
         cold = self.cold.select(b"", None)
         assert all(kv.version and not self.is_hot(kv.key) for kv in cold)
@@ -406,14 +409,14 @@ class KeyIndex:
         assert self.size_bytes == size_bytes
 
 
-def _append(table: dict[bytes, Versions], versions: Versions, kv: KeyValue) -> None:
+def _append(table: dict[bytes, Versions], versions: Versions, kv: KeyValue) -> Versions:
+    """Adds a version to those of its key. Returns the new versions."""
     if isinstance(versions, list):
         versions.append(kv)
     else:
-        table[kv.key] = [versions, kv]
+        versions = table[kv.key] = [versions, kv]
+    return versions
 
 
-def _look_up(tables: tuple[dict[bytes, Versions], ...], keys: list[bytes]) -> list[Versions]:
-    """Returns the versions of hot keys. In such short loops, the CPU waits for several cache misses at the same time."""
-    key_tables = [tables[hash(key) & _MASK] for key in keys]
-    return list(map(getitem, key_tables, keys))
+def _key_of_versions(versions: Versions) -> bytes:
+    return versions[0].key if isinstance(versions, list) else versions.key

@@ -21,6 +21,10 @@ STEP_BYTES: Final = 16 << 20
 A trim walks the heap, so it must be rare. Up to this much stays with the process.
 """
 
+# Parameters of mallopt(3).
+_M_TRIM_THRESHOLD: Final = -1
+_M_MMAP_THRESHOLD: Final = -3
+
 
 @cache
 def _find_trim() -> Callable[[int], int]:
@@ -37,6 +41,22 @@ def _find_trim() -> Callable[[int], int]:
 def return_free_memory() -> None:
     """Calls malloc_trim. Does nothing if the system's allocator is not glibc's."""
     _find_trim()(0)
+
+
+def keep_free_memory() -> None:
+    """Makes glibc keep STEP_BYTES of freed memory for the next allocations. It is a setting of the whole process.
+
+    By default, glibc returns the buffers of large responses to the system, and the next responses fault their pages in again.
+    That was a tenth of the cost of a range of 700 KB.
+    """
+    if sys.platform != "linux":
+        return
+    import ctypes  # noqa: PLC0415 - as above
+
+    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    if mallopt is not None:
+        mallopt(_M_TRIM_THRESHOLD, STEP_BYTES)
+        mallopt(_M_MMAP_THRESHOLD, STEP_BYTES // 2)  # the ratio that glibc keeps when it adjusts both by itself
 
 
 class MemoryTrimmer:

@@ -13,6 +13,7 @@ Upstream: AuthInfoFromCtx in server/etcdserver/v3_server.go.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from kvcluster.auth import ANONYMOUS, SYSTEM, AuthInfo
@@ -102,13 +103,15 @@ class RpcAuthorizer:
 
     def propose_and_respond(self, call: ServiceCall, op: int, payload: bytes, parsed: Any = None) -> None:
         """Proposes a change with the user of the call, and replies when it is applied."""
-        self.propose(call, op, payload, lambda applied: self.respond(call, applied), parsed)
+        self.propose(call, op, payload, partial(self.respond, call), parsed)
 
     def respond(self, call: ServiceCall, applied: Applied) -> None:
-        if applied.error is None:
-            call.respond(self._member.header(applied.revision), applied.body, *applied.tail)
-        else:
+        if applied.error is not None:
             call.fail(*status_of(applied.error))
+        elif applied.tail:
+            call.respond(self._member.header(applied.revision), applied.body, *applied.tail)
+        else:  # a call without * is faster
+            call.respond(self._member.header(applied.revision), applied.body)
 
     def check(self, call: ServiceCall, check: Callable[[AuthInfo], None], then: Callable[[], object]) -> None:
         """Calls then() if `check` accepts the user or authentication is disabled. Otherwise fails the call."""

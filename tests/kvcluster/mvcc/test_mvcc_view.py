@@ -60,7 +60,7 @@ def test_sorted_keys_behave_like_a_sorted_list(block_keys: int) -> None:
         action = random.choice(["add many", "remove many", "toggle"])
         if action == "add many":
             new = set(random.sample(candidates, limit)) - model
-            keys.add_sorted(sorted(new))
+            keys.add_sorted(sorted(new), sorted(new))
             model |= new
         elif action == "remove many":
             keys.remove_run(key, len(in_range[:limit]))
@@ -69,6 +69,7 @@ def test_sorted_keys_behave_like_a_sorted_list(block_keys: int) -> None:
             keys.remove(key)
             model.remove(key)
         else:
-            keys.add(key)
+            keys.add(key, None)
+            keys.replace(key, key)
             model.add(key)
         assert list(keys) == sorted(model) and len(keys) == len(model)

@@ -324,7 +324,9 @@ class EmbeddedClient(UnaryCalls, Watch):
         return codec.decode_delete(pb.DeleteRangeResponse.FromString(applied.whole_body()), applied.revision)
 
     async def put_if(self, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0) -> PutIfResult:
-        if not (type(key) is type(value) is bytes and _is_int64(mod_revision) and _is_int64(lease)):
+        # `_is_int64`, inlined, because the API server calls this for every write.
+        is_plain = type(key) is type(value) is bytes and type(mod_revision) is type(lease) is int
+        if not (is_plain and _MIN_INT64 <= mod_revision <= _MAX_INT64 and _MIN_INT64 <= lease <= _MAX_INT64):
             return await super().put_if(key, value, mod_revision=mod_revision, lease=lease)
         if not key:
             raise EmptyKeyError

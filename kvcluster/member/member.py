@@ -591,7 +591,7 @@ class Member:
         more_tiering = self._is_tiering_due = self._is_tiering_due and self.store.tier_step()
         more_log = self.log.step(self.now_tick)
         # A snapshot waits for the committed entries, so that it never replaces the state in the middle of a large write.
-        may_read = self.applied_index == self.commit_index
+        may_read = self._snapshot_receiver.is_receiving and self.applied_index == self.commit_index
         try:
             received = self._snapshot_receiver.step() if may_read else None
         except CorruptSnapshotError as error:  # this member stays behind until it gets another snapshot
@@ -676,7 +676,7 @@ class Member:
         it stops at once, and withdraws revocations that are not proposed yet: they would be forwarded to its
         successor, which may have renewed those leases.
         """
-        is_primary = self.is_leader and self.applied_term == self.term
+        is_primary = self.leader == self.id and self.applied_term == self.term
         if is_primary == self.lessor.is_primary:
             return
         if is_primary:

@@ -97,6 +97,11 @@ class SnapshotReceiver:
             self._give_up()
 
     @property
+    def is_receiving(self) -> bool:
+        """Whether a snapshot is being decoded."""
+        return self._decoder is not None
+
+    @property
     def has_work(self) -> bool:
         """Whether another step can make progress before the next chunk arrives."""
         return self._decoder is not None and not self._decoder.is_waiting

@@ -6,7 +6,6 @@ Upstream: client/pkg/fileutil.
 from __future__ import annotations
 
 import os
-import shutil
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -154,6 +153,8 @@ class DirFiles:
         return sorted(entry.name for entry in os.scandir(self._directory) if entry.is_file())
 
     def available_bytes(self) -> int:
+        import shutil  # noqa: PLC0415 - a member in memory starts faster without it
+
         usage = shutil.disk_usage(self._directory)
         return usage.free if usage.total else sys.maxsize  # ramfs and some FUSE file systems report no size
 

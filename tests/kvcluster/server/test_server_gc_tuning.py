@@ -76,7 +76,10 @@ async def _call(url: str) -> None:
 async def test_closed_connection_leaves_no_reference_cycles(server: Server):
     """Frozen objects in a cycle would stay in memory until the server stops."""
     await _call(server.client_url)
+    # The server of an earlier test may have finalizers, such as those of generators, and then outlives one collection.
     gc.collect()
+    while gc.collect():
+        pass
     gc.disable()
     gc.set_debug(gc.DEBUG_SAVEALL)
     try:

@@ -155,8 +155,6 @@ class DirFiles:
     def available_bytes(self) -> int:
         import shutil  # noqa: PLC0415 - a member in memory starts faster without it
 
-        if not hasattr(shutil, "disk_usage"):  # then only a failed write shows that the disk is full
-            return sys.maxsize
         usage = shutil.disk_usage(self._directory)
         return usage.free if usage.total else sys.maxsize  # ramfs and some FUSE file systems report no size
 

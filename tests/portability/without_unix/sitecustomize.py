@@ -13,6 +13,7 @@ import signal
 import socket
 import sys
 import time
+from types import SimpleNamespace
 
 MODULES = "fcntl grp pty pwd readline resource syslog termios tty uvloop"
 ATTRIBUTES = {
@@ -36,6 +37,15 @@ os.supports_dir_fd.clear()
 importlib.reload(shutil)  # it chooses its implementation of rmtree by that set when it is imported
 if hasattr(os, "process_cpu_count"):  # Python 3.13
     os.process_cpu_count = os.cpu_count
+
+
+def disk_usage(path, statvfs=os.statvfs):
+    """On Windows, shutil.disk_usage has an implementation without os.statvfs."""
+    status = statvfs(path)
+    return SimpleNamespace(total=status.f_blocks * status.f_frsize, free=status.f_bavail * status.f_frsize)
+
+
+shutil.disk_usage = disk_usage
 
 sys.modules.update(dict.fromkeys(MODULES.split()))
 for owner, names in ATTRIBUTES.items():

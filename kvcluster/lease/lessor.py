@@ -46,7 +46,7 @@ RETRY_S: Final = 3
 # rebuilt after almost every revocation.
 _DEAD_ENTRIES_MIN: Final = 64
 
-# Most leases have one key, for which a plain list saves 400 bytes. A removal from it compares up to this many keys.
+# Most leases have one key, for which a plain list is much smaller. A removal from it compares up to this many keys.
 _MAX_LISTED_KEYS: Final = 32
 
 

@@ -4,8 +4,8 @@
     blocks    [ keys,  keys,   keys   ]        sorted lists of up to BLOCK_KEYS keys
     values    [ list,  list,   list   ]        the value of each key, at the same position
 
-sortedcontainers' SortedDict has a similar layout. But it removes the keys of a slice one by one, which was nearly half of the
-cost of a range delete. And it looks up each value in a hash table, which was a third of the cost of a range with keys_only.
+sortedcontainers' SortedDict has a similar layout. But it removes the keys of a slice one by one, which slows down a range
+delete. And it looks up each value in a hash table, which was a third of the cost of a range with keys_only.
 
 Ranges are [key, end), where an `end` of None means no upper bound.
 """

@@ -47,7 +47,6 @@ def keep_free_memory() -> None:
     """Makes glibc keep STEP_BYTES of freed memory for the next allocations. It is a setting of the whole process.
 
     By default, glibc returns the buffers of large responses to the system, and the next responses fault their pages in again.
-    That was a tenth of the cost of a range of 700 KB.
     """
     if sys.platform != "linux":
         return

@@ -29,7 +29,7 @@ class CatchUpLimits:
     max_batch_bytes: int = 1024 * 1024
     # Sixteen full deliveries. Without it, one call could build 512 of them.
     max_round_bytes: int = 16 * 1024 * 1024
-    # Creating and encoding them takes about 15 ms. Without it, 1,000 transactions of 128 puts would take half a second.
+    # Eight steps (kvcluster/steps.py). Without it, 1,000 transactions of 128 puts would be encoded in one turn.
     max_round_events: int = 4096
 
     def __post_init__(self) -> None:

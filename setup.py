@@ -10,7 +10,7 @@ from setuptools import setup
 COMPILED = {
     "kvcluster": "version raft mvcc lease watch apply member wire rpc wal",
     "kvcluster/client": "codec",
-    "kvcluster/encoding": "varints",
+    "kvcluster/support/encoding": "varints",
     "kvcluster/server": "connections driver",
     "apiserver/client": "objects",
     "apiserver/objects/meta": "apply_merge causes codec compare field_set managed_fields names objects offloading overlay "

@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from kvcluster import __version__ as __version__
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and editors.
     from apiserver.client import Client
@@ -49,7 +49,7 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.testing.operators import AwaitableOperator, Operator
     from apiserver.testing.sync import AwaitableLocalCluster, LocalCluster
     from apiserver.testing.webhooks import WebhookEndpoint
-    from kvcluster.faults.handles import Fault
+    from kvcluster.support.faults.handles import Fault
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -87,7 +87,7 @@ else:
             "apiserver.testing.operators": ["AwaitableOperator", "Operator"],
             "apiserver.testing.sync": ["AwaitableLocalCluster", "LocalCluster"],
             "apiserver.testing.webhooks": ["WebhookEndpoint"],
-            "kvcluster.faults.handles": ["Fault"],
+            "kvcluster.support.faults.handles": ["Fault"],
         },
     )
 

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from apiserver.client import Client, HttpTransport, load_kubeconfig
 from benchmarks.servers import START_TIMEOUT_S, Server, cpu_s, etcd_server, free_port, memory_dir, rss_mb, stop
-from kvcluster.security.pki import issue_client, issue_serving, make_ca, write_pair
+from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
 
 
 class ControlPlane:

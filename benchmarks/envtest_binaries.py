@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 
-from kvcluster.security.pki import issue_client, issue_serving, make_ca, write_pair
+from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
 
 HOST = "127.0.0.1"
 POLL_S = 0.1

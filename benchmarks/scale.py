@@ -29,7 +29,7 @@ from apiserver.client.watching import wait_for, watch_objects
 from benchmarks.control_planes import ControlPlane, kubernetes, up
 from benchmarks.memory_up import NAMESPACE, build_deployment
 from benchmarks.servers import stop
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 
 PODS_PER_DEPLOYMENT = 2_000
 SCALED = 5_000

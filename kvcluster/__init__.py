@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:  # declares the lazy exports for type checkers and editors
     from kvcluster.client import (
@@ -71,9 +71,9 @@ if TYPE_CHECKING:  # declares the lazy exports for type checkers and editors
     from kvcluster.cluster.request_log import LoggedRequest
     from kvcluster.cluster.request_matching import FaultMatch, Match, WatchMatch
     from kvcluster.cluster.sync import AwaitableCluster, Requests
-    from kvcluster.configuration.tls_files import TlsFiles
     from kvcluster.embedded import EmbeddedClient
-    from kvcluster.faults.handles import Fault
+    from kvcluster.support.configuration.tls_files import TlsFiles
+    from kvcluster.support.faults.handles import Fault
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -136,9 +136,9 @@ else:
             "kvcluster.cluster.request_log": ["LoggedRequest"],
             "kvcluster.cluster.request_matching": ["FaultMatch", "Match", "WatchMatch"],
             "kvcluster.cluster.sync": ["AwaitableCluster", "Requests"],
-            "kvcluster.configuration.tls_files": ["TlsFiles"],
+            "kvcluster.support.configuration.tls_files": ["TlsFiles"],
             "kvcluster.embedded": ["EmbeddedClient"],
-            "kvcluster.faults.handles": ["Fault"],
+            "kvcluster.support.faults.handles": ["Fault"],
         },
     )
 

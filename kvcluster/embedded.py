@@ -53,8 +53,6 @@ from kvcluster.client import (
     is_retryable,
 )
 from kvcluster.client.interface import Watch
-from kvcluster.configuration.argument_types import checked
-from kvcluster.encoding.packed import Packed
 from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, LeaseNotFoundError, StoppedError, WrongLoopError
 from kvcluster.member import (
     MAX_TXN_OPS,
@@ -75,6 +73,8 @@ from kvcluster.mvcc import DELETE
 from kvcluster.mvcc import Event as StoredEvent
 from kvcluster.mvcc import KeyValue as StoredKeyValue
 from kvcluster.steps import Steps, T
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.encoding.packed import Packed
 from kvcluster.watch import Subscription, WatcherState
 
 if TYPE_CHECKING:
@@ -233,7 +233,7 @@ class EmbeddedClient(UnaryCalls, Watch):
             member = host.member
 
     def share_packed(self, key: bytes, revision: int, value: bytes, packed: Packed) -> None:
-        """Shares the caller's compressed copy of a value with the store (kvcluster/encoding/packed.py)."""
+        """Shares the caller's compressed copy of a value with the store (kvcluster/support/encoding/packed.py)."""
         with suppress(StoppedError):
             self._find().member.store.share_packed(key, revision, value, packed)
 

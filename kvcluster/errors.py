@@ -9,6 +9,8 @@ Upstream: api/v3rpc/rpctypes of etcd 3.5.
 
 from __future__ import annotations
 
+from kvcluster.support.errors import ConfigError, KvClusterError, UnusedFaultError, WrongLoopError
+
 __all__ = [
     "AuthFailedError",
     "AuthNotEnabledError",
@@ -88,23 +90,6 @@ __all__ = [
 ]
 
 
-class KvClusterError(Exception):
-    """Base class of all errors that kvcluster raises on purpose.
-
-    Args:
-        message: The error message. The default is the class attribute `message`.
-    """
-
-    message = ""
-
-    def __init__(self, message: str | None = None) -> None:
-        super().__init__(self.message if message is None else message)
-
-
-class ConfigError(KvClusterError):
-    """A flag, argument or file is invalid. The message names it and says what is expected."""
-
-
 class CorruptLogError(KvClusterError):
     """Acknowledged data in the WAL or in a snapshot is no longer readable. The message says how to recover.
 
@@ -121,12 +106,6 @@ class CorruptLogError(KvClusterError):
             "data directory. Otherwise restore into a new directory what `kvcluster snapshot save` has saved, or the newest file "
             "*.snapshot of this directory: kvcluster snapshot restore"
         )
-
-
-class WrongLoopError(KvClusterError, RuntimeError):
-    """An object that belongs to one event loop was used in another one, where the call would never return."""
-
-    message = "this object belongs to another event loop; use it in the loop (the asyncio.run) that it was created in"
 
 
 class EtcdError(KvClusterError):
@@ -452,10 +431,3 @@ class ConnectionLostError(KvClusterError, ConnectionError):
     def __init__(self, message: str | None = None, *, maybe_sent: bool = False) -> None:
         super().__init__(message)
         self.maybe_sent = maybe_sent
-
-
-class UnusedFaultError(AssertionError):
-    """An injected fault has had no effect, so its test proves nothing. The message shows the nearest requests.
-
-    The fault has ended nevertheless. A fault with `optional=True` or a `probability` never raises this error.
-    """

@@ -123,7 +123,7 @@ def _read_options(config: pytest.Config) -> None:
     if "default" in (namespaces or ()):
         raise pytest.UsageError(f"{ALLOW_NAMESPACE}: in a test, default always means its own namespace")
     if file or context:
-        from kvcluster.kubeconfig import KubeconfigError, extract_context, find_context  # noqa: PLC0415 - rarely needed
+        from kvcluster.support.kubeconfig import KubeconfigError, extract_context, find_context  # noqa: PLC0415 - rarely needed
 
         try:
             path = config.invocation_params.dir / os.path.expanduser(file) if file else find_context(context)
@@ -184,7 +184,7 @@ def pytest_fixture_post_finalizer(request: pytest.FixtureRequest) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
     _begin_test(item, getattr(item, "funcargs", {}).get("request"))
-    if "kvcluster.faults.handles" in sys.modules:  # so a fixture of the user may have started a cluster
+    if "kvcluster.support.faults.handles" in sys.modules:  # so a fixture of the user may have started a cluster
         import_module("kvcluster.testing.unused_faults").register(item.config)
 
 

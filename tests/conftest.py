@@ -15,7 +15,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 
-from kvcluster.process.listening import raise_open_files_limit
+from kvcluster.support.process.listening import raise_open_files_limit
 from kvcluster.version import build_version
 from tests import (
     process_marker,

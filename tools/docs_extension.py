@@ -55,7 +55,7 @@ INTERNAL = (
     "apiserver.server.fault_injection.request_log.LoggedRequest.__init__",
     "apiserver.server.fault_injection.request_log.LoggedRequest.summary",
     "apiserver.server.fault_injection.request_log.RequestLog.find_number",
-    "kvcluster.timing.virtual_clock.VirtualClock.set_rate",
+    "kvcluster.support.timing.virtual_clock.VirtualClock.set_rate",
     "kvcluster.client.remote.RemoteClient.__init__",
     "kvcluster.client.sync.SyncClient.__init__",
     "kvcluster.cluster.aio.AsyncCluster.explaining_timeouts",
@@ -74,10 +74,10 @@ INTERNAL = (
     "kvcluster.embedded.EmbeddedClient.__init__",
     "kvcluster.embedded.EmbeddedClient.move_watches",
     "kvcluster.embedded.EmbeddedClient.share_packed",
-    "kvcluster.faults.handles.Fault.__init__",
-    "kvcluster.process.loop_thread.Handle.__init__",
+    "kvcluster.support.faults.handles.Fault.__init__",
+    "kvcluster.support.process.loop_thread.Handle.__init__",
     "apiserver.testing.handles.Requests.__init__",
-    "kvcluster.process.loop_thread.SyncFacade.__init__",
+    "kvcluster.support.process.loop_thread.SyncFacade.__init__",
 )
 """Members of public classes that only our own packages use. The reference leaves them out."""
 

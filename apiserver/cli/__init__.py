@@ -24,7 +24,7 @@ import gc
 import sys
 from collections.abc import Sequence
 
-from kvcluster.process.fast_exit import fast_exit
+from kvcluster.support.process.fast_exit import fast_exit
 
 GC_THRESHOLD = 20_000
 """Garbage collector threshold, in allocations.

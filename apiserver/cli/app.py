@@ -27,7 +27,7 @@ from kvcluster.cli.click_flags import (
     version_option,
     with_flags,
 )
-from kvcluster.configuration.settings import arguments_of, split_list
+from kvcluster.support.configuration.settings import arguments_of, split_list
 
 
 @click.group(cls=Group)

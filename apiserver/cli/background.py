@@ -10,8 +10,8 @@ from pathlib import Path
 
 from kvcluster.cli.running import run_command
 from kvcluster.cluster import StateDir, default_state_dir, terminate_cluster
-from kvcluster.errors import KvClusterError
-from kvcluster.terminal import echo
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.terminal import echo
 
 STOP_S = 30.0
 """The shutdown timeout. A multi-process cluster needs several seconds.

@@ -19,8 +19,8 @@ from apiserver.client import Client, load_kubeconfig
 from apiserver.diagnosis.health import GRACE_S, Health, check_health, confirm_health
 from kvcluster.cli.running import run_command
 from kvcluster.cluster import ClusterError, is_alive
-from kvcluster.process.private_dir import is_locked
-from kvcluster.terminal import echo
+from kvcluster.support.process.private_dir import is_locked
+from kvcluster.support.terminal import echo
 
 KUBECONFIG = Path(".kvcluster/kubeconfig")
 """The default kubeconfig path of `apiserver up`. If it is in use, the next cluster gets kubeconfig-2, and so on."""

@@ -14,8 +14,8 @@ from apiserver.controllers import ControllerManager, choose_controllers
 from apiserver.controllers.clouds import simulated_cloud
 from apiserver.server.auth import KeyFileError, SigningKeys, issue_for_secret
 from kvcluster.cli.running import UsageError
-from kvcluster.configuration.settings import split_list
-from kvcluster.process.user_files import read_file
+from kvcluster.support.configuration.settings import split_list
+from kvcluster.support.process.user_files import read_file
 
 
 class SigningFiles(NamedTuple):

@@ -19,8 +19,8 @@ from apiserver.cli.clusters import find_addresses, wait_for_health
 from apiserver.client import is_ready
 from kvcluster.cli.running import run_command
 from kvcluster.cluster import MemberProcess, StateDir, process_start_time, terminate_cluster
-from kvcluster.process.private_dir import write_private_file
-from kvcluster.terminal import echo
+from kvcluster.support.process.private_dir import write_private_file
+from kvcluster.support.terminal import echo
 
 
 def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: bool, is_persistent: bool) -> int:

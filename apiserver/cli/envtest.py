@@ -12,8 +12,8 @@ from apiserver.cli.running import fail
 from apiserver.config import ApiServerConfig, features_of
 from apiserver.envtest.assets import build_scripts, choose_directory, write_scripts
 from kvcluster.cli import flags as etcd_flags
-from kvcluster.errors import ConfigError
-from kvcluster.terminal import echo
+from kvcluster.support.errors import ConfigError
+from kvcluster.support.terminal import echo
 
 
 def run_envtest(flags: Sequence[str], parent: Path | None) -> int:

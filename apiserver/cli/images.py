@@ -12,7 +12,7 @@ from pathlib import Path
 import click
 
 from kvcluster.cli.click_flags import PATH, Group, option
-from kvcluster.terminal import echo
+from kvcluster.support.terminal import echo
 
 app = Group("image", help="Build, load, run and list images for the nodes of `up --runtime cri`.")
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 from xml.etree import ElementTree
 
-from kvcluster.terminal import sanitize
+from kvcluster.support.terminal import sanitize
 
 
 class Failure(NamedTuple):

@@ -17,8 +17,8 @@ from apiserver.diagnosis.verdicts import Verdict
 from apiserver.features import KubernetesVersion
 from apiserver.testing.aio import AsyncLocalCluster
 from kvcluster.cli.running import UsageError, run_command
-from kvcluster.terminal import echo, log_to_terminal
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.terminal import echo, log_to_terminal
+from kvcluster.support.timing.virtual_clock import VirtualClock
 
 SERVER = ApiServerConfig(disabled_admission=("IgnoredObjects",))
 """Server settings that suppress warnings about features that only this cluster lacks, such as an Ingress controller."""

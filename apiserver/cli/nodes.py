@@ -17,8 +17,8 @@ from apiserver.cluster import NodeControl, check_runtime, find_free_nodes, serve
 from apiserver.errors import ignoring
 from apiserver.nodes.simulated import DeviceSource, Fleet, add_rules
 from kvcluster.cli.running import UsageError
-from kvcluster.process.listening import listen_tcp
-from kvcluster.terminal import echo
+from kvcluster.support.process.listening import listen_tcp
+from kvcluster.support.terminal import echo
 
 LOOPBACK = "127.0.0.1"
 REGISTER_S = 10.0

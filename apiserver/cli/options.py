@@ -10,7 +10,7 @@ import click
 
 from apiserver.cli.serve_flags import CONTROLLERS
 from apiserver.config import ApiServerConfig, Cloud, Runtime
-from kvcluster.configuration.settings import Flag
+from kvcluster.support.configuration.settings import Flag
 
 RUNTIMES = (
     "How pods run: simulated (they only have a status), process (as binaries that are installed on the host), or cri (as "

@@ -14,7 +14,7 @@ from apiserver.cli.addresses import Addresses
 from apiserver.client import Client, is_mirror, is_ready
 from apiserver.diagnosis.health import fetch_health
 from apiserver.objects.kinds.core.pod_row import pod_status
-from kvcluster.terminal import echo, new_console
+from kvcluster.support.terminal import echo, new_console
 
 
 def new_table(title: str, *columns: str) -> Table:

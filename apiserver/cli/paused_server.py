@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from kvcluster.cluster import is_paused
-from kvcluster.process.listening import is_loopback
+from kvcluster.support.process.listening import is_loopback
 
 PROC = Path("/proc")
 LISTEN = "0A"

@@ -9,9 +9,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from kvcluster.cli import running
-from kvcluster.errors import ConfigError
-from kvcluster.process.private_dir import try_lock
-from kvcluster.terminal import log_to_terminal
+from kvcluster.support.errors import ConfigError
+from kvcluster.support.process.private_dir import try_lock
+from kvcluster.support.terminal import log_to_terminal
 
 LEVELS = ("debug", "info", "warning", "error")
 LOCK_TIMEOUT_S = 60.0

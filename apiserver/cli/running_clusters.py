@@ -18,8 +18,8 @@ from apiserver.diagnosis.verdicts import Verdict
 from apiserver.errors import StatusError, ignoring
 from apiserver.testing.objects import ObjectCommands
 from kvcluster.cluster import ClusterError
-from kvcluster.process.gc_tuning import GcTuner
-from kvcluster.terminal import echo
+from kvcluster.support.process.gc_tuning import GcTuner
+from kvcluster.support.terminal import echo
 
 PAST_TENSE = {"kill": "killed", "pause": "paused", "start": "started"}
 WHY_EXIT_CODES = {Verdict.READY: 0, Verdict.NOT_READY: 1, Verdict.UNKNOWN: 3}

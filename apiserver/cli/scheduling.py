@@ -15,7 +15,7 @@ from apiserver.features import DEFAULT_VERSION, RELEASES, KubernetesVersion, fin
 from apiserver.objects.meta import load_config_file
 from apiserver.scheduler import PluginError, Scheduler, SchedulerConfig, check_config, parse_config
 from kvcluster.cli.running import UsageError
-from kvcluster.process.user_files import read_file
+from kvcluster.support.process.user_files import read_file
 
 
 def load_scheduler_config(options: SchedulerOptions, version: KubernetesVersion) -> SchedulerConfig:

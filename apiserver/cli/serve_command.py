@@ -4,8 +4,8 @@ import sys
 from collections.abc import Sequence
 
 from apiserver.cli.serve_flags import help_text, parse_flags
-from kvcluster.errors import ConfigError
-from kvcluster.terminal import echo
+from kvcluster.support.errors import ConfigError
+from kvcluster.support.terminal import echo
 
 
 def main_serve(arguments: Sequence[str]) -> int:

@@ -23,9 +23,9 @@ from apiserver.server import ApiServer
 from apiserver.server.http import Extension
 from kvcluster.cli.running import UsageError
 from kvcluster.client import Client as KvClient
-from kvcluster.errors import KvClusterError
-from kvcluster.terminal import echo
-from kvcluster.timing.virtual_clock import Time, VirtualClock
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.terminal import echo
+from kvcluster.support.timing.virtual_clock import Time, VirtualClock
 
 if TYPE_CHECKING:
     from kvcluster import AsyncCluster

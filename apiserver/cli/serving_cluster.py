@@ -13,8 +13,8 @@ from apiserver.testing.aio import AsyncLocalCluster
 from kvcluster import AsyncCluster
 from kvcluster.client import Client as KvClient
 from kvcluster.cluster import MemberStatus, endpoint_status
-from kvcluster.process.private_dir import write_private_file
-from kvcluster.timing.virtual_clock import Time
+from kvcluster.support.process.private_dir import write_private_file
+from kvcluster.support.timing.virtual_clock import Time
 
 TEST_URL_FILE = "test-api-url"
 """The file in --cert-dir with the URL of the test API, which contains a secret."""

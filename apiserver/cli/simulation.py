@@ -10,7 +10,7 @@ from apiserver.cli.overview import draw_bar, new_table
 from apiserver.cli.simulation_input import load_input
 from apiserver.scheduler import NodeInfo, Placement, PluginError, SchedulerConfig, Simulation
 from kvcluster.cli.running import UsageError
-from kvcluster.terminal import new_console
+from kvcluster.support.terminal import new_console
 
 
 def _print_placements(console: Console, placements: list[Placement], with_scores: bool) -> None:

@@ -15,7 +15,7 @@ from apiserver.objects.meta.yaml_reader import describe_yaml_error
 from apiserver.objects.placement import pvc_name_of, storage_class_of, waits_for_first_consumer
 from apiserver.scheduler import NodeInfo, PodInfo
 from kvcluster.cli.running import UsageError
-from kvcluster.process.user_files import read_file
+from kvcluster.support.process.user_files import read_file
 
 MAX_NAMED = 3
 """A note names this many objects of each kind, and counts the others."""

@@ -48,14 +48,14 @@ from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.waiting import wait_workloads
 from kvcluster.cli.running import STOP_S, UsageError
 from kvcluster.client import TlsConfig
-from kvcluster.configuration.settings import arguments_of
-from kvcluster.errors import ConfigError
-from kvcluster.process.child import exit_with_stdin
-from kvcluster.process.listening import is_loopback
-from kvcluster.process.private_dir import PrivateDir, hide_from_pods, is_locked, try_lock, write_private_file
-from kvcluster.process.user_files import read_text_file
-from kvcluster.terminal import echo
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.errors import ConfigError
+from kvcluster.support.configuration.settings import arguments_of
+from kvcluster.support.process.child import exit_with_stdin
+from kvcluster.support.process.listening import is_loopback
+from kvcluster.support.process.private_dir import PrivateDir, hide_from_pods, is_locked, try_lock, write_private_file
+from kvcluster.support.process.user_files import read_text_file
+from kvcluster.support.terminal import echo
+from kvcluster.support.timing.virtual_clock import VirtualClock
 
 API_PORT = 6443
 KUBELET_AGENT = "kubelet/kvcluster"

@@ -12,7 +12,7 @@ from apiserver.cli.running import fail
 from apiserver.cluster import build_kubeconfig, write_kubeconfig
 from apiserver.server import Credentials
 from apiserver.server.assembly import CertDir
-from kvcluster.security.pki import PkiError, issue_client, make_kubeconfig_key
+from kvcluster.support.security.pki import PkiError, issue_client, make_kubeconfig_key
 
 
 def run_kubeconfig(server: str, cert_dir: Path, user: str, groups: list[str], out: Path | None) -> int:

@@ -20,8 +20,8 @@ from apiserver.diagnosis.activity import Activity, describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
 from apiserver.diagnosis.health import check_health
 from apiserver.objects.meta import format_local_time
-from kvcluster.process.tasks import cancel_tasks
-from kvcluster.terminal import echo, new_console, sanitize_line
+from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.terminal import echo, new_console, sanitize_line
 
 RESOURCES = {
     "Node": "nodes",

@@ -56,9 +56,9 @@ from apiserver.client.work_queue import QueueClosedError, WorkQueue
 from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import find_condition
 from apiserver.objects.placement import MIRROR
-from kvcluster.kubeconfig import Kubeconfig, KubeconfigError, load_kubeconfig
-from kvcluster.lazy import lazy_getattr
-from kvcluster.timing.timers import LoopClock, TimerClock, TimerHandle
+from kvcluster.support.kubeconfig import Kubeconfig, KubeconfigError, load_kubeconfig
+from kvcluster.support.lazy import lazy_getattr
+from kvcluster.support.timing.timers import LoopClock, TimerClock, TimerHandle
 
 if TYPE_CHECKING:
     from apiserver.client.http_transport import HttpTransport

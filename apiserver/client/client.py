@@ -21,8 +21,8 @@ from apiserver.client.responses import WatchStream, build_status_error, decode_b
 from apiserver.client.transport import LineStream, Pairs, Transport
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
-from kvcluster.configuration.argument_types import checked
-from kvcluster.timing.timers import LoopClock, TimerClock
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 Objects = list[dict[str, Any]]
 Named = ResourceLike | str

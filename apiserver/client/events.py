@@ -17,7 +17,7 @@ from typing import TypeVar
 from apiserver.client.client import Client, Object
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.meta import format_micro_time, format_time
-from kvcluster.timing.timers import LoopClock, TimerClock
+from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
 

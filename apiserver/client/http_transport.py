@@ -15,8 +15,8 @@ import aiohttp
 from apiserver.client.transport import LineStream, Pairs, TransportResponse
 from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import split_lines
-from kvcluster.kubeconfig import Kubeconfig
-from kvcluster.security.trust import build_client_context
+from kvcluster.support.kubeconfig import Kubeconfig
+from kvcluster.support.security.trust import build_client_context
 
 USER_AGENT = "kvcluster-apiserver/0.1"
 REQUEST_TIMEOUT_S = 70.0

@@ -25,7 +25,7 @@ from apiserver.client.client import Client, Named, Object, Objects
 from apiserver.client.objects import key_of
 from apiserver.client.reflector import ListOptions, Reflector
 from apiserver.client.resources import resource_name
-from kvcluster.timing.timers import LoopClock, TimerClock
+from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
 
@@ -164,7 +164,7 @@ class Informer:
         self._on_delete: Handlers = []
         self._synced = asyncio.Event()
         self._postponed: Handlers | None = None  # see InformerFactory.adding_consumer
-        receiver = weakref.proxy(self)  # avoids a reference cycle (see kvcluster/process/gc_tuning.py)
+        receiver = weakref.proxy(self)  # avoids a reference cycle (see kvcluster/support/process/gc_tuning.py)
         self._reflector = Reflector(client, resource, receiver, clock or LoopClock(), random, **selection)
 
     # ------------------------------------------------------------------------------------------------ reading

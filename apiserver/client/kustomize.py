@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from apiserver.objects.meta import load_documents
-from kvcluster.process.user_files import read_file
+from kvcluster.support.process.user_files import read_file
 
 NAMES = ("kustomization.yaml", "kustomization.yml", "Kustomization")
 _LOGGED_ERROR = re.compile(r'err="(.*)"$')

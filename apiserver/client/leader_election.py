@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable
 from apiserver.client.client import Client, Object
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.meta import format_micro_time
-from kvcluster.timing.timers import LoopClock, TimerClock
+from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
 

@@ -31,8 +31,8 @@ from apiserver.client.objects import key_of
 from apiserver.client.resources import resource_name
 from apiserver.client.responses import WatchStream
 from apiserver.errors import ServerUnreachableError, StatusError
-from kvcluster.timing.clock import backoff_s
-from kvcluster.timing.timers import TimerClock
+from kvcluster.support.timing.clock import backoff_s
+from kvcluster.support.timing.timers import TimerClock
 
 log = logging.getLogger(__name__)
 

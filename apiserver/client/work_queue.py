@@ -19,8 +19,8 @@ from collections.abc import Awaitable, Callable, Hashable
 from typing import Generic, TypeVar
 
 from apiserver.errors import ServerUnreachableError, StatusError
-from kvcluster.timing.clock import backoff_s
-from kvcluster.timing.timers import TimerClock, TimerHandle
+from kvcluster.support.timing.clock import backoff_s
+from kvcluster.support.timing.timers import TimerClock, TimerHandle
 
 Key = TypeVar("Key", bound=Hashable)
 

@@ -13,8 +13,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Protocol
 
 from apiserver.client import TimerClock
-from kvcluster.process.tasks import cancel_tasks
-from kvcluster.timing.clock import backoff_s
+from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing.clock import backoff_s
 
 if TYPE_CHECKING:
     from apiserver.cluster.dormancy import Dormancy

@@ -47,9 +47,9 @@ from kvcluster.cluster import (
     may_be_slow,
     resolve_roles,
 )
-from kvcluster.errors import KvClusterError
-from kvcluster.process.listening import BACKLOG, PeerCredFilter
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.listening import BACKLOG, PeerCredFilter
+from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
     from apiserver.cluster.components import Components

@@ -20,7 +20,7 @@ from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.config import ApiServerConfig
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from kvcluster.client import Client as KvClient
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
     from apiserver.cluster.control import LocalControl

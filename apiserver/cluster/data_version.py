@@ -9,9 +9,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from apiserver.features import DEFAULT_VERSION, RELEASES, KubernetesVersion
-from kvcluster.errors import ConfigError
-from kvcluster.process.private_dir import write_private_file
-from kvcluster.process.user_files import read_file
+from kvcluster.support.errors import ConfigError
+from kvcluster.support.process.private_dir import write_private_file
+from kvcluster.support.process.user_files import read_file
 
 VERSION_FILE = "kubernetes-version"
 

@@ -36,10 +36,10 @@ from apiserver.server.auth import LOOPBACK_USER, MASTERS, User
 from apiserver.server.fault_injection import ApiFaultInjector
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
-from kvcluster.configuration.argument_types import checked
-from kvcluster.faults.rules import FaultRules
-from kvcluster.process.user_files import read_file
-from kvcluster.timing.virtual_clock import Time, VirtualClock, find_clock
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.process.user_files import read_file
+from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock
 
 if TYPE_CHECKING:  # a cluster loads its components when it starts
     from apiserver.cluster.control import LocalControl
@@ -51,7 +51,7 @@ if TYPE_CHECKING:  # a cluster loads its components when it starts
     from apiserver.server.upstreams import ServiceAddresses
     from kvcluster import AsyncCluster
     from kvcluster.cluster import MemberStatus
-    from kvcluster.security.pki import PrivateKey
+    from kvcluster.support.security.pki import PrivateKey
 
 READY_S = 30.0
 """How long `wait_ready` waits for the next node: the default timeout of `kubectl wait`. Then it raises TimeoutError."""
@@ -164,7 +164,7 @@ class InProcessCluster:
     def _add_certificate(
         self, trust: Credentials, user: str, groups: Sequence[str], key: PrivateKey | None = None
     ) -> Credentials:
-        from kvcluster.security.pki import KeyPair, issue_client, make_kubeconfig_key
+        from kvcluster.support.security.pki import KeyPair, issue_client, make_kubeconfig_key
 
         authority = KeyPair(*self._listener.signing_key_pair)
         issued = issue_client(authority, user, groups, key=key or make_kubeconfig_key())

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from apiserver.server import Credentials
-from kvcluster.process.private_dir import is_locked, try_lock, write_private_file
-from kvcluster.process.user_files import read_file
+from kvcluster.support.process.private_dir import is_locked, try_lock, write_private_file
+from kvcluster.support.process.user_files import read_file
 
 NAME = "kvcluster"
 IN_CLUSTER_VARIABLES = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT")

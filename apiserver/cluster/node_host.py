@@ -19,8 +19,8 @@ from apiserver.nodes.runtimes import ContainerConfig, PortMapping, Runtime, Runt
 from apiserver.nodes.runtimes.cri import Containerd, CriRuntime, ImageArchives, lock_dir
 from apiserver.nodes.runtimes.node_network import BareNode, NodeNamespace, open_namespace, open_node
 from apiserver.nodes.runtimes.process import ProcessRuntime
-from kvcluster.process.private_dir import PrivateDir
-from kvcluster.timing.clock import Clock, SystemClock
+from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.timing.clock import Clock, SystemClock
 
 log = logging.getLogger(__name__)
 

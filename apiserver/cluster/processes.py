@@ -38,10 +38,10 @@ from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.http import Request
 from kvcluster.client import TlsConfig
 from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster, describe_alarms, describe_disks
-from kvcluster.configuration.settings import arguments_of
-from kvcluster.process.child import child_command
-from kvcluster.process.private_dir import PrivateDir
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.configuration.settings import arguments_of
+from kvcluster.support.process.child import child_command
+from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.tasks import cancel_tasks
 
 GRACE_S = 1.5
 """The time between SIGTERM and SIGKILL.

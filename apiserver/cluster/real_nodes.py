@@ -25,7 +25,7 @@ from apiserver.features import FeatureSet, using_features
 from apiserver.nodes.kubelet import ClusterDns, Kubelet, NodeIdentity
 from apiserver.nodes.proxy import ServiceNetwork, ServiceProxy
 from apiserver.nodes.runtimes.node_network import NodeNamespace
-from kvcluster.process.private_dir import PrivateDir
+from kvcluster.support.process.private_dir import PrivateDir
 
 log = logging.getLogger(__name__)
 

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kvcluster.client import TlsConfig
-from kvcluster.configuration.tls_files import TlsFiles
-from kvcluster.process.private_dir import PrivateDir
+from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.process.private_dir import PrivateDir
 
 MEMBER_PORTS = (0, 20_000, 30_000)
 """The offsets from the first member's port, which give 2379, 22379 and 32379, as in etcd's Procfile."""
@@ -70,7 +70,7 @@ class StoreAccess:
         return Path(self._private.name)
 
     def _make_certificates(self) -> None:
-        from kvcluster.security.pki import issue_client, issue_serving, make_ca, write_pair  # noqa: PLC0415 - cryptography is slow to load
+        from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair  # noqa: PLC0415 - cryptography is slow to load
 
         directory = self._private_dir()
         authority = make_ca("etcd-ca")

@@ -48,7 +48,7 @@ Upstream: pkg/controller, which kube-controller-manager runs.
 
 from typing import TYPE_CHECKING
 
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from apiserver.controllers.catalog import (

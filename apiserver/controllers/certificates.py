@@ -110,7 +110,7 @@ class CertificateSigner(_RequestController):
         types = _condition_types(request)
         if "Approved" not in types or "Failed" in types or request["spec"].get("signerName") not in SIGNERS:
             return
-        from kvcluster.security.pki import BACKDATE, KeyPair, PkiError, sign_request  # noqa: PLC0415 - cryptography is slow to load
+        from kvcluster.support.security.pki import BACKDATE, KeyPair, PkiError, sign_request  # noqa: PLC0415 - cryptography is slow to load
 
         parsed = _parse(request)
         problem = "unable to parse the certificate request" if parsed is None else _validate(request["spec"], parsed)
@@ -170,7 +170,7 @@ def _with_condition(request: Object, condition_type: str, reason: str, message: 
 
 def _parse(request: Object) -> Any:
     """Returns the parsed certificate request, or None if it is invalid."""
-    from kvcluster.security.pki import PkiError, parse_request  # noqa: PLC0415 - cryptography is slow to load
+    from kvcluster.support.security.pki import PkiError, parse_request  # noqa: PLC0415 - cryptography is slow to load
 
     try:
         return parse_request(b64decode(request["spec"].get("request") or ""))

@@ -27,7 +27,7 @@ from apiserver.controllers.pod_owner import PodOwnerController
 from apiserver.controllers.pods import batch_period_s, is_available, oldest_first
 from apiserver.errors import StatusError
 from apiserver.objects.meta import label_selector_of
-from kvcluster.timing.clock import backoff_s
+from kvcluster.support.timing.clock import backoff_s
 
 INITIAL_BACKOFF_S, MAX_BACKOFF_S = 1.0, 900.0
 """The backoff before a failed daemon pod is replaced. It doubles per failure, and resets after 30 minutes.

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from apiserver.client import Object, find_condition, is_deleting
 from apiserver.objects.meta import parse_time
-from kvcluster.timing.clock import backoff_s
+from kvcluster.support.timing.clock import backoff_s
 
 INITIAL_BACKOFF_S, MAX_BACKOFF_S = 10.0, 600.0
 """Upstream's DefaultJobPodFailureBackOff and MaxJobPodFailureBackOff."""

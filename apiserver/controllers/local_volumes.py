@@ -34,7 +34,7 @@ from apiserver.objects.placement import (
     size_of_volume,
     storage_class_of,
 )
-from kvcluster.process.private_dir import remove_dir
+from kvcluster.support.process.private_dir import remove_dir
 
 RETRY_S = 15.0
 """The backoff after a directory could not be created. It equals the resync period of PVCs (volume_binder.py)."""

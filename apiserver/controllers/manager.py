@@ -32,7 +32,7 @@ from apiserver.controllers.catalog import Factory, choose_controllers
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
 from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
-from kvcluster.configuration.argument_types import checked
+from kvcluster.support.configuration.argument_types import checked
 
 log = logging.getLogger(__name__)
 

@@ -16,7 +16,7 @@ from apiserver.client import Object, ServedResource, discover, is_deleting, key_
 from apiserver.controllers.controller import ControllerContext, ObjectController
 from apiserver.errors import StatusError, ignoring
 from apiserver.objects.meta import format_time, set_condition
-from kvcluster.timing.clock import backoff_s
+from kvcluster.support.timing.clock import backoff_s
 
 NAMESPACES = "namespaces"
 FINALIZER = "kubernetes"

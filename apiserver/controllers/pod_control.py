@@ -18,7 +18,7 @@ from apiserver.client import Client, EventRecorder, Object, Objects
 from apiserver.controllers.ownership import controller_reference
 from apiserver.errors import StatusError
 from apiserver.objects.meta import deep_copy
-from kvcluster.timing.clock import Clock
+from kvcluster.support.timing.clock import Clock
 
 EXPIRY_S = 300.0
 """Upstream's ExpectationsTimeout. If an event was missed, the owner is stuck for this long."""

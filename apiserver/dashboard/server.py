@@ -10,7 +10,7 @@ from typing import Any
 
 from apiserver.client import Client
 from apiserver.protocols.capability_url import HOST, CapabilityUrl
-from kvcluster.process.listening import BACKLOG
+from kvcluster.support.process.listening import BACKLOG
 
 SHUTDOWN_S = 0.2
 """How long a stop waits for requests.

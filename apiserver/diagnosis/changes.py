@@ -24,7 +24,7 @@ from apiserver.client import Client, InformerFactory, Object, Objects, key_of
 from apiserver.diagnosis.authors import API_SERVER, ETCD_CLIENT, author_name, find_author
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import parse_time
-from kvcluster.timing.timeouts import response_timeout
+from kvcluster.support.timing.timeouts import response_timeout
 
 BATCH_S = 0.05
 """How long changes are collected, so that those of different kinds can be sorted by revision.

@@ -17,8 +17,8 @@ from apiserver.client import Client, Object
 from apiserver.diagnosis.crashes import Crash, is_simulated
 from apiserver.diagnosis.verdicts import Problem
 from apiserver.errors import ServerUnreachableError, StatusError
-from kvcluster.terminal import sanitize_line
-from kvcluster.timing.timeouts import response_timeout
+from kvcluster.support.terminal import sanitize_line
+from kvcluster.support.timing.timeouts import response_timeout
 
 READ_TIMEOUT_S = 2.0
 """The timeout for one log.

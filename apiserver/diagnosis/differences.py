@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from apiserver.objects.meta import equal_json
-from kvcluster.terminal import sanitize_line
+from kvcluster.support.terminal import sanitize_line
 
 MAX_VALUE_CHARS = 100
 """A longer value is truncated.

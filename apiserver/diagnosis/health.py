@@ -16,7 +16,7 @@ from typing import NamedTuple
 from apiserver.client import Client, Object
 from apiserver.diagnosis.changes import query_server
 from apiserver.errors import ServerUnreachableError, StatusError
-from kvcluster.timing.timeouts import response_timeout
+from kvcluster.support.timing.timeouts import response_timeout
 
 RESPONSE_TIMEOUT_S = 1.0
 """After this time without a response, the API server counts as unresponsive. It may be paused, or only overloaded."""

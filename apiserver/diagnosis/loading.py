@@ -21,7 +21,7 @@ from apiserver.diagnosis.verdicts import Diagnosis, Problem
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.features import DEFAULT_VERSION, nearest_version
 from apiserver.scheduler import Simulation
-from kvcluster.timing.timeouts import response_timeout
+from kvcluster.support.timing.timeouts import response_timeout
 
 DEVICE_OBJECTS = ("resourceslices", "deviceclasses", "devicetaintrules", "resourceclaims")
 POD_SCOPED_KINDS = ("PodCertificateRequest", "ResourceClaim")

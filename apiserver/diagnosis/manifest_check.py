@@ -25,7 +25,7 @@ from apiserver.diagnosis.manifest_files import Finding, Manifest
 from apiserver.diagnosis.verdicts import Obstacle, Problem, Severity, State
 from apiserver.errors import StatusError
 from apiserver.objects.placement import LOCAL_PROVISIONER, PROVISIONED_BY, storage_class_of
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 
 WAIT_S = 600.0
 """How long objects get to become ready: the default of a Deployment's progressDeadlineSeconds."""

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from apiserver.client import find_kubectl
 from apiserver.envtest import placeholder
-from kvcluster.process.user_files import read_file
+from kvcluster.support.process.user_files import read_file
 
 HASH_DIGITS = 12
 """48 bits, as in a short image ID. A collision among the few directories of one user is out of reach."""

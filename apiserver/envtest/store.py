@@ -16,10 +16,10 @@ from pathlib import Path
 from apiserver.envtest.placeholder import DATA_DIR_HEADER, LOCAL_ADDRESSES, SNAPSHOT_FILE, SOCKET_FILE
 from kvcluster import AsyncCluster
 from kvcluster.errors import CompactedError
-from kvcluster.process.private_dir import open_private_file, try_lock
-from kvcluster.process.user_files import read_file
 from kvcluster.raft import chunks_of
-from kvcluster.timing.virtual_clock import Time
+from kvcluster.support.process.private_dir import open_private_file, try_lock
+from kvcluster.support.process.user_files import read_file
+from kvcluster.support.timing.virtual_clock import Time
 
 PROBE_TIMEOUT_S = 10.0
 """Half of envtest's default start timeout. Without a response by then, the server treats the address as a real etcd."""

@@ -7,7 +7,7 @@ from concurrent.futures import Future
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from apiserver.cluster.in_process import InProcessCluster
-from kvcluster.process.loop_thread import Effect
+from kvcluster.support.process.loop_thread import Effect
 
 Result = TypeVar("Result")
 RESTART = "restart"

@@ -28,7 +28,7 @@ from apiserver.explore.running.runs import ReferenceRun, Subject
 from apiserver.explore.running.schedule import Schedule
 from apiserver.explore.running.supervisor import Command
 from apiserver.explore.steps import build_scenario
-from kvcluster.security.pki import make_kubeconfig_key
+from kvcluster.support.security.pki import make_kubeconfig_key
 
 
 def explore(

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from ipaddress import IPv4Address, IPv4Network
 
-from kvcluster.process.listening import BACKLOG
+from kvcluster.support.process.listening import BACKLOG
 
 _CHUNK_BYTES = 1 << 18
 """The most that asyncio receives from a socket at once, so a larger value would gain nothing."""

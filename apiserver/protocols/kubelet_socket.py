@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Protocol
 
 from apiserver.objects.meta import Object
-from kvcluster.process.local_socket import probe_local, serve_local
-from kvcluster.process.private_dir import PrivateDir, choose_private_path
+from kvcluster.support.process.local_socket import probe_local, serve_local
+from kvcluster.support.process.private_dir import PrivateDir, choose_private_path
 
 SOCKET_ANNOTATION = "nodes.kvcluster/kubelet-socket"
 HOST_ANNOTATION = "nodes.kvcluster/kubelet-host"

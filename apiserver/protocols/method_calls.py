@@ -6,8 +6,8 @@ import inspect
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from kvcluster.configuration.argument_types import find_mismatch
-from kvcluster.configuration.arguments import list_arguments
+from kvcluster.support.configuration.argument_types import find_mismatch
+from kvcluster.support.configuration.arguments import list_arguments
 
 
 class ApiMethod(NamedTuple):

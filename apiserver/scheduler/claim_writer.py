@@ -13,7 +13,7 @@ from apiserver.objects.meta import format_time
 from apiserver.objects.placement import CLAIM_PROTECTION, claim_devices, is_reserved_for, reservation
 from apiserver.scheduler.device_claims import CLAIMS, allocation_of
 from apiserver.scheduler.pod_info import PodInfo
-from kvcluster.timing.clock import Clock
+from kvcluster.support.timing.clock import Clock
 
 ATTEMPTS = 5
 """The maximum number of attempts for a write that fails with a Conflict.

@@ -12,7 +12,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from apiserver.scheduler.extender_config import ExtenderConfig
-from kvcluster.configuration.settings import repr_non_defaults
+from kvcluster.support.configuration.settings import repr_non_defaults
 
 if TYPE_CHECKING:
     from apiserver.scheduler.extension_points import Plugin

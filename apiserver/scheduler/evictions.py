@@ -11,7 +11,7 @@ from apiserver.client import Client, EventRecorder
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.reports import build_condition
-from kvcluster.timing.clock import Clock
+from kvcluster.support.timing.clock import Clock
 
 log = logging.getLogger(__name__)
 

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from kvcluster.configuration.settings import repr_non_defaults
+from kvcluster.support.configuration.settings import repr_non_defaults
 
 
 class ExtenderConfig(NamedTuple):

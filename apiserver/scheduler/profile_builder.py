@@ -29,7 +29,7 @@ from apiserver.scheduler.profile import (
     name_of,
     split_weight,
 )
-from kvcluster.configuration.argument_types import check_types
+from kvcluster.support.configuration.argument_types import check_types
 
 
 def check_config(config: SchedulerConfig, *, version: KubernetesVersion = DEFAULT_VERSION) -> None:

@@ -31,7 +31,7 @@ from itertools import islice
 from typing import Any
 
 from apiserver.scheduler.pod_info import PodInfo, PodKey
-from kvcluster.timing.clock import Clock, backoff_s
+from kvcluster.support.timing.clock import Clock, backoff_s
 
 ANY_EVENT = "*"
 REPORT_EVERY_S = 10.0

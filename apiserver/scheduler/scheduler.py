@@ -40,7 +40,7 @@ from apiserver.scheduler.profile_builder import build_profiles
 from apiserver.scheduler.queue import ANY_EVENT, QueuedPod, SchedulingQueue
 from apiserver.scheduler.reports import FailureReport, Reporter, scheduler_recorder
 from apiserver.scheduler.watchdog import Watchdog
-from kvcluster.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.process.tasks import Tasks, cancel_tasks
 
 log = logging.getLogger(__name__)
 

@@ -46,9 +46,9 @@ from apiserver.testing.client_files import ClientFiles
 from apiserver.testing.installation import InstallingCommands, OperatorSetup, is_installation
 from apiserver.testing.kube import Backend
 from apiserver.testing.objects import ObjectCommands
-from kvcluster.configuration.argument_types import checked_except
-from kvcluster.configuration.settings import split_list
-from kvcluster.timing.virtual_clock import Time
+from kvcluster.support.configuration.argument_types import checked_except
+from kvcluster.support.configuration.settings import split_list
+from kvcluster.support.timing.virtual_clock import Time
 
 if TYPE_CHECKING:
     from apiserver.diagnosis.history import History

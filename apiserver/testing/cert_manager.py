@@ -17,7 +17,7 @@ from apiserver.errors import ignoring
 from apiserver.testing.webhooks import list_webhooks
 
 if TYPE_CHECKING:
-    from kvcluster.security.pki import KeyPair
+    from kvcluster.support.security.pki import KeyPair
 
 API_VERSION = "cert-manager.io/v1"
 KINDS = ("Certificate", "Issuer", "ClusterIssuer")
@@ -104,7 +104,7 @@ async def _find_issuer(
 
 async def _find_authority(client: Client, certificate: Object, issuer: Object) -> KeyPair | None:
     """Returns the CA of a Certificate's issuer, if that is a CA issuer whose Secret is in the same namespace."""
-    from kvcluster.security.pki import KeyPair  # noqa: PLC0415 - cryptography is slow to load
+    from kvcluster.support.security.pki import KeyPair  # noqa: PLC0415 - cryptography is slow to load
 
     if secret_name := ((issuer.get("spec") or {}).get("ca") or {}).get("secretName"):
         data = await _read_data(client, certificate["metadata"]["namespace"], secret_name)
@@ -115,7 +115,7 @@ async def _find_authority(client: Client, certificate: Object, issuer: Object) -
 
 def _issue(certificate: Object, authority: KeyPair | None) -> dict[str, str]:
     """Returns the data of a Certificate's Secret."""
-    from kvcluster.security import pki  # noqa: PLC0415 - cryptography is slow to load
+    from kvcluster.support.security import pki  # noqa: PLC0415 - cryptography is slow to load
 
     spec = certificate["spec"]
     if spec.get("isCA"):

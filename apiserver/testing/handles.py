@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from apiserver.cluster.in_process import InProcessCluster
 from apiserver.server.fault_injection import LoggedRequest, RequestLog
-from kvcluster.faults.handles import LogHandle
-from kvcluster.process.loop_thread import LoopThread, blocking
+from kvcluster.support.faults.handles import LogHandle
+from kvcluster.support.process.loop_thread import LoopThread, blocking
 
 
 class Requests(LogHandle[LoggedRequest]):

@@ -27,10 +27,10 @@ from apiserver.cluster.kubeconfig import IN_CLUSTER_VARIABLES
 from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.service_accounts import build_account_kubeconfig
 from apiserver.testing.states import Until
-from kvcluster.configuration.argument_types import checked
-from kvcluster.process.loop_thread import AsyncFacade, Effect, LoopCaller, SyncFacade, blocking
-from kvcluster.process.private_dir import PrivateDir, write_private_file
-from kvcluster.process.user_files import read_file
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.process.loop_thread import AsyncFacade, Effect, LoopCaller, SyncFacade, blocking
+from kvcluster.support.process.private_dir import PrivateDir, write_private_file
+from kvcluster.support.process.user_files import read_file
 
 READ_AT_IMPORT = [
     f"{package}.config{module}"

@@ -6,7 +6,7 @@ This module imports the whole simulation of nodes, so LocalCluster loads it at t
 from __future__ import annotations
 
 from apiserver.nodes.simulated import DeviceHandle, Fleet, NodeHandle, PodRule, PodSelection
-from kvcluster.process.loop_thread import Handle, blocking
+from kvcluster.support.process.loop_thread import Handle, blocking
 
 
 class Rule(Handle):

@@ -16,7 +16,7 @@ from apiserver.client.conditions import describe_state
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.testing.served_resources import POLL_S, ServedResources, ignoring_absence, is_unserved
 from apiserver.testing.states import Until, format_wait_target, is_in_state
-from kvcluster.terminal import sanitize
+from kvcluster.support.terminal import sanitize
 
 MAX_NAMESPACES = 3
 """The number of other namespaces that a message names. More would not help to notice a forgotten `namespace=`."""

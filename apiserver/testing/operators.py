@@ -22,9 +22,9 @@ from apiserver.explore.running.durations import BACKOFF_S, QUIET_S, SETTLED_S
 from apiserver.explore.running.runs import MAX_DELAY_S, POLL_S
 from apiserver.explore.running.supervisor import Command, Habits, Supervisor
 from apiserver.testing.objects import WAIT_S
-from kvcluster.process.loop_thread import AsyncFacade, SyncFacade, blocking
-from kvcluster.process.tasks import cancel_tasks
-from kvcluster.terminal import sanitize
+from kvcluster.support.process.loop_thread import AsyncFacade, SyncFacade, blocking
+from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.terminal import sanitize
 
 if TYPE_CHECKING:
     from apiserver.cluster.in_process import InProcessCluster

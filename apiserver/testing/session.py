@@ -17,8 +17,8 @@ import pytest
 
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.testing.sync import LocalCluster
-from kvcluster.faults.handles import with_fault_rules
-from kvcluster.faults.rules import FaultRules
+from kvcluster.support.faults.handles import with_fault_rules
+from kvcluster.support.faults.rules import FaultRules
 from kvcluster.testing.unused_faults import check_faults_of
 
 FIXTURE = "kube_session"

@@ -27,12 +27,12 @@ from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.handles import Requests
 from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
 from apiserver.testing.objects import WAIT_S, ObjectCommands
-from kvcluster.configuration.arguments import with_arguments_of
-from kvcluster.faults.handles import FacadeWithFaults, Fault
-from kvcluster.faults.rules import FaultRules
-from kvcluster.lazy import lazy_mixin
-from kvcluster.process.loop_thread import Effect, LoopThread, blocking, effect_of
-from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
+from kvcluster.support.configuration.arguments import with_arguments_of
+from kvcluster.support.faults.handles import FacadeWithFaults, Fault
+from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.lazy import lazy_mixin
+from kvcluster.support.process.loop_thread import Effect, LoopThread, blocking, effect_of
+from kvcluster.support.timing.virtual_clock import Time, VirtualClock, build_clock
 
 if TYPE_CHECKING:
     from apiserver.explore.results import Exploration, FaultKind, Property

@@ -43,10 +43,10 @@ from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.sync import LocalCluster
 from apiserver.testing.webhooks import WebhookEndpoint
-from kvcluster.configuration.arguments import list_arguments
-from kvcluster.errors import UnusedFaultError
-from kvcluster.faults.rules import FaultRule
-from kvcluster.process.listening import BACKLOG
+from kvcluster.support.errors import UnusedFaultError
+from kvcluster.support.configuration.arguments import list_arguments
+from kvcluster.support.faults.rules import FaultRule
+from kvcluster.support.process.listening import BACKLOG
 
 SHUTDOWN_S = 0.2
 """How long running calls may continue at shutdown. Then they are cancelled, since a `wait` could take minutes."""

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from apiserver.client import ManifestError, Object
-from kvcluster.process.listening import listen_tcp
+from kvcluster.support.process.listening import listen_tcp
 
 CRD = "CustomResourceDefinition"
 KINDS = (CRD, "MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
@@ -84,7 +84,7 @@ def list_webhooks(obj: Object) -> list[Object]:
 
 def _ensure_certificate(cert_dir: Path, host: str) -> bytes:
     """Returns the directory's certificate, after generating it if there is none. Raises ValueError."""
-    from kvcluster.security import pki  # noqa: PLC0415 - cryptography is slow to load
+    from kvcluster.support.security import pki  # noqa: PLC0415 - cryptography is slow to load
 
     pair = pki.find_pair(cert_dir, "tls")
     if pair is None:

@@ -16,10 +16,10 @@ from kvcluster.apply.applied import Applied
 from kvcluster.apply.requests import PutFields
 from kvcluster.apply.state import State
 from kvcluster.apply.wire import delete_total, put_body
-from kvcluster.encoding.varints import encode_varint
 from kvcluster.errors import KeyNotFoundError
 from kvcluster.mvcc import DELETED_KVS, KeyValue, Txn, encode_pairs
 from kvcluster.steps import RECORD_COST, Steps, batched
+from kvcluster.support.encoding.varints import encode_varint
 
 
 # A workload repeats few sizes. The limit only bounds the memory if they vary; a miss encodes the prefix again.

@@ -14,7 +14,7 @@ from typing import Final
 from kvcluster.apply.kv import encode_put
 from kvcluster.apply.requests import KeyRead, ParsedCompare, PutFields
 from kvcluster.apply.txn_plan import PUT, RANGE, TxnPlan
-from kvcluster.encoding.varints import encode_varint
+from kvcluster.support.encoding.varints import encode_varint
 
 _EQUAL: Final = 0
 _MOD: Final = 2

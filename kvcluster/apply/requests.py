@@ -16,7 +16,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from kvcluster import pb
-from kvcluster.encoding.varints import read_varint
+from kvcluster.support.encoding.varints import read_varint
 
 _new = tuple.__new__  # builds a named tuple in a third of the time, as in kvcluster.raft
 _NEGATIVE: Final = 1 << 63

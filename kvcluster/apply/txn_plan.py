@@ -21,7 +21,7 @@ from kvcluster.apply.requests import (
     parse_range,
     put_fields,
 )
-from kvcluster.encoding.varints import read_varint
+from kvcluster.support.encoding.varints import read_varint
 
 RANGE = "request_range"
 PUT = "request_put"

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvcluster.encoding.varints import encode_varint
 from kvcluster.mvcc import KeyValue
+from kvcluster.support.encoding.varints import encode_varint
 
 
 def encode_field(tag: bytes, content: bytes) -> bytes:

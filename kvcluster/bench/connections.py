@@ -13,7 +13,7 @@ from kvcluster.bench.plan import Plan
 from kvcluster.bench.tokens import AuthenticatedConnection, Done, MetadataConnection, Token
 from kvcluster.client import Channel, Endpoint, open_channel, parse_endpoints
 from kvcluster.errors import AuthFailedError, ConnectionLostError, KvClusterError
-from kvcluster.security.tls import build_grpc_client_context
+from kvcluster.support.security.tls import build_grpc_client_context
 from kvcluster.wire import CLIENT_LIMITS, ClientStream, Outcome, WireLimits
 
 CONNECT_TIMEOUT_S = 5.0

@@ -24,7 +24,7 @@ from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workers import STOP_S, BenchRun, OnProgress, Worker
 from kvcluster.bench.workloads import count_processes
 from kvcluster.errors import ConfigError
-from kvcluster.process.tasks import Tasks
+from kvcluster.support.process.tasks import Tasks
 
 CONNECT_TIMEOUT_S = 10
 """A third of Dask's default, so that a wrong address is reported soon."""

@@ -13,8 +13,8 @@ from typing import Any
 from kvcluster import pb
 from kvcluster.bench.connections import open_channels
 from kvcluster.bench.plan import Plan
-from kvcluster.encoding.status_marker import STATUS_MARKER
 from kvcluster.errors import KvClusterError
+from kvcluster.status_marker import STATUS_MARKER
 
 STATUS = "/etcdserverpb.Maintenance/Status"
 VERSION_TIMEOUT_S = 5.0

@@ -35,7 +35,7 @@ from kvcluster.bench.usage import CpuUsage
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workloads import clock_of, count_processes
 from kvcluster.errors import KvClusterError
-from kvcluster.process.gc_tuning import GcTuner
+from kvcluster.support.process.gc_tuning import GcTuner
 from kvcluster.version import build_version
 
 PREPARE_S = 120.0

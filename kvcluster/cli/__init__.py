@@ -15,7 +15,7 @@ from __future__ import annotations
 import gc
 import sys
 
-from kvcluster.process.fast_exit import fast_exit
+from kvcluster.support.process.fast_exit import fast_exit
 
 
 def main() -> None:

@@ -36,7 +36,7 @@ from kvcluster.cli.click_flags import (
 from kvcluster.cli.connection import ConnectionFlags, remove_password_from_argv
 from kvcluster.cli.running import fail, run_command
 from kvcluster.errors import ConfigError, KvClusterError
-from kvcluster.terminal import echo
+from kvcluster.support.terminal import echo
 
 
 class _Bench(Group):

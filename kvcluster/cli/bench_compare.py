@@ -21,7 +21,7 @@ from kvcluster.cli.click_flags import (
 )
 from kvcluster.cli.running import fail
 from kvcluster.errors import ConfigError
-from kvcluster.terminal import echo
+from kvcluster.support.terminal import echo
 
 INCONCLUSIVE = 3
 """The exit code if a busy host or the load generator leaves a result open. Repeating the runs may decide it."""

@@ -38,9 +38,9 @@ from kvcluster.cli.click_flags import (
 )
 from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.running import UsageError, fail, run_command
-from kvcluster.configuration.settings import settings_of
 from kvcluster.errors import ConfigError, KvClusterError
-from kvcluster.terminal import echo
+from kvcluster.support.configuration.settings import settings_of
+from kvcluster.support.terminal import echo
 
 sweep = Group("sweep", help="Raise the load in steps, and find the highest that meets an SLO.")
 

@@ -12,10 +12,10 @@ from typing import Any, Literal, Union, get_args, get_origin
 
 import click
 
-from kvcluster.configuration.settings import Setting, build, settings_of
 from kvcluster.errors import ConfigError
-from kvcluster.process.fast_exit import INTERRUPTED
-from kvcluster.terminal import echo
+from kvcluster.support.configuration.settings import Setting, build, settings_of
+from kvcluster.support.process.fast_exit import INTERRUPTED
+from kvcluster.support.terminal import echo
 from kvcluster.version import build_version
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]

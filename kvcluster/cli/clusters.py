@@ -38,10 +38,10 @@ from kvcluster.cluster import (
     split_flags,
     terminate_cluster,
 )
-from kvcluster.configuration.config import parse_duration
+from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError, KvClusterError
-from kvcluster.process.fast_exit import INTERRUPTED
-from kvcluster.terminal import echo
+from kvcluster.support.process.fast_exit import INTERRUPTED
+from kvcluster.support.terminal import echo
 
 FOLLOW_POLL_S = 0.1
 """New log lines appear up to this much later, which still looks immediate."""

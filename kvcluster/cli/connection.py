@@ -12,8 +12,8 @@ import sys
 from typing import Annotated, NamedTuple
 
 from kvcluster.client import TlsConfig
-from kvcluster.configuration.settings import Flag
 from kvcluster.errors import ConfigError
+from kvcluster.support.configuration.settings import Flag
 
 
 class ConnectionFlags(NamedTuple):

@@ -16,10 +16,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kvcluster.configuration.config import ServerConfig
-from kvcluster.configuration.go_flags import Value, format_flags, parse_bool, parse_int, read_flags
-from kvcluster.configuration.settings import settings_of, split_list
+from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError
+from kvcluster.support.configuration.go_flags import Value, format_flags, parse_bool, parse_int, read_flags
+from kvcluster.support.configuration.settings import settings_of, split_list
 
 FLAGS: dict[str, tuple[Value, str]] = {
     **{name: (setting.default_argument, setting.flag.help) for name, setting in settings_of(ServerConfig).items()},

@@ -12,7 +12,7 @@ import time
 from collections.abc import Sequence
 
 from kvcluster.errors import ConfigError
-from kvcluster.terminal import LogFormatter
+from kvcluster.support.terminal import LogFormatter
 
 FORMATS = ("console", "json")
 _LEVELS = {

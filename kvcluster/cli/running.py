@@ -9,8 +9,8 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable
 
-from kvcluster.process.listening import raise_open_files_limit
-from kvcluster.terminal import echo
+from kvcluster.support.process.listening import raise_open_files_limit
+from kvcluster.support.terminal import echo
 
 STOP_S = 1.9
 """The default time for a command to clean up after a signal.

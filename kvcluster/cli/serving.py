@@ -20,17 +20,17 @@ from typing import Any
 from kvcluster.cli.flags import find_unknown_variables, help_text, is_default, parse_flags
 from kvcluster.cli.logs import set_up_logs
 from kvcluster.cli.running import UsageError, fail, run_command
-from kvcluster.configuration.config import ServerConfig, is_https
-from kvcluster.configuration.settings import build, split_list
-from kvcluster.configuration.tls_files import TlsFiles
+from kvcluster.config import ServerConfig, is_https
 from kvcluster.errors import ConfigError, KvClusterError, MemberRemovedError
 from kvcluster.peer import PeerRejectedError
-from kvcluster.process.free_memory import keep_free_memory
-from kvcluster.process.gc_tuning import GcTuner
-from kvcluster.process.systemd import notify_ready
-from kvcluster.process.tasks import cancel_tasks
 from kvcluster.server import SERVER_VERSION, Server
-from kvcluster.terminal import echo
+from kvcluster.support.configuration.settings import build, split_list
+from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.process.free_memory import keep_free_memory
+from kvcluster.support.process.gc_tuning import GcTuner
+from kvcluster.support.process.systemd import notify_ready
+from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.terminal import echo
 
 log = logging.getLogger("kvcluster")
 

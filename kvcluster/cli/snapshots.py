@@ -27,11 +27,11 @@ from kvcluster.cli.click_flags import (
 from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.running import fail, run_command
 from kvcluster.client import connect
-from kvcluster.configuration.config import ServerConfig
+from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError, EtcdError, KvClusterError, PermissionDeniedError
-from kvcluster.process.private_dir import open_private_file
-from kvcluster.process.user_files import read_file
-from kvcluster.terminal import echo
+from kvcluster.support.process.private_dir import open_private_file
+from kvcluster.support.process.user_files import read_file
+from kvcluster.support.terminal import echo
 
 snapshots = Group("snapshot", help="Save the store to a file, and start a new cluster from it.")
 

@@ -31,7 +31,7 @@ from kvcluster.cluster import (
 )
 from kvcluster.errors import NoLeaderError
 from kvcluster.links import Links
-from kvcluster.terminal import echo, new_console
+from kvcluster.support.terminal import echo, new_console
 
 REFRESH_S = 0.5
 """Half of a default election timeout, so that an election is visible. Each refresh queries every member."""

@@ -12,7 +12,7 @@ from typing import Final, Literal, NamedTuple, Protocol, Self, TypeVar, cast
 from kvcluster import pb
 from kvcluster.client import codec
 from kvcluster.client.interface import MemberInfo
-from kvcluster.configuration.argument_types import checked
+from kvcluster.support.configuration.argument_types import checked
 
 PermissionType = Literal["read", "write", "readwrite"]
 AlarmType = Literal["NONE", "NOSPACE", "CORRUPT"]

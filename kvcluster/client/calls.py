@@ -30,8 +30,8 @@ from kvcluster.client.interface import (
     Status,
     TxnResult,
 )
-from kvcluster.configuration.argument_types import checked
 from kvcluster.errors import LeaseNotFoundError
+from kvcluster.support.configuration.argument_types import checked
 
 
 class UnaryCalls(AuthCalls, MaintenanceCalls, MemberCalls, KV, Lease):

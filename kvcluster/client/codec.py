@@ -31,7 +31,7 @@ from kvcluster.client.interface import (
     TxnOp,
     TxnResult,
 )
-from kvcluster.configuration.arguments import check_call
+from kvcluster.support.configuration.arguments import check_call
 
 _RESULTS = {"==": pb.Compare.EQUAL, "!=": pb.Compare.NOT_EQUAL, ">": pb.Compare.GREATER, "<": pb.Compare.LESS}
 _TARGETS = {

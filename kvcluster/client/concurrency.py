@@ -27,8 +27,8 @@ from typing import TypeVar
 
 from kvcluster.client.interface import Client, Compare, DeleteOp, KeyValue, PutOp, RangeOp, RangeResult, prefix_end
 from kvcluster.client.keepalive import KeepAlive, keep_alive
-from kvcluster.configuration.argument_types import checked
 from kvcluster.errors import CompactedError, KvClusterError
+from kvcluster.support.configuration.argument_types import checked
 
 log = logging.getLogger(__name__)
 

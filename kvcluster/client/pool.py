@@ -20,8 +20,8 @@ from kvcluster.client.channel import Channel, open_channel
 from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.errors import WrongLoopError
-from kvcluster.process.tasks import cancel_tasks
-from kvcluster.security.tls import build_grpc_client_context
+from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.security.tls import build_grpc_client_context
 
 
 def build_pool(endpoints: str | Sequence[str], tls: TlsConfig) -> ChannelPool:

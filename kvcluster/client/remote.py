@@ -28,8 +28,8 @@ from kvcluster.client.interface import Watch, Watcher
 from kvcluster.client.pool import ChannelPool, build_pool
 from kvcluster.client.retry import call_with_retry, needs_leader
 from kvcluster.client.watch import WatchSession
-from kvcluster.configuration.argument_types import checked
 from kvcluster.errors import AuthNotEnabledError
+from kvcluster.support.configuration.argument_types import checked
 
 _SNAPSHOT = "/etcdserverpb.Maintenance/Snapshot"
 

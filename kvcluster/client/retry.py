@@ -25,7 +25,7 @@ from kvcluster.client.channel import Channel
 from kvcluster.client.errors import is_endpoint_failure, is_retryable
 from kvcluster.client.pool import ChannelPool
 from kvcluster.errors import NotSupportedForLearnerError
-from kvcluster.timing.clock import backoff_s
+from kvcluster.support.timing.clock import backoff_s
 
 T = TypeVar("T")
 

@@ -22,7 +22,7 @@ from kvcluster.client.interface import WatchBatch
 from kvcluster.client.remote import RemoteClient
 from kvcluster.client.remote import connect as connect_async
 from kvcluster.client.watch import RemoteWatcher
-from kvcluster.process.loop_thread import Handle, LoopCaller, LoopThread, blocking
+from kvcluster.support.process.loop_thread import Handle, LoopCaller, LoopThread, blocking
 
 __all__ = [
     "SyncClient",

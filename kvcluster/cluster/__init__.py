@@ -20,7 +20,7 @@ from kvcluster.cluster.state import (
     is_paused,
     process_start_time,
 )
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from kvcluster.cluster.aio import AsyncCluster

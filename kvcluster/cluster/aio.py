@@ -40,21 +40,21 @@ from kvcluster.cluster.replacement import promote
 from kvcluster.cluster.roles import MemberRef
 from kvcluster.cluster.snapshots import Snapshots
 from kvcluster.cluster.status import MemberStatus, fill_in_lags, query_status
-from kvcluster.configuration.argument_types import checked
-from kvcluster.configuration.tls_files import TlsFiles
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, StoppedError
 from kvcluster.member import Applied, Member, MemberConfig, MemberRecord, member_id, ops
-from kvcluster.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
 from kvcluster.raft import MemoryStorage
 from kvcluster.server import Driver
-from kvcluster.timing.timers import LoopClock
-from kvcluster.timing.virtual_clock import Time, find_clock
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
+from kvcluster.support.timing.timers import LoopClock
+from kvcluster.support.timing.virtual_clock import Time, find_clock
 
 if TYPE_CHECKING:
     from kvcluster.cluster.request_faults import RequestFaults
     from kvcluster.cluster.request_log import RequestLog
-    from kvcluster.faults.rules import FaultRules
+    from kvcluster.support.faults.rules import FaultRules
 
 MAX_MEMBERS = 9
 """etcd recommends at most seven; two more leave room for replacements. A larger cluster is rejected."""

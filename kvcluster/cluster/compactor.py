@@ -15,7 +15,7 @@ import asyncio
 import logging
 from collections import deque
 
-from kvcluster.configuration.config import parse_duration
+from kvcluster.config import parse_duration
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import CompactedError, ConfigError, EtcdError
 from kvcluster.member import Member

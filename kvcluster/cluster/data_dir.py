@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kvcluster.cluster.state import ClusterError, locked
-from kvcluster.configuration.config import MEMBER_FILE
-from kvcluster.process.private_dir import open_private_file
+from kvcluster.config import MEMBER_FILE
+from kvcluster.support.process.private_dir import open_private_file
 
 MEMBERS = "members.json"
 

@@ -27,8 +27,8 @@ from kvcluster.cluster.status import (
     query_status,
 )
 from kvcluster.errors import KvClusterError
-from kvcluster.process.tasks import cancel_tasks
-from kvcluster.timing.timeouts import response_timeout
+from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing.timeouts import response_timeout
 
 QUORUM_TIMEOUT_S = 0.8
 """Short enough that a command reports a lost quorum within two seconds of its start."""

@@ -20,8 +20,8 @@ from typing import Generic, Protocol, TypeVar
 
 from kvcluster.client import Alarm, UnaryCalls, prefix_end
 from kvcluster.cluster.roles import MemberRef
-from kvcluster.configuration.argument_types import checked
 from kvcluster.links import Links, find_partition_sides
+from kvcluster.support.configuration.argument_types import checked
 
 Id = TypeVar("Id", bound=int | str, covariant=True)
 """The type of a member's identifier in results. As arguments, all clusters accept names and numbers."""

@@ -19,11 +19,11 @@ from typing import Any
 from kvcluster.cluster.request_log import MAX_ARRIVAL_BYTES, LoggedRequest, RequestLog
 from kvcluster.cluster.request_matching import REQUEST_TYPES, KeyRange, RequestMatcher
 from kvcluster.errors import StoppedError, TooManyRequestsError
-from kvcluster.faults.rules import RequestRule
-from kvcluster.process.tasks import Tasks
 from kvcluster.rpc.status import status_of
 from kvcluster.server.driver import Driver, log_bug
 from kvcluster.server.queued_call import QueuedCall
+from kvcluster.support.faults.rules import RequestRule
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.wire import UNARY, RpcMethod, ServerStreamHandler, ServiceCall, codes
 
 CONNECTION_LOST = "connection lost: injected fault"

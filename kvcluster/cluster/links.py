@@ -16,7 +16,7 @@ from kvcluster.cluster.readiness import build_process_error
 from kvcluster.cluster.signals import is_running, send
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir
 from kvcluster.links import Links
-from kvcluster.process.private_dir import write_private_file
+from kvcluster.support.process.private_dir import write_private_file
 
 APPLY_TIMEOUT_S = 10.0
 """A proxy that runs applies faults at once, so this only detects one that hangs, even on a busy host."""

@@ -17,14 +17,14 @@ from urllib.parse import urlsplit
 
 from kvcluster.cluster.roles import ROLES, MemberRef, name_of, resolve_roles
 from kvcluster.cluster.status import MemberStatus, describe_state
-from kvcluster.configuration.tls_files import TlsFiles
 from kvcluster.errors import ConfigError, NoLeaderError, RequestTimeoutError, StoppedError, WrongLoopError
 from kvcluster.member import Member, MemberConfig
 from kvcluster.peer import MemoryNetwork
 from kvcluster.raft import MemoryStorage
-from kvcluster.security.tls import ReloadingTls
 from kvcluster.server import Driver
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.security.tls import ReloadingTls
+from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
     from kvcluster.rpc import RpcServices

@@ -27,9 +27,9 @@ from kvcluster.cluster.data_dir import (
 from kvcluster.cluster.layout import Layout
 from kvcluster.cluster.signals import POLL_S
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir
-from kvcluster.configuration.config import ServerConfig
-from kvcluster.process.listening import listen_tcp
-from kvcluster.process.user_files import read_file
+from kvcluster.config import ServerConfig
+from kvcluster.support.process.listening import listen_tcp
+from kvcluster.support.process.user_files import read_file
 
 RESERVED_FLAGS = (
     *("name", "data-dir", "initial-cluster", "initial-cluster-state", "listen-client-urls", "advertise-client-urls"),

@@ -12,8 +12,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from kvcluster.client import TlsConfig
 from kvcluster.cluster.state import ClusterError
-from kvcluster.configuration.config import find_socket_path
-from kvcluster.security.tls import build_grpc_client_context
+from kvcluster.config import find_socket_path
+from kvcluster.support.security.tls import build_grpc_client_context
 
 TIMEOUT_S = 5.0
 """The timeout of each request. A member loads its HTTP server on the first one.

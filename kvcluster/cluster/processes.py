@@ -35,10 +35,10 @@ from kvcluster.cluster.roles import MemberRef, find_roles, name_of, resolve_role
 from kvcluster.cluster.signals import POLL_S, is_running, kill_processes, terminate_processes
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, default_state_dir
 from kvcluster.cluster.status import MemberStatus, cluster_status, etcdctl_environment
-from kvcluster.configuration.argument_types import checked
 from kvcluster.errors import ConfigError
 from kvcluster.links import Links
-from kvcluster.process.private_dir import write_private_file
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.process.private_dir import write_private_file
 
 READY_S = 20.0
 """The default timeout of a start. It covers imports and several elections on a busy host; a large WAL may need more."""

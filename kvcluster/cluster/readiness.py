@@ -11,9 +11,9 @@ from kvcluster.client import connect
 from kvcluster.cluster.signals import POLL_S, is_running
 from kvcluster.cluster.state import ClusterError, MemberProcess
 from kvcluster.cluster.status import AUTH_ERRORS, QUERY_TIMEOUT_S, client_tls, query_members
-from kvcluster.configuration.config import find_socket_path
+from kvcluster.config import find_socket_path
 from kvcluster.errors import KvClusterError, NoLeaderError
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 
 PROBE_INTERVAL_S = 0.01
 """The poll interval for a member that is starting. Every start takes up to this much longer."""

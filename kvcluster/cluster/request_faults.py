@@ -2,7 +2,7 @@
 
 The faults apply to every client of the members' ports, over gRPC and the JSON gateway, but not to embedded clients.
 request_matching.py describes how they select requests, interceptor.py how they reach them, and
-kvcluster/faults/rules.py how long a rule lasts.
+kvcluster/support/faults/rules.py how long a rule lasts.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from kvcluster.cluster.interceptor import Exchange, FaultAction, Interceptor, St
 from kvcluster.cluster.local_members import LocalMembers
 from kvcluster.cluster.request_matching import FaultMatch, KeyRange, RequestMatcher, WatchMatch
 from kvcluster.errors import EtcdError, StoppedError
-from kvcluster.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
 from kvcluster.rpc.status import status_of
 from kvcluster.rpc.watch import ServerWatchStream
 from kvcluster.server.queued_call import QueuedCall
-from kvcluster.timing.timers import TimerClock
+from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
+from kvcluster.support.timing.timers import TimerClock
 from kvcluster.wire import codes
 
 INJECTED = "injected fault"

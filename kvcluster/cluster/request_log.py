@@ -22,7 +22,7 @@ from kvcluster.cluster.request_matching import (
     describe_keys,
     find_ranges,
 )
-from kvcluster.faults.request_log import BODY_DROPPED, MAX_CONTENT_BYTES, MAX_REQUESTS, RequestBuffer
+from kvcluster.support.faults.request_log import BODY_DROPPED, MAX_CONTENT_BYTES, MAX_REQUESTS, RequestBuffer
 from kvcluster.wire import ServiceCall, codes
 
 MAX_ARRIVAL_BYTES = MAX_CONTENT_BYTES // MAX_REQUESTS

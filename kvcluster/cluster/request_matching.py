@@ -16,8 +16,8 @@ from typing import Any, NamedTuple, Protocol, TypedDict
 
 from kvcluster import pb
 from kvcluster.client import prefix_end
-from kvcluster.faults.request_log import compile_pattern, describe_difference
-from kvcluster.faults.rules import FaultFrequency, FaultOptions
+from kvcluster.support.faults.request_log import compile_pattern, describe_difference
+from kvcluster.support.faults.rules import FaultFrequency, FaultOptions
 
 PACKAGES = ("etcdserverpb", "v3lockpb", "v3electionpb")
 REQUEST_TYPES: dict[str, Any] = {

@@ -11,8 +11,8 @@ from kvcluster.cluster.local_members import LocalMember, LocalMembers
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import CompactedError
 from kvcluster.member import Keyspace, read_keyspace, replace_keyspace
-from kvcluster.process.gc_tuning import GcTuner
 from kvcluster.raft import MemoryStorage, Snapshot, chunks_of
+from kvcluster.support.process.gc_tuning import GcTuner
 
 MAX_FROZEN_BYTES = 64 << 20
 """Garbage that `restore` may leave behind. It spreads one full collection over up to 128 restores."""

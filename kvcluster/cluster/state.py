@@ -19,8 +19,8 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from kvcluster.errors import KvClusterError
-from kvcluster.process.file_locks import HAS_FLOCK, flock
-from kvcluster.process.private_dir import find_temp_files, hide_from_pods, write_private_file
+from kvcluster.support.process.file_locks import HAS_FLOCK, flock
+from kvcluster.support.process.private_dir import find_temp_files, hide_from_pods, write_private_file
 
 SECRET_BYTES = 32
 """The minimum that members accept (peer/secret.py)."""

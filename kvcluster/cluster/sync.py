@@ -21,11 +21,11 @@ from kvcluster.cluster.local_faults import LocalFaults
 from kvcluster.cluster.request_faults import RequestFaults
 from kvcluster.cluster.request_log import LoggedRequest, RequestLog
 from kvcluster.cluster.snapshots import Snapshots
-from kvcluster.configuration.arguments import with_arguments_of
-from kvcluster.faults.handles import FacadeWithFaults, Fault, LogHandle
-from kvcluster.faults.rules import FaultRules
-from kvcluster.process.loop_thread import AsyncFacade, LoopThread, blocking
-from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
+from kvcluster.support.configuration.arguments import with_arguments_of
+from kvcluster.support.faults.handles import FacadeWithFaults, Fault, LogHandle
+from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.process.loop_thread import AsyncFacade, LoopThread, blocking
+from kvcluster.support.timing.virtual_clock import Time, VirtualClock, build_clock
 
 
 class Requests(LogHandle[LoggedRequest]):

@@ -40,7 +40,6 @@ from kvcluster.apply import (
     select_range,
     txn_plan,
 )
-from kvcluster.lazy import lazy_getattr
 from kvcluster.member import membership
 from kvcluster.member.config import MemberConfig, MemberRecord, member_id
 from kvcluster.member.incoming_snapshot import IncomingSnapshot
@@ -58,6 +57,7 @@ from kvcluster.member.peer_messages import (
 )
 from kvcluster.member.proposals import ENTRY_HEADER_BYTES
 from kvcluster.member.snapshot import estimate_snapshot_bytes, estimate_snapshot_cost
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from kvcluster.member.backup import Backup

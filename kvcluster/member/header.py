@@ -5,7 +5,7 @@ Upstream: server/etcdserver/api/v3rpc/header.go.
 
 from __future__ import annotations
 
-from kvcluster.encoding.varints import encode_varint
+from kvcluster.support.encoding.varints import encode_varint
 
 
 class HeaderCache:

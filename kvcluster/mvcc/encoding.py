@@ -19,7 +19,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Final
 
-from kvcluster.encoding.varints import encode_varint
+from kvcluster.support.encoding.varints import encode_varint
 
 _encode_repeated: Final = lru_cache(maxsize=1024)(encode_varint)
 """Encodes lengths and versions, which repeat often."""

@@ -22,9 +22,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from kvcluster.encoding.packed import GroupCompressor
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue
 from kvcluster.mvcc.slabs import Slab
+from kvcluster.support.encoding.packed import GroupCompressor
 
 BLOCK: Final = 1024
 """Revisions per block, and number of revisions whose events are not condensed.

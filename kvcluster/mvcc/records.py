@@ -30,8 +30,8 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 from zlib import crc32
 
-from kvcluster.encoding.packed import MIN_BYTES, Packed
 from kvcluster.mvcc.encoding import TaggedVarints, encode_key_value, splice_event
+from kvcluster.support.encoding.packed import MIN_BYTES, Packed
 
 # mvccpb.Event.EventType
 PUT: Final = 0

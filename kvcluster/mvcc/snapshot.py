@@ -33,7 +33,6 @@ from struct import Struct
 from typing import Final
 from zlib import crc32
 
-from kvcluster.encoding.packed import MIN_BYTES, GroupCompressor
 from kvcluster.errors import CorruptSnapshotError
 from kvcluster.mvcc.chunks import END_OF_STEP, ChunkReader, Image, encode_part
 from kvcluster.mvcc.cold_snapshot import encode_leaves, encode_slabs, read_cold_section
@@ -44,6 +43,7 @@ from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits
 from kvcluster.mvcc.records import KeyValue
 from kvcluster.mvcc.slabs import Slab, fits_in_slab
 from kvcluster.mvcc.tiering import Tiering
+from kvcluster.support.encoding.packed import MIN_BYTES, GroupCompressor
 
 MAX_STEP_BYTES: Final = 1 << 20
 """Maximum step size, in bytes of records. One record is always processed, however large.

@@ -28,7 +28,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvcluster.encoding.packed import Packed
 from kvcluster.errors import CompactedError, FutureRevisionError
 from kvcluster.mvcc.chunks import ChunkReader
 from kvcluster.mvcc.compaction import Compaction
@@ -46,6 +45,7 @@ from kvcluster.mvcc.txn import Txn
 from kvcluster.mvcc.view import ReadView
 from kvcluster.mvcc.walk import HistoryWalk
 from kvcluster.steps import STEP_RECORDS, finish
+from kvcluster.support.encoding.packed import Packed
 
 FIRST_REVISION: Final = 1
 NEVER_COMPACTED: Final = -1

@@ -6,9 +6,9 @@ Upstream: server/etcdserver/api/rafthttp.
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Protocol
 
-from kvcluster.lazy import lazy_getattr
 from kvcluster.member import PeerMessage
 from kvcluster.peer.memory import MemoryNetwork
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from kvcluster.peer.handshake import fetch_membership

@@ -21,12 +21,12 @@ from collections import deque
 from functools import partial
 from pathlib import Path
 
-from kvcluster.configuration.config import parse_url
+from kvcluster.config import parse_url
 from kvcluster.links import Links
 from kvcluster.peer.protocol import HELLO_BYTES, LENGTH, decode_hello, encode_join
 from kvcluster.peer.secret import NONCE_BYTES, PROOF_BYTES
-from kvcluster.process.listening import BACKLOG
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.listening import BACKLOG
+from kvcluster.support.process.tasks import cancel_tasks
 
 CHUNK_BYTES = 64 * 1024
 """The size of one read: the default buffer limit of asyncio's streams."""

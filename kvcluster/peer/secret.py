@@ -10,7 +10,7 @@ import hmac
 import os
 
 from kvcluster.errors import ConfigError
-from kvcluster.process.user_files import read_file
+from kvcluster.support.process.user_files import read_file
 
 MIN_SECRET_BYTES = 32
 """The size of a SHA-256 digest. RFC 2104 discourages shorter HMAC keys, so they are rejected."""

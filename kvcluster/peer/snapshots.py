@@ -17,10 +17,10 @@ import logging
 from collections.abc import Callable
 from struct import Struct
 
-from kvcluster.encoding.chunking import resize_chunks
 from kvcluster.member import IncomingSnapshot, decode_peer_message, encode_peer_message
 from kvcluster.peer.protocol import LENGTH
 from kvcluster.raft import Message, MessageType, chunks_of
+from kvcluster.support.encoding.chunking import resize_chunks
 
 log = logging.getLogger(__name__)
 

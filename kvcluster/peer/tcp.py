@@ -72,10 +72,10 @@ from kvcluster.peer.protocol import (
 )
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
 from kvcluster.peer.snapshots import BEGIN, CHUNK, SnapshotAcceptor, SnapshotSender
-from kvcluster.process.listening import BACKLOG
 from kvcluster.raft import Message
-from kvcluster.timing.clock import backoff_s
-from kvcluster.timing.histogram import NETWORK_BUCKETS_S, Histogram
+from kvcluster.support.process.listening import BACKLOG
+from kvcluster.support.timing.clock import backoff_s
+from kvcluster.support.timing.histogram import NETWORK_BUCKETS_S, Histogram
 
 log = logging.getLogger(__name__)
 

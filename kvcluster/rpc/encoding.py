@@ -5,7 +5,7 @@ Upstream: sendFragments in server/etcdserver/api/v3rpc/watch.go.
 
 from __future__ import annotations
 
-from kvcluster.encoding.varints import read_varint
+from kvcluster.support.encoding.varints import read_varint
 
 
 def split_events(events: bytes, max_bytes: int) -> list[bytes]:

@@ -38,7 +38,7 @@ from kvcluster.rpc.fair import FEW_KEYS, FairQueue
 from kvcluster.rpc.quota import PUT_COST_BYTES, Quota, put_cost, txn_cost
 from kvcluster.rpc.status import status_of
 from kvcluster.steps import RECORD_COST, Steps
-from kvcluster.timing.histogram import READ_BUCKETS_S, Histogram
+from kvcluster.support.timing.histogram import READ_BUCKETS_S, Histogram
 from kvcluster.wire import ServiceCall
 
 SMALL_BYTES: Final = 4096

@@ -8,7 +8,6 @@ Upstream: server/etcdserver/api/v3rpc/maintenance.go.
 from __future__ import annotations
 
 from kvcluster import pb
-from kvcluster.encoding.status_marker import STATUS_MARKER
 from kvcluster.errors import EtcdError, NoLeaderError
 from kvcluster.member import Member, alarms_body, ops
 from kvcluster.mvcc import hash_all, hash_at
@@ -16,6 +15,7 @@ from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.fair import FairQueue
 from kvcluster.rpc.status import status_of
 from kvcluster.rpc.version import CLUSTER_VERSION, SERVER_VERSION
+from kvcluster.status_marker import STATUS_MARKER
 from kvcluster.steps import RECORD_COST, Steps
 from kvcluster.wire import ServiceCall, codes
 

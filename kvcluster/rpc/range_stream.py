@@ -17,7 +17,6 @@ from functools import partial
 from typing import Final
 
 from kvcluster import pb
-from kvcluster.encoding.varints import encode_varint
 from kvcluster.errors import CompactedError, EtcdError, NoLeaderError
 from kvcluster.member import Member, check_range, has_filters, range_totals
 from kvcluster.mvcc import ReadView, encode_pairs
@@ -26,6 +25,7 @@ from kvcluster.rpc.decoding import decode, is_required_leader_missing
 from kvcluster.rpc.fair import FairQueue
 from kvcluster.rpc.status import status_of
 from kvcluster.steps import Steps
+from kvcluster.support.encoding.varints import encode_varint
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
 
 FIRST_KEYS: Final = 10

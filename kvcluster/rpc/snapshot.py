@@ -16,12 +16,12 @@ import hashlib
 from typing import Final
 
 from kvcluster import pb
-from kvcluster.encoding.chunking import resize_chunks
 from kvcluster.member import Backup, Member
 from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.fair import FairQueue
 from kvcluster.rpc.version import CLUSTER_VERSION
 from kvcluster.steps import Steps
+from kvcluster.support.encoding.chunking import resize_chunks
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
 
 CHUNK_BYTES: Final = 32 * 1024

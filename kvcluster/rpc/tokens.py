@@ -17,10 +17,10 @@ import time
 from typing import Any, Final, Protocol
 
 from kvcluster.auth import AuthInfo, AuthStore
-from kvcluster.configuration.config import parse_duration
+from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError
 from kvcluster.member import Member
-from kvcluster.process.user_files import read_file
+from kvcluster.support.process.user_files import read_file
 
 DEFAULT_TTL_S: Final = 300
 """etcd's --auth-token-ttl. A client with an expired token must authenticate again."""

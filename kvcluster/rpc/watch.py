@@ -22,7 +22,6 @@ from functools import partial
 from typing import Final
 
 from kvcluster import pb
-from kvcluster.encoding.varints import encode_varint
 from kvcluster.errors import (
     CompactedError,
     EtcdError,
@@ -37,6 +36,7 @@ from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.decoding import decode, is_required_leader_missing
 from kvcluster.rpc.encoding import split_events
 from kvcluster.rpc.status import status_of
+from kvcluster.support.encoding.varints import encode_varint
 from kvcluster.watch import Subscription, WatchHub
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
 

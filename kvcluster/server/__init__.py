@@ -17,7 +17,7 @@ Upstream: server/embed.
 
 from typing import TYPE_CHECKING
 
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from kvcluster.member import describe_backup

@@ -24,11 +24,11 @@ from operator import attrgetter, itemgetter
 from time import perf_counter
 from typing import cast
 
-from kvcluster.process.free_memory import MemoryTrimmer
-from kvcluster.security.tls import extract_common_name
 from kvcluster.server.driver import Driver, log_bug
 from kvcluster.server.http1 import Http1
 from kvcluster.server.keepalive import Keepalive, KeepaliveAction, KeepalivePolicy, RunningClock
+from kvcluster.support.process.free_memory import MemoryTrimmer
+from kvcluster.support.security.tls import extract_common_name
 from kvcluster.wire import PREFACE, CallCounts, Methods, ServerBacklog, ServerConnection, WireLimits
 
 log = logging.getLogger(__name__)

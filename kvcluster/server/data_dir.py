@@ -12,7 +12,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from kvcluster.configuration.config import MEMBER_FILE, ServerConfig
+from kvcluster.config import MEMBER_FILE, ServerConfig
 from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.member import MemberConfig, MemberRecord
 from kvcluster.server.joining import common_fields

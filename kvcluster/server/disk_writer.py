@@ -20,7 +20,7 @@ from queue import SimpleQueue
 from threading import Thread
 
 from kvcluster.member import Member, estimate_snapshot_cost
-from kvcluster.timing.histogram import DISK_BUCKETS_S, Histogram
+from kvcluster.support.timing.histogram import DISK_BUCKETS_S, Histogram
 from kvcluster.wal import DiskStorage
 
 log = logging.getLogger(__name__)

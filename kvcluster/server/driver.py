@@ -35,9 +35,9 @@ from typing import TYPE_CHECKING, Any, Protocol
 from kvcluster.errors import EtcdError, LostDataError, StoppedError
 from kvcluster.member import IncomingSnapshot, Member, PeerMessage
 from kvcluster.peer import PeerTransport
-from kvcluster.process.free_memory import MemoryTrimmer
 from kvcluster.raft import LogStorage, MemoryStorage, Message, MessageType, Ready, payload_size
 from kvcluster.server.event_log import EventLog
+from kvcluster.support.process.free_memory import MemoryTrimmer
 
 if TYPE_CHECKING:
     from kvcluster.rpc import RpcServices

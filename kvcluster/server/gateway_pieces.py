@@ -15,8 +15,8 @@ from typing import Any
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message_factory import GetMessageClass
 
-from kvcluster.encoding.varints import read_varint
 from kvcluster.server.gateway_json import encode_json
+from kvcluster.support.encoding.varints import read_varint
 
 BATCH_ELEMENTS = 256
 """The number of list elements that are converted together: some milliseconds."""

@@ -24,10 +24,10 @@ from collections.abc import Callable, Iterator
 from importlib import import_module
 from typing import Any, cast
 
-from kvcluster.process.listening import open_files_limit
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION
 from kvcluster.server.driver import Driver
 from kvcluster.server.origin_check import OriginPolicy
+from kvcluster.support.process.listening import open_files_limit
 from kvcluster.wire import CallCounts, Methods, ServerBacklog
 
 FIRST_REQUEST_S = 30.0

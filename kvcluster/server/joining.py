@@ -15,7 +15,7 @@ import json
 from collections.abc import AsyncIterator
 from typing import Any
 
-from kvcluster.configuration.config import ServerConfig, parse_url
+from kvcluster.config import ServerConfig, parse_url
 from kvcluster.errors import ConfigError
 from kvcluster.member import Member, MemberConfig, MemberRecord
 from kvcluster.peer import PeerSecret, fetch_membership

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import NamedTuple
 
-from kvcluster.configuration.config import ServerConfig
+from kvcluster.config import ServerConfig
 
 MAX_STRIKES = 2
 """grpc-go's maxPingStrikes."""

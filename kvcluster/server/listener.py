@@ -15,18 +15,25 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from kvcluster.configuration.config import find_socket_path, is_https, parse_url
+from kvcluster.config import find_socket_path, is_https, parse_url
 from kvcluster.errors import ConfigError
-from kvcluster.process.listening import BACKLOG, HAS_UNIX_SOCKETS, PeerCredFilter, is_unix_socket, listen_tcp, serve_tcp
-from kvcluster.process.paced_tls import PacedTls
-from kvcluster.process.tasks import Tasks
 from kvcluster.rpc import GRPC_OVERHEAD_BYTES, RpcServices
-from kvcluster.security.tls import ReloadingTls
 from kvcluster.server.connections import SNIFF_S, ClientPort
 from kvcluster.server.driver import Driver
 from kvcluster.server.http1 import Http1
 from kvcluster.server.keepalive import KeepalivePolicy
 from kvcluster.server.origin_check import OriginPolicy
+from kvcluster.support.process.listening import (
+    BACKLOG,
+    HAS_UNIX_SOCKETS,
+    PeerCredFilter,
+    is_unix_socket,
+    listen_tcp,
+    serve_tcp,
+)
+from kvcluster.support.process.paced_tls import PacedTls
+from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.security.tls import ReloadingTls
 from kvcluster.wire import CallCounts, ServerBacklog, WireLimits
 
 log = logging.getLogger(__name__)

@@ -19,7 +19,7 @@ from kvcluster.peer import TcpPeerTransport
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION, RpcServices
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.driver import Driver
-from kvcluster.timing.histogram import DISK_BUCKETS_S, REQUEST_BUCKETS_S, Histogram
+from kvcluster.support.timing.histogram import DISK_BUCKETS_S, REQUEST_BUCKETS_S, Histogram
 from kvcluster.watch import WatcherState
 from kvcluster.wire import BIDI, UNARY, codes
 

@@ -10,7 +10,7 @@ import os
 from dataclasses import replace
 from pathlib import Path
 
-from kvcluster.configuration.config import ServerConfig
+from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError, CorruptSnapshotError
 from kvcluster.member import convert_backup, export_snapshot
 from kvcluster.raft import ConfState, HardState, Snapshot

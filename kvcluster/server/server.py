@@ -17,14 +17,12 @@ import socket
 from collections.abc import Iterable
 from typing import Any
 
-from kvcluster.configuration.config import ServerConfig, is_https, parse_url
+from kvcluster.config import ServerConfig, is_https, parse_url
 from kvcluster.errors import MemberRemovedError, StoppedError
 from kvcluster.member import Member, MemberConfig, MemberRecord, member_id, remove_other_members
 from kvcluster.peer import PeerSecret, TcpPeerTransport, read_secret
-from kvcluster.process.listening import is_unix_socket
 from kvcluster.raft import LogStorage, MemoryStorage
 from kvcluster.rpc import AuthOptions, RpcServices
-from kvcluster.security.tls import ReloadingTls, build_peer_client_context
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.data_dir import DataDir
 from kvcluster.server.driver import Driver
@@ -33,6 +31,8 @@ from kvcluster.server.keepalive import build_keepalive_policy
 from kvcluster.server.listener import ClientListener, bind_url, max_message_bytes, remove_file, url_of
 from kvcluster.server.origin_check import OriginPolicy, host_names
 from kvcluster.server.peer_monitor import PeerMonitor
+from kvcluster.support.process.listening import is_unix_socket
+from kvcluster.support.security.tls import ReloadingTls, build_peer_client_context
 
 LEADER_TRANSFER_S = 0.5
 """How long a stopping leader waits for the leadership transfer; the whole process has less than two seconds to exit."""

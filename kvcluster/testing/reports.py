@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from kvcluster.terminal import sanitize
+from kvcluster.support.terminal import sanitize
 
 SECTIONS = pytest.StashKey[dict[str, Callable[[str], str]]]()
 """The stash key for the functions that build the sections of a failure report, by title.

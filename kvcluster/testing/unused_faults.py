@@ -14,8 +14,8 @@ from collections.abc import Generator
 import pytest
 
 from kvcluster.errors import UnusedFaultError
-from kvcluster.faults.handles import FacadeWithFaults, with_fault_rules
-from kvcluster.faults.rules import FaultRules
+from kvcluster.support.faults.handles import FacadeWithFaults, with_fault_rules
+from kvcluster.support.faults.rules import FaultRules
 
 CLUSTERS = pytest.StashKey[list[FacadeWithFaults]]()
 """The stash key for the clusters of a test."""

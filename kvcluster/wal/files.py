@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Protocol
 
 from kvcluster.errors import ConfigError
-from kvcluster.process.file_locks import acquire_lock_file
+from kvcluster.support.process.file_locks import acquire_lock_file
 
 if sys.platform == "darwin":
     import fcntl
@@ -106,7 +106,7 @@ class Files(Protocol):
 
 
 def _hide_from_pods(directory: Path) -> None:
-    from kvcluster.process.private_dir import hide_from_pods  # noqa: PLC0415 - members start faster without it
+    from kvcluster.support.process.private_dir import hide_from_pods  # noqa: PLC0415 - members start faster without it
 
     hide_from_pods(directory)
 

@@ -20,7 +20,7 @@ Upstream: grpc-go's internal/transport.
 
 from typing import TYPE_CHECKING
 
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 from kvcluster.wire import codes
 from kvcluster.wire.backlog import Backlog, ServerBacklog
 from kvcluster.wire.call_counts import CallCounts

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from hpack import Decoder, Encoder, HPACKError
 
-from kvcluster.encoding.varints import read_varint
+from kvcluster.support.encoding.varints import read_varint
 
 MAX_CACHED_BLOCKS: Final = 64
 """A client repeats about one block for each method that it calls. Beyond the limit, the cache is cleared."""

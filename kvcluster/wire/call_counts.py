@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from functools import partial
 from typing import Final
 
-from kvcluster.timing.histogram import REQUEST_BUCKETS_S, Histogram
+from kvcluster.support.timing.histogram import REQUEST_BUCKETS_S, Histogram
 
 MAX_VERSIONS: Final = 100
 """Number of versions that are counted separately. Limited, because clients may send any string as their version.

@@ -1,4 +1,4 @@
-"""Files with secrets are written only by kvcluster/process/private_dir.py, which lets nobody else read them, nor pods."""
+"""Files with secrets are written only by kvcluster/support/process/private_dir.py, which lets nobody else read them, nor pods."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ OTHERS = {
     "kvcluster/cluster/children.py Children.run": "the logs of members",
     "kvcluster/cluster/state.py StateDir._claim_file": "a pid",
     "kvcluster/wal/": "the data directory: created with mode 0600, and synced",
-    "kvcluster/process/file_locks.py acquire_lock_file": "nothing: the file stays empty",
-    "kvcluster/process/private_dir.py open_private_file": "what all others use",
+    "kvcluster/support/process/file_locks.py acquire_lock_file": "nothing: the file stays empty",
+    "kvcluster/support/process/private_dir.py open_private_file": "what all others use",
 }
 """The functions and packages that create files without `open_private_file`, and what these files contain."""
 

@@ -1,4 +1,4 @@
-"""Commands print only by kvcluster/terminal.py, because much of the text comes from objects, files and other servers."""
+"""Commands print only by kvcluster/support/terminal.py, because much of the text comes from objects, files and other servers."""
 
 from __future__ import annotations
 
@@ -19,4 +19,4 @@ def test_only_one_module_prints():
         for number, line in enumerate(path.read_text().splitlines(), 1)
         if PRINTS.search(line) and "handlers=handlers" not in line
     ]
-    assert not found, "use kvcluster.terminal:\n" + "\n".join(found)
+    assert not found, "use kvcluster.support.terminal:\n" + "\n".join(found)

@@ -1,4 +1,4 @@
-"""Files that users name are read only by kvcluster/process/user_files.py, which does not wait for named pipes."""
+"""Files that users name are read only by kvcluster/support/process/user_files.py, which does not wait for named pipes."""
 
 from __future__ import annotations
 
@@ -24,4 +24,4 @@ def test_only_one_module_reads_files_of_users():
         for path in sorted((ROOT / top).rglob("*.py"))
         if READS.search(path.read_text())
     ]
-    assert not [path for path in found if not path.startswith(OWN)], "use kvcluster.process.user_files"
+    assert not [path for path in found if not path.startswith(OWN)], "use kvcluster.support.process.user_files"

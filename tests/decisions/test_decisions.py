@@ -13,7 +13,7 @@ import pytest
 
 from apiserver import AsyncLocalCluster
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.decisions.asker import Asker
 from tests.decisions.player import Player
 from tests.decisions.questions import RECORDED_VERSION, Question, load

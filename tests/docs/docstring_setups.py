@@ -115,21 +115,21 @@ import kvcluster
 cluster = await stack.enter_async_context(kvcluster.AsyncCluster(members=3))
 """,
     "kvcluster.cluster.request_log": "import kvcluster\netcd = stack.enter_context(kvcluster.Cluster())",
-    "kvcluster.configuration.arguments": """
+    "kvcluster.support.configuration.arguments": """
 from apiserver import AsyncLocalCluster
-from kvcluster.process.loop_thread import SyncFacade
+from kvcluster.support.process.loop_thread import SyncFacade
 """,
-    "kvcluster.configuration.settings": "from apiserver.config import AuditConfig",
+    "kvcluster.support.configuration.settings": "from apiserver.config import AuditConfig",
     "kvcluster.bench": ETCD + "import asyncio",
     "kvcluster.bench.workers": ETCD,
-    "kvcluster.faults.handles": """
+    "kvcluster.support.faults.handles": """
 import apiserver
 kube = stack.enter_context(apiserver.LocalCluster(nodes=0))
 """,
-    "kvcluster.faults.rules": CLUSTER,
+    "kvcluster.support.faults.rules": CLUSTER,
     "kvcluster.mvcc.chunks": "chunks = [bytes(60), bytes(40)]",
-    "kvcluster.process.loop_thread": "from kvcluster import AsyncCluster\ncluster = AsyncCluster(members=1)",
-    "kvcluster.timing.virtual_clock": "def evict(): ...",
+    "kvcluster.support.process.loop_thread": "from kvcluster import AsyncCluster\ncluster = AsyncCluster(members=1)",
+    "kvcluster.support.timing.virtual_clock": "def evict(): ...",
     "kvcluster.watch": """
 from unittest.mock import Mock
 from kvcluster.mvcc import Store

@@ -53,7 +53,7 @@ RUN_SCRIPTS = """
 import os, runpy, sys
 from apiserver import LocalCluster
 from apiserver.server.http import HttpServer
-from kvcluster.process.fast_exit import fast_exit
+from kvcluster.support.process.fast_exit import fast_exit
 
 failed = []
 for script in sys.argv[1:]:

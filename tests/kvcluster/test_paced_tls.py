@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 import uvloop
 
-from kvcluster.process import paced_tls
-from kvcluster.process.listening import listen_tcp, serve_tcp
-from kvcluster.security.pki import make_self_signed, write_pair
+from kvcluster.support.process import paced_tls
+from kvcluster.support.process.listening import listen_tcp, serve_tcp
+from kvcluster.support.security.pki import make_self_signed, write_pair
 from tests.waiting import WAIT_S
 
 MIB = 1 << 20

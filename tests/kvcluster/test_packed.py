@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from random import Random
 
-from kvcluster.encoding.packed import (
+from kvcluster.mvcc import Store
+from kvcluster.mvcc.history import BLOCK
+from kvcluster.support.encoding.packed import (
     GROUP,
     GROUP_BYTES,
     MAX_BYTES,
@@ -14,8 +16,6 @@ from kvcluster.encoding.packed import (
     Packed,
     _decompress_cached,
 )
-from kvcluster.mvcc import Store
-from kvcluster.mvcc.history import BLOCK
 
 
 class _Record:

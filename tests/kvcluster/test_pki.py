@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 
 from apiserver import LocalCluster
-from kvcluster.security.pki import (
+from kvcluster.support.security.pki import (
     KeyPair,
     choose_server_name,
     issue_client,

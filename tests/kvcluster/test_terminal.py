@@ -8,8 +8,8 @@ import os
 import pytest
 from rich.text import Text
 
-from kvcluster.process.user_files import read_file
-from kvcluster.terminal import new_console, sanitize
+from kvcluster.support.process.user_files import read_file
+from kvcluster.support.terminal import new_console, sanitize
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ import pytest
 from kvcluster import AsyncCluster, ProcessCluster
 from kvcluster.client import parse_endpoints
 from kvcluster.client.channel import open_channel
-from kvcluster.timing.timeouts import response_timeout
+from kvcluster.support.timing.timeouts import response_timeout
 from tests.waiting import WAIT_S
 
 Stall = Callable[[], None]

@@ -17,11 +17,11 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from apiserver.server.upstreams import tls_context
-from kvcluster.configuration.tls_files import TlsFiles
-from kvcluster.kubeconfig import load_kubeconfig
-from kvcluster.security.pki import KeyPair, load_pair
-from kvcluster.security.tls import build_grpc_client_context, build_peer_client_context, build_server_context
-from kvcluster.security.trust import build_client_context, load_certificate
+from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.kubeconfig import load_kubeconfig
+from kvcluster.support.security.pki import KeyPair, load_pair
+from kvcluster.support.security.tls import build_grpc_client_context, build_peer_client_context, build_server_context
+from kvcluster.support.security.trust import build_client_context, load_certificate
 
 HOST = "server.example"
 PEM = serialization.Encoding.PEM

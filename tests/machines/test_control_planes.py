@@ -14,7 +14,7 @@ from subprocess import DEVNULL, PIPE, STDOUT
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.security.pki import issue_client, issue_serving, make_ca, write_pair
+from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
 from tests.ports import free_ports
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S

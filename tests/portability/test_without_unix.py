@@ -17,7 +17,7 @@ from urllib.request import urlopen
 import pytest
 
 from kvcluster.client.sync import connect
-from kvcluster.process import local_socket
+from kvcluster.support.process import local_socket
 from tests.ports import free_ports
 from tests.processes import RUN_PYTEST, run_process
 from tests.waiting import WAIT_S

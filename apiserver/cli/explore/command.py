@@ -24,9 +24,9 @@ from apiserver.features import KubernetesVersion
 from apiserver.testing.installation import OperatorSetup
 from apiserver.testing.sync import LocalCluster
 from kvcluster.cli.running import UsageError
-from kvcluster.configuration.settings import parse_duration, split_list
-from kvcluster.process.listening import raise_open_files_limit
-from kvcluster.terminal import echo, log_to_terminal
+from kvcluster.support.configuration.settings import parse_duration, split_list
+from kvcluster.support.process.listening import raise_open_files_limit
+from kvcluster.support.terminal import echo, log_to_terminal
 
 EXIT_CODES = {"passed": 0, "failed": INVALID, "error": NOT_RUN}
 """The exit code for each outcome."""

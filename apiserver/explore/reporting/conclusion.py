@@ -24,7 +24,7 @@ from apiserver.explore.results import (
     ExplorationWarning,
     Run,
 )
-from kvcluster.terminal import echo
+from kvcluster.support.terminal import echo
 
 
 def conclude(

@@ -12,7 +12,7 @@ from apiserver.explore.reporting.layout import align, pluralize, section
 from apiserver.explore.results import LOG_LINES, Run
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
-from kvcluster.terminal import sanitize
+from kvcluster.support.terminal import sanitize
 
 REQUESTS_BEFORE, REQUESTS_AFTER = 3, 6
 """How many requests are shown on either side of the fault. This limit and the next keep the table on one screen."""

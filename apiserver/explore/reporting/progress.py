@@ -10,7 +10,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Protocol
 
 from apiserver.explore.results import FAILURES, Check, PlannedFault, Run
-from kvcluster.terminal import echo, new_console, sanitize_line
+from kvcluster.support.terminal import echo, new_console, sanitize_line
 
 if TYPE_CHECKING:
     import rich.progress

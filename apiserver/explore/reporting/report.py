@@ -15,7 +15,7 @@ from apiserver.explore.reporting.evidence import format_evidence
 from apiserver.explore.reporting.layout import align, indent, limit, pluralize, section
 from apiserver.explore.reporting.matrix import format_matrix
 from apiserver.explore.results import Alarm, Check, Exploration, Omission, PlannedFault, Run
-from kvcluster.terminal import sanitize
+from kvcluster.support.terminal import sanitize
 
 MAX_SYMPTOMS = 10
 """This limit and the next three keep each part on one screen. The result and the JSON output have everything."""

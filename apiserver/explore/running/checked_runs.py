@@ -19,7 +19,7 @@ from apiserver.explore.running.runs import POLL_S, BaseRun, Subject
 from apiserver.explore.running.states import Event, State
 from apiserver.explore.running.supervisor import POLLING_ROUNDS, Habits
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
-from kvcluster.process.loop_thread import Effect
+from kvcluster.support.process.loop_thread import Effect
 
 HOT_REQUESTS = 500
 """A run is in a hot loop once its request count exceeds ten times that of a reference by this number.

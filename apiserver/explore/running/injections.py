@@ -15,7 +15,7 @@ from apiserver.explore.results import PlannedFault, Point, Step
 from apiserver.explore.running.durations import QUIET_S, SETTLED_S
 from apiserver.explore.running.supervisor import Supervisor
 from apiserver.server.fault_injection import ApiFaults, FaultMatch
-from kvcluster.faults.rules import FaultRule
+from kvcluster.support.faults.rules import FaultRule
 
 RETRY_AFTER_S = 1
 """The Retry-After header of status 429, as kube-apiserver sends it when it has too many requests in flight."""

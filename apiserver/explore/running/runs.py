@@ -27,8 +27,8 @@ from apiserver.explore.running.scenario import Scenario, describe_error
 from apiserver.explore.running.states import TRANSITIONS, Event, State, find_next_state
 from apiserver.explore.running.supervisor import Command, Habits, Supervisor
 from apiserver.explore.running.variation import reset_varied
-from kvcluster.errors import UnusedFaultError
-from kvcluster.process.loop_thread import Effect
+from kvcluster.support.errors import UnusedFaultError
+from kvcluster.support.process.loop_thread import Effect
 
 POLL_S = QUIET_S / 6
 """The sampling interval. The shortest idleness thus rests on several samples; each costs CPU time in every run."""

@@ -15,7 +15,7 @@ from apiserver.errors import StatusError
 from apiserver.explore.cluster_copy import RESTART, Call, ClusterCopy
 from apiserver.explore.results import Step
 from apiserver.explore.running.durations import QUIET_S
-from kvcluster.process.loop_thread import Effect
+from kvcluster.support.process.loop_thread import Effect
 
 
 class Director(Protocol):

@@ -19,8 +19,8 @@ from apiserver.explore.running.pod.operator_pod import OperatorPod
 from apiserver.explore.running.pod.process import OperatorProcess, read_all_lines, read_last_lines
 from apiserver.server.fault_injection import ClientActivity, LoggedRequest
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
-from kvcluster.security.pki import PrivateKey
-from kvcluster.terminal import sanitize
+from kvcluster.support.security.pki import PrivateKey
+from kvcluster.support.terminal import sanitize
 
 if TYPE_CHECKING:
     from apiserver.cluster.in_process import InProcessCluster

@@ -26,7 +26,7 @@ from apiserver.nodes.reports import ClaimRejectedError, read_claims
 from apiserver.nodes.runtimes import read_beneath
 from apiserver.objects.placement import claim_devices, extended_resource_claim, pod_claims
 from kvcluster import pb
-from kvcluster.process.private_dir import write_private_file
+from kvcluster.support.process.private_dir import write_private_file
 
 log = logging.getLogger(__name__)
 

@@ -20,8 +20,8 @@ from apiserver.errors import StatusError
 from apiserver.nodes.devices.health import DeviceHealth
 from apiserver.nodes.devices.sockets import DriverError, DriverSocket
 from kvcluster import pb
-from kvcluster.process.tasks import Tasks, cancel_tasks
-from kvcluster.timing.clock import backoff_s
+from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
 

@@ -26,8 +26,8 @@ from apiserver.nodes.runtimes import read_beneath
 from apiserver.objects.meta import check_qualified_name, int_value
 from apiserver.objects.placement import is_native
 from kvcluster import pb
-from kvcluster.process.private_dir import write_private_file
-from kvcluster.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.process.private_dir import write_private_file
+from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.wire import UNARY, RpcMethod, ServiceCall, codes
 
 log = logging.getLogger(__name__)

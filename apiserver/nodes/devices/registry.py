@@ -17,8 +17,8 @@ from typing import Protocol
 from apiserver.client import TimerClock
 from apiserver.nodes.devices.sockets import DriverError, DriverSocket
 from kvcluster import pb
-from kvcluster.process.tasks import cancel_tasks
-from kvcluster.timing.clock import backoff_s
+from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
 

@@ -15,8 +15,9 @@ from typing import Protocol, TypeVar, cast
 from apiserver.client import TimerClock
 from apiserver.nodes.runtimes import open_beneath, path_of, resolve_beneath
 from kvcluster.client import Channel, Endpoint, open_channel
-from kvcluster.errors import ConnectionLostError, KvClusterError, RequestTooLargeError, UnimplementedError
-from kvcluster.process.listening import BACKLOG
+from kvcluster.errors import ConnectionLostError, RequestTooLargeError, UnimplementedError
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.listening import BACKLOG
 from kvcluster.wire import CLIENT_LIMITS, Methods, ServerConnection, codes
 
 log = logging.getLogger(__name__)

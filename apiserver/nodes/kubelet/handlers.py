@@ -19,7 +19,7 @@ from apiserver.features import current_features
 from apiserver.nodes.pods import PROBE_ERROR, ActionFailure, find_port
 from apiserver.nodes.reports import format_os_error
 from apiserver.nodes.runtimes import Runtime, RuntimeFailure
-from kvcluster.security.trust import build_client_context
+from kvcluster.support.security.trust import build_client_context
 from kvcluster.wire import ClientConnection, Outcome, codes
 
 MAX_OUTPUT = 10 * 1024

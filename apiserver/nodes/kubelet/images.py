@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from apiserver.client import Object
 from apiserver.nodes.pods import Find, validate_image_name
 from apiserver.nodes.runtimes import PullSecret, Runtime, RuntimeFailure
-from kvcluster.timing.clock import Clock
+from kvcluster.support.timing.clock import Clock
 
 RecordEvent = Callable[[str, str, str], object]
 """A callback that records an event about the container, given its type, reason and message."""

@@ -60,7 +60,7 @@ from apiserver.nodes.pods import (
 )
 from apiserver.nodes.reports import format_os_error, preserve_timestamps
 from apiserver.nodes.runtimes import Container, Limits, Mount, Runtime, RuntimeFailure, read_resolver
-from kvcluster.process.tasks import Tasks
+from kvcluster.support.process.tasks import Tasks
 
 log = logging.getLogger(__name__)
 

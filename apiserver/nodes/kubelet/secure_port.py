@@ -22,8 +22,8 @@ from apiserver.errors import StatusError
 from apiserver.nodes.reports import RejectedError
 from apiserver.protocols.forwarding import is_pod_address
 from apiserver.protocols.kubelet_socket import ConnectionServer
-from kvcluster.process.listening import listen_tcp, serve_tcp
-from kvcluster.security.trust import load_ca_bundle
+from kvcluster.support.process.listening import listen_tcp, serve_tcp
+from kvcluster.support.security.trust import load_ca_bundle
 
 if TYPE_CHECKING:
     from aiohttp import web
@@ -146,7 +146,7 @@ def _build_context(directory: Path, names: Sequence[str], client_ca: str) -> ssl
 
     Client certificates are optional, and are verified against `client_ca`.
     """
-    from kvcluster.security.pki import make_self_signed, write_pair  # noqa: PLC0415 - cryptography is slow to load
+    from kvcluster.support.security.pki import make_self_signed, write_pair  # noqa: PLC0415 - cryptography is slow to load
 
     directory.mkdir(mode=0o700, exist_ok=True)
     write_pair(directory, "kubelet", make_self_signed(names))

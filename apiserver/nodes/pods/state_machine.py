@@ -28,7 +28,7 @@ from apiserver.nodes.pods.running_containers import RunningContainers
 from apiserver.nodes.reports import BackOff, format_delay, format_pod
 from apiserver.nodes.runtimes import Container, Sandbox
 from apiserver.objects.meta import is_condition_true, parse_time
-from kvcluster.timing.clock import backoff_s
+from kvcluster.support.timing.clock import backoff_s
 
 INITIAL_MOUNT_BACKOFF_S = 0.5
 MAX_MOUNT_BACKOFF_S = 122.0

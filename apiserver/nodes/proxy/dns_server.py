@@ -24,8 +24,8 @@ from apiserver.errors import ignoring
 from apiserver.nodes.proxy.names import ClusterNames
 from apiserver.nodes.proxy.service_ports import SERVICE_NAME, SLICES, Endpoint
 from apiserver.nodes.runtimes import read_resolver
-from kvcluster.process.listening import BACKLOG
-from kvcluster.process.tasks import Tasks
+from kvcluster.support.process.listening import BACKLOG
+from kvcluster.support.process.tasks import Tasks
 
 NAME, NAMESPACE = "kube-dns", "kube-system"
 _LABELS = {"k8s-app": NAME, "kubernetes.io/cluster-service": "true", "kubernetes.io/name": "CoreDNS"}

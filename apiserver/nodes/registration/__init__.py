@@ -14,7 +14,7 @@ from apiserver.client import Client, Object, ServerUnreachableError, TimerClock,
 from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.reports import preserve_timestamps
 from apiserver.objects.meta import format_micro_time
-from kvcluster.timing.clock import backoff_s
+from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ Upstream: pkg/kubelet/status, pkg/kubelet/nodestatus and pkg/kubelet/lifecycle.
 
 from typing import TYPE_CHECKING
 
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from apiserver.nodes.reports.admit import Rejection, ResizeRejection, find_rejection, find_resize_rejection

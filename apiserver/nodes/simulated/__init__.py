@@ -27,7 +27,7 @@ The closest counterpart elsewhere is kwok (sigs.k8s.io/kwok).
 
 from typing import TYPE_CHECKING
 
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from apiserver.nodes.simulated.device_driver import dry_run_devices

@@ -23,7 +23,7 @@ from apiserver.errors import StatusError
 from apiserver.nodes.simulated.devices import Key
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement import claim_devices
-from kvcluster.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.process.tasks import Tasks, cancel_tasks
 
 log = logging.getLogger(__name__)
 

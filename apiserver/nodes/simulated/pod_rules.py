@@ -39,7 +39,7 @@ from apiserver.nodes.simulated.behaviors import (
 from apiserver.nodes.simulated.callbacks import ExecFunction, LogFunction
 from apiserver.nodes.simulated.command_outcomes import Exit
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
-from kvcluster.process.user_files import read_file
+from kvcluster.support.process.user_files import read_file
 
 RULES = (
     "crash_loop", "fail", "finish", "handle_term", "hold", "image_pull_error", "keep_running", "not_ready", "out_of_memory",

@@ -12,7 +12,7 @@ from apiserver.nodes.reports import is_overwritten, is_stale
 from apiserver.nodes.simulated.behaviors import Behavior
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pod_run import STATUS_FIELDS, PodRun, RunContext
-from kvcluster.process.tasks import Tasks
+from kvcluster.support.process.tasks import Tasks
 
 log = logging.getLogger(__name__)
 

@@ -26,7 +26,7 @@ from apiserver.nodes.streaming.spdy_streams import SpdySession
 from apiserver.nodes.streaming.streams import Stream, run_while_reading
 from apiserver.protocols.upgrading import choose_protocol, reject_protocol, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_websocket
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 
 CHANNELS = ("stdin", "stdout", "stderr", "error", "resize")
 """The streams in a WebSocket, in the order of their numbers."""

@@ -196,7 +196,7 @@ from apiserver.objects.meta.times import (
 )
 from apiserver.objects.meta.typed import DecodeError, decode_changed, decode_typed, wrap_integers
 from apiserver.objects.meta.zero_values import after_protobuf, with_zero_values
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from apiserver.objects.meta.cron import CronError, Schedule, parse_schedule

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from apiserver.objects.placement.devices import MAX_SELECTOR_COST, device_selector, device_taints, rule_selects

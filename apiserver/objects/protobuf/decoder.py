@@ -38,7 +38,7 @@ from apiserver.objects.protobuf.wire import (
     unexpected_end,
     wrong_wire_type,
 )
-from kvcluster.encoding.varints import read_varint
+from kvcluster.support.encoding.varints import read_varint
 
 Reader = Callable[[bytes, int, int, Object, int], None]
 """A function that reads a message: (data, begin, end, object to fill, depth)."""

@@ -25,7 +25,7 @@ from apiserver.features import RELEASES, current_features
 from apiserver.objects.meta import Object, parse_time
 from apiserver.objects.protobuf.table import WireField, fields_of
 from apiserver.objects.protobuf.wire import BYTES, FIXED64, VARINT, delimited, field_headers, tag_of
-from kvcluster.encoding.varints import encode_varint
+from kvcluster.support.encoding.varints import encode_varint
 
 Chunks = list[bytes]
 Put = Callable[[Any, Chunks], None]

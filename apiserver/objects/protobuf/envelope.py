@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from apiserver.objects.protobuf.decoder import decode_message
 from apiserver.objects.protobuf.encoder import encode_message
 from apiserver.objects.protobuf.wire import BYTES, ProtobufError, delimited, read_length, skip, tag_of, unexpected_end
-from kvcluster.encoding.varints import encode_varint, read_varint
+from kvcluster.support.encoding.varints import encode_varint, read_varint
 
 MAGIC = b"k8s\x00"
 MEDIA_TYPE = "application/vnd.kubernetes.protobuf"

@@ -24,7 +24,7 @@ import orjson
 
 from apiserver.objects.protobuf.encoder import Put, put_body
 from apiserver.objects.protobuf.wire import FIXED64, VARINT, delimited, tag_of
-from kvcluster.encoding.varints import encode_varint
+from kvcluster.support.encoding.varints import encode_varint
 
 V2_MEDIA_TYPE = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"
 V3_MEDIA_TYPE = "application/com.github.proto-openapi.spec.v3@v1.0+protobuf"

@@ -8,7 +8,7 @@ Upstream: google.golang.org/protobuf/encoding/protowire.
 
 from __future__ import annotations
 
-from kvcluster.encoding.varints import encode_varint, read_varint
+from kvcluster.support.encoding.varints import encode_varint, read_varint
 
 VARINT = 0
 FIXED64 = 1

@@ -35,7 +35,7 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.reports import scheduler_recorder
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 
 if TYPE_CHECKING:
     from apiserver.scheduler.device_search import DeviceSearch

@@ -29,8 +29,8 @@ from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, err
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.node_to_status import Candidate
 from apiserver.scheduler.pod_info import PodInfo, PodKey
-from kvcluster.process.user_files import read_file
-from kvcluster.security.trust import build_client_context, load_certificate
+from kvcluster.support.process.user_files import read_file
+from kvcluster.support.security.trust import build_client_context, load_certificate
 
 log = logging.getLogger(__name__)
 

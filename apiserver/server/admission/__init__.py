@@ -42,7 +42,7 @@ from apiserver.server.admission.pods import POD_TOPOLOGY, PRIORITY, RUNTIME_CLAS
 from apiserver.server.admission.quotas import RESOURCE_QUOTA
 from apiserver.server.admission.selection import select_plugins
 from apiserver.server.admission.storage import CLAIM_RESIZE, STORAGE_IN_USE
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from apiserver.server.admission.mutating_policies import MutatingPolicies

@@ -116,7 +116,7 @@ async def _check_subject(attributes: Attributes) -> None:
 
 def parse_signing_request(attributes: Attributes) -> Any:
     """Returns the `pki.CertificateRequest` in a CertificateSigningRequest. Raises Forbidden if it is not valid."""
-    from kvcluster.security.pki import PkiError, parse_request  # noqa: PLC0415 - cryptography is slow to load
+    from kvcluster.support.security.pki import PkiError, parse_request  # noqa: PLC0415 - cryptography is slow to load
 
     try:
         return parse_request(b64decode(attributes.obj["spec"].get("request") or ""))

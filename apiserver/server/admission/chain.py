@@ -21,7 +21,7 @@ from apiserver.features import is_enabled
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.admission.options import DeleteOptions, WriteOptions
-from kvcluster.timing.clock import Clock
+from kvcluster.support.timing.clock import Clock
 
 CREATE = "CREATE"
 UPDATE = "UPDATE"

@@ -39,7 +39,7 @@ from apiserver.server.auth import User
 from apiserver.server.http import Request, Response, Serve, object_response, openapi_v2_response, text_response
 from apiserver.server.registry import Registry, Write, as_change
 from apiserver.server.upstreams import ServiceAddresses, tls_context
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 
 log = logging.getLogger(__name__)
 

@@ -42,10 +42,10 @@ from apiserver.server.auth import (
 )
 from apiserver.server.configuration import MODES, RBAC_GROUP, build_authorizer
 from apiserver.server.registry import Registry, Write
-from kvcluster.errors import KvClusterError
-from kvcluster.process.listening import is_loopback
-from kvcluster.process.private_dir import hide_from_pods
-from kvcluster.process.user_files import read_file
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.listening import is_loopback
+from kvcluster.support.process.private_dir import hide_from_pods
+from kvcluster.support.process.user_files import read_file
 
 log = logging.getLogger(__name__)
 
@@ -179,7 +179,7 @@ class AccessControl:
             directory.mkdir(parents=True, exist_ok=True, mode=0o700)
             path = directory / "sa.key"
             if not path.exists():
-                from kvcluster.security.pki import make_key_file
+                from kvcluster.support.security.pki import make_key_file
 
                 make_key_file(path)
             signing = str(path)
@@ -260,7 +260,7 @@ class AccessControl:
         """Returns the API server's client certificate and key for kubelets, in PEM; b"" if it has no CA of its own."""
         if not identity.authority:
             return b""
-        from kvcluster.security.pki import KeyPair, issue_client
+        from kvcluster.support.security.pki import KeyPair, issue_client
 
         authority = KeyPair(identity.authority, identity.authority_key)
         return b"".join(issue_client(authority, KUBELET_CLIENT_NAME, ADMIN_GROUPS))

@@ -16,8 +16,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from kvcluster.process.user_files import read_file
-from kvcluster.security.pki import (
+from kvcluster.support.process.user_files import read_file
+from kvcluster.support.security.pki import (
     KeyPair,
     PkiError,
     choose_server_name,
@@ -29,7 +29,7 @@ from kvcluster.security.pki import (
     make_ca,
     write_pair,
 )
-from kvcluster.security.trust import split_certificates
+from kvcluster.support.security.trust import split_certificates
 
 CLUSTER_CA, FRONT_PROXY_CA, SERVING = "ca", "front-proxy-ca", "apiserver"
 

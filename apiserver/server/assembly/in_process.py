@@ -33,7 +33,7 @@ from apiserver.server.http import (
     warning_values,
 )
 from apiserver.server.storage import EncodedLines
-from kvcluster.errors import KvClusterError, WrongLoopError
+from kvcluster.support.errors import KvClusterError, WrongLoopError
 
 Pairs = Iterable[tuple[str, str]]
 

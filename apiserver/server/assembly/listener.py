@@ -23,8 +23,8 @@ from apiserver.server.assembly.access_control import check_access_config
 from apiserver.server.assembly.identity import ADMIN_GROUPS, ADMIN_NAME, Credentials, ServerIdentity
 from apiserver.server.assembly.initial_objects import ServerNetwork
 from apiserver.server.http import Pipeline, PipelineSwitch
-from kvcluster.process.listening import listen_tcp, serve_tcp
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.listening import listen_tcp, serve_tcp
+from kvcluster.support.process.tasks import cancel_tasks
 
 if TYPE_CHECKING:
     from apiserver.server.assembly.tls import ApiServerTls
@@ -134,7 +134,7 @@ class Listener:
         if self._tls is not None:
             return self.url, self.trust
         from apiserver.server.assembly.tls import ApiServerTls
-        from kvcluster.security.pki import KeyPair
+        from kvcluster.support.security.pki import KeyPair
 
         authority = KeyPair(*self.signing_key_pair)
         async with self._opening:
@@ -165,7 +165,7 @@ class Listener:
         certificate comes from a file.
         """
         if not self._config.access.serves_tls:
-            from kvcluster.security.pki import make_ca
+            from kvcluster.support.security.pki import make_ca
 
             ca = make_ca()
             return ca.certificate, ca.key
@@ -179,7 +179,7 @@ class Listener:
         identity = self.identity
         if not identity.serving:
             return Credentials(identity.ca)
-        from kvcluster.security.pki import choose_server_name
+        from kvcluster.support.security.pki import choose_server_name
 
         server_name = choose_server_name(identity.serving, urlsplit(self._url).hostname or "")
         return Credentials(identity.ca, server_name=server_name)
@@ -193,7 +193,7 @@ class Listener:
         identity = self.identity
         if not identity.serving or not identity.authority or self._config.access.client_ca_file:
             return self.trust._replace(token=self.admin_token)
-        from kvcluster.security.pki import KeyPair, issue_client, make_kubeconfig_key
+        from kvcluster.support.security.pki import KeyPair, issue_client, make_kubeconfig_key
 
         authority = KeyPair(identity.authority, identity.authority_key)
         admin = issue_client(authority, ADMIN_NAME, ADMIN_GROUPS, key=make_kubeconfig_key())

@@ -23,8 +23,8 @@ from apiserver.server.assembly.initial_objects import InitialObject
 from apiserver.server.registry import Registry, Reservation
 from apiserver.server.storage import WatchCache
 from kvcluster.client import Client
-from kvcluster.errors import KvClusterError
-from kvcluster.timing.timers import TimerClock
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.timing.timers import TimerClock
 
 log = logging.getLogger(__name__)
 

@@ -59,9 +59,9 @@ from apiserver.server.storage import compact_periodically
 from apiserver.server.subresources import Kubelets, kubelet_socket_path
 from apiserver.server.upstreams import ServiceAddresses
 from kvcluster.client import Client
-from kvcluster.errors import KvClusterError
-from kvcluster.process.tasks import cancel_tasks
-from kvcluster.timing.timers import LoopClock, TimerClock
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 if TYPE_CHECKING:
     from apiserver.server.audit import Auditor, AuditPolicy

@@ -26,7 +26,7 @@ from apiserver.server.audit.policy import API_VERSION, COMPLETE, LEVELS, RECEIVE
 from apiserver.server.auth import User
 from apiserver.server.http import BodyStream, Request, Response, Serve, StreamSink, authenticate_early, decode_content
 from apiserver.server.storage import EncodedLines
-from kvcluster.timing.clock import Clock
+from kvcluster.support.timing.clock import Clock
 
 METADATA = 1
 REQUEST = 2

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from apiserver.config import AUDIT_LOG_MB, AuditConfig
-from kvcluster.process.private_dir import hide_from_pods
+from kvcluster.support.process.private_dir import hide_from_pods
 
 log = logging.getLogger(__name__)
 

@@ -52,7 +52,7 @@ from apiserver.server.auth.user import (
     service_account_user,
     with_authenticated,
 )
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from apiserver.server.auth.bootstrap_policy import build_bootstrap_policy, read_default_role, reconcile

@@ -47,7 +47,7 @@ from apiserver.server.registry import (
     track_update,
 )
 from apiserver.server.storage import Stored
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 
 log = logging.getLogger(__name__)
 

@@ -17,8 +17,8 @@ from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
 from apiserver.server.registry import Registry
 from apiserver.server.storage import WatchCache
-from kvcluster.errors import KvClusterError
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.tasks import cancel_tasks
 
 
 class ObjectIndex(Protocol):

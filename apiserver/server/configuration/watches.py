@@ -19,8 +19,8 @@ from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.registry import Allocator, Registry, Reservation
 from apiserver.server.storage import EncodedLines, Stored, WatchCache
-from kvcluster.errors import KvClusterError
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.tasks import cancel_tasks
 
 log = logging.getLogger(__name__)
 

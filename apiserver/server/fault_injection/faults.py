@@ -4,7 +4,7 @@
     with faults.delay(5, user_agent="my-operator", optional=True):
         ...
 
-Each fault selects requests by verb, resource, name or client (matching.py). kvcluster/faults/rules.py describes how
+Each fault selects requests by verb, resource, name or client (matching.py). kvcluster/support/faults/rules.py describes how
 long a rule lasts, and the check that it had an effect. If several rules match a request, the oldest runs first.
 It either delays the request and passes it on to the next rule, or responds itself.
 """
@@ -25,8 +25,8 @@ from apiserver.server.fault_injection.streams import CutBody, lost_response
 from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.registry import Registry
-from kvcluster.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
-from kvcluster.timing.timers import TimerClock
+from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
+from kvcluster.support.timing.timers import TimerClock
 
 FaultAction = Callable[["ApiRule", Request, Serve], Awaitable[Response]]
 ApiRule = RequestRule[RequestMatcher, FaultAction]

@@ -12,8 +12,8 @@ from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.request_log import RequestLog
 from apiserver.server.http import Interceptor, Request, Response, Serve, authenticate_early
 from apiserver.server.registry import Registry
-from kvcluster.faults.rules import FaultRules
-from kvcluster.timing.timers import TimerClock
+from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.timing.timers import TimerClock
 
 
 class Inspector(Protocol):

@@ -22,8 +22,8 @@ from typing import Literal, Protocol, TypedDict, get_args
 from apiserver.objects.kinds import Catalog
 from apiserver.server.fault_injection.contents import sent_name
 from apiserver.server.http import Request, RequestInfo
-from kvcluster.faults.request_log import compile_pattern, describe_difference
-from kvcluster.faults.rules import FaultFrequency
+from kvcluster.support.faults.request_log import compile_pattern, describe_difference
+from kvcluster.support.faults.rules import FaultFrequency
 
 Verb = Literal["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"]
 VERBS = get_args(Verb)

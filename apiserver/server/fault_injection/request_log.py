@@ -22,8 +22,8 @@ from apiserver.server.fault_injection.contents import find_metadata, object_name
 from apiserver.server.fault_injection.matching import Match, RequestMatcher, is_builtin_component
 from apiserver.server.http import Request, Response, Serve, decode_content
 from apiserver.server.registry import Registry
-from kvcluster.faults.request_log import BODY_DROPPED, MAX_REQUESTS, RequestBuffer, in_order
-from kvcluster.timing.clock import Clock
+from kvcluster.support.faults.request_log import BODY_DROPPED, MAX_REQUESTS, RequestBuffer, in_order
+from kvcluster.support.timing.clock import Clock
 
 
 class LoggedRequest:

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable
 from apiserver.errors import StatusError
 from apiserver.server.http import PROTOBUF, BodyStream, Request, Response, ResponseFormat, StreamSink, encode_error
 from apiserver.server.storage import EncodedLines
-from kvcluster.timing.timers import TimerClock, TimerHandle
+from kvcluster.support.timing.timers import TimerClock, TimerHandle
 
 MAX_HELD_BYTES = 64 * 1024 * 1024
 """The limit on events held back for one watch.

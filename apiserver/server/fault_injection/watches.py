@@ -16,8 +16,8 @@ from apiserver.server.fault_injection.matching import RequestMatcher
 from apiserver.server.fault_injection.streams import DelayingSink, WatchBody
 from apiserver.server.http import EXACT, Request, Response, Serve, StreamSink
 from apiserver.server.registry import Registry
-from kvcluster.faults.rules import FaultOptions, FaultRule, FaultRules
-from kvcluster.timing.timers import TimerClock
+from kvcluster.support.faults.rules import FaultOptions, FaultRule, FaultRules
+from kvcluster.support.timing.timers import TimerClock
 
 WatchRule = FaultRule[RequestMatcher]
 

@@ -73,7 +73,7 @@ from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.timeouts import SWEEP_S, RequestTimeout
 from apiserver.server.http.watch_events import encode_error
 from apiserver.server.http.watching import read_stream
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from apiserver.server.http.connections import HttpServer

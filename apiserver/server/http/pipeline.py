@@ -47,7 +47,7 @@ from apiserver.server.http.requests import Request, RequestTarget, write_timeout
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_pretty
 from apiserver.server.http.routes import check_accept, find_handler, find_target
 from apiserver.server.registry import Registry, set_write_author
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 
 Serve = Callable[[Request], Awaitable[Response]]
 Extension = Callable[[Request, Serve], Awaitable[Response | None]]

@@ -72,7 +72,8 @@ from apiserver.server.storage import (
     page_size_bytes,
     size_of,
 )
-from kvcluster.errors import EtcdError, KvClusterError
+from kvcluster.errors import EtcdError
+from kvcluster.support.errors import KvClusterError
 
 log = logging.getLogger(__name__)
 

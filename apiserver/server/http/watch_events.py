@@ -17,7 +17,7 @@ from apiserver.server.http.media import OBJECT, PROTOBUF, TABLE, ResponseFormat,
 from apiserver.server.http.responses import encode_as, parse_include_object, protobuf_message
 from apiserver.server.registry import as_served
 from apiserver.server.storage import BOOKMARK, JsonRender, Render, Stored
-from kvcluster.timing.clock import Clock
+from kvcluster.support.timing.clock import Clock
 
 INITIAL_EVENTS_END = "k8s.io/initial-events-end"
 """Annotation of the bookmark that ends the initial events of a watch."""

@@ -11,7 +11,7 @@ from operator import attrgetter
 
 from apiserver.server.registry.registry import Registry
 from kvcluster.client import Client, DeleteOp
-from kvcluster.errors import KvClusterError
+from kvcluster.support.errors import KvClusterError
 
 log = logging.getLogger(__name__)
 

@@ -9,7 +9,7 @@ import asyncio
 
 from apiserver.server.storage import read_with_retries
 from kvcluster.client import Client
-from kvcluster.timing.clock import Clock
+from kvcluster.support.timing.clock import Clock
 
 LEASE_REUSE_S = 60
 """The default of kube-apiserver's --lease-reuse-duration-seconds. An object may outlive its TTL by this long."""

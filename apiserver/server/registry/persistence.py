@@ -28,7 +28,7 @@ from apiserver.server.registry.resources import ServedResources
 from apiserver.server.storage import Replacement, Stored, encode_value
 from kvcluster.client import Client
 from kvcluster.errors import RequestTooLargeError
-from kvcluster.timing.clock import Clock
+from kvcluster.support.timing.clock import Clock
 
 MAX_CONFLICTS = 100
 """The attempts of a write before its client gets 409; upstream retries until the request times out.

@@ -79,7 +79,7 @@ from apiserver.server.registry.validation import (
 from apiserver.server.registry.writes import Projection, Write, apply_change, changed_to_hub, prepare_update
 from apiserver.server.storage import NEWEST, Page, PageRequest, Stored, WatchCache
 from kvcluster.client import Client
-from kvcluster.timing.clock import Clock
+from kvcluster.support.timing.clock import Clock
 
 NAME_ATTEMPTS = 8
 """Upstream's maxNameGenerationCreateAttempts. If all generated names exist, the client gets 409."""

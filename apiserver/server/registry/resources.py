@@ -33,7 +33,7 @@ from apiserver.server.storage import (
     find_prefix,
 )
 from kvcluster.client import Client, Event
-from kvcluster.timing.clock import Clock
+from kvcluster.support.timing.clock import Clock
 
 Objects = list[Object]  # because in ServedResources, `list` is a method
 StoredObjects = list[Stored]

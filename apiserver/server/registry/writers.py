@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from functools import lru_cache
 from typing import NamedTuple
 
-from kvcluster.timing.clock import Clock
+from kvcluster.support.timing.clock import Clock
 
 MAX_KEPT = 20_000
 """The size of one generation of recorded writes.

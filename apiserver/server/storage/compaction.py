@@ -15,8 +15,8 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from kvcluster.client import Client, Compare, PutOp, RangeOp, RangeResult
-from kvcluster.errors import KvClusterError
-from kvcluster.process.free_memory import return_free_memory
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.free_memory import return_free_memory
 
 log = logging.getLogger(__name__)
 

@@ -39,7 +39,7 @@ from kvcluster.errors import (
     RequestTimeoutError,
     StoppedError,
 )
-from kvcluster.timing.clock import backoff_s
+from kvcluster.support.timing.clock import backoff_s
 
 T = TypeVar("T")
 

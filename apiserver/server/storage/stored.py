@@ -22,7 +22,7 @@ import orjson
 
 from apiserver.objects.meta import Object, deep_copy, shrink_to_fit
 from apiserver.server.storage.interning import interned_copy
-from kvcluster.encoding.packed import Packed
+from kvcluster.support.encoding.packed import Packed
 
 _FIRST: Object = {"kind": "", "apiVersion": "", "metadata": None}
 _METADATA = b'"metadata":{'
@@ -271,7 +271,7 @@ class Stored:
         return self._views is not None and key in self._views
 
     def drop_views(self) -> None:
-        """Drops the views, which refer back to this object. Call it on eviction (see kvcluster/process/gc_tuning.py)."""
+        """Drops the views, which refer back to this object. Call it on eviction (see kvcluster/support/process/gc_tuning.py)."""
         self._views = None
 
     def at(self, revision: int) -> Stored:

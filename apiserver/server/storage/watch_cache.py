@@ -55,7 +55,7 @@ from apiserver.server.storage.watches import (
 )
 from kvcluster.client import Event, KeyValue, prefix_end
 from kvcluster.errors import CompactedError
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 
 WAIT_S = 3.0
 """The timeout of a read for a revision that the store has not reached.

@@ -233,7 +233,7 @@ class Subscriber:
         if not self._is_closed:
             self._is_closed = True
             self._error = error
-            # Avoids a reference cycle (see kvcluster/process/gc_tuning.py).
+            # Avoids a reference cycle (see kvcluster/support/process/gc_tuning.py).
             on_close, self._on_close = self._on_close, None
             self.deliver = lambda _: False
             if on_close is not None:

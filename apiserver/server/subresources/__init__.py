@@ -9,7 +9,7 @@ Upstream: the subresource REST storages in pkg/registry.
 from typing import TYPE_CHECKING
 
 from apiserver.server.subresources.kubelets import Kubelets, kubelet_socket_path
-from kvcluster.lazy import lazy_getattr
+from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from apiserver.server.subresources.handlers import build_handlers

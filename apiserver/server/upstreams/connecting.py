@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlsplit
 
 from apiserver.server.upstreams.services import Upstream
-from kvcluster.process.local_socket import connect_local
-from kvcluster.security.trust import build_client_context, load_certificate
+from kvcluster.support.process.local_socket import connect_local
+from kvcluster.support.security.trust import build_client_context, load_certificate
 
 if TYPE_CHECKING:
     from http.client import HTTPMessage

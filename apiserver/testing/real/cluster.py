@@ -16,9 +16,9 @@ from apiserver.testing.real.commands import ScopedCommands
 from apiserver.testing.real.run import NAMESPACES, Scope
 from apiserver.testing.real.transport import USER_AGENT, KubeconfigTransport, ScopedTransport, save_kubeconfig
 from apiserver.testing.sync import LocalCluster
-from kvcluster.kubeconfig import ContextDocument
-from kvcluster.process.loop_thread import LoopThread, blocking
-from kvcluster.process.private_dir import PrivateDir
+from kvcluster.support.kubeconfig import ContextDocument
+from kvcluster.support.process.loop_thread import LoopThread, blocking
+from kvcluster.support.process.private_dir import PrivateDir
 
 LABELS = {"app.kubernetes.io/managed-by": "kvcluster"}
 """The labels of a test's namespace, in addition to that of the run."""

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
 
 from apiserver.client import Object, ResourceName
-from kvcluster.process.file_locks import acquire_lock_file
+from kvcluster.support.process.file_locks import acquire_lock_file
 
 RUN_LABEL = "pytest.kvcluster/run"
 """The label of every object that the tests create. Its value is the ID of the run."""

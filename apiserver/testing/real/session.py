@@ -11,9 +11,9 @@ from apiserver.client import Object, load_manifests
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.real.cluster import RealCluster, build_real_cluster, format_skip_reason
 from apiserver.testing.real.run import Run, Scope, Skip
-from kvcluster.configuration.arguments import check_call
-from kvcluster.kubeconfig import ContextDocument
-from kvcluster.timing.virtual_clock import build_clock
+from kvcluster.support.configuration.arguments import check_call
+from kvcluster.support.kubeconfig import ContextDocument
+from kvcluster.support.timing.virtual_clock import build_clock
 
 NAMESPACE_PREFIX = "pytest-"
 IGNORED_ARGUMENTS = ("apply", "authorization", "seed", "tls", "tune_gc")

@@ -32,8 +32,8 @@ from apiserver.testing.real.isolation import (
 )
 from apiserver.testing.real.run import NAMESPACES, RUN_LABEL, Created, Scope
 from apiserver.testing.real.targets import Target, parse_target
-from kvcluster.kubeconfig import ContextDocument, KubeconfigError
-from kvcluster.process.private_dir import write_private_file
+from kvcluster.support.kubeconfig import ContextDocument, KubeconfigError
+from kvcluster.support.process.private_dir import write_private_file
 
 USER_AGENT = "kvcluster-pytest"
 _READS = ("GET", "HEAD", "OPTIONS")

@@ -10,9 +10,9 @@ import aiohttp
 
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.plan import Plan
-from kvcluster.kubeconfig import KubeconfigError, load_kubeconfig
-from kvcluster.process.user_files import read_file, read_text_file
-from kvcluster.security.trust import build_client_context, load_ca_bundle
+from kvcluster.support.kubeconfig import KubeconfigError, load_kubeconfig
+from kvcluster.support.process.user_files import read_file, read_text_file
+from kvcluster.support.security.trust import build_client_context, load_ca_bundle
 
 CONNECT_TIMEOUT_S = 5.0
 """The same as for the store (bench/connections.py)."""

@@ -20,7 +20,7 @@ from kvcluster.bench.kube.lines import is_expired, make_receiver, parse_bookmark
 from kvcluster.bench.kube.objects import collection_path
 from kvcluster.bench.watching import BatchCache, EventReader, Watchers, WriteReport
 from kvcluster.bench.workloads import WorkerContext
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 
 
 class Informers(EventReader):

@@ -22,7 +22,7 @@ from kvcluster.bench.kube.objects import (
 )
 from kvcluster.bench.watching import Done, TimestampWriter, wait_for_readers
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.process.tasks import Tasks, cancel_tasks
 
 MERGE_PATCH = "application/merge-patch+json"
 DELETE_POLL_S = 0.05

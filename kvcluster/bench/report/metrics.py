@@ -21,7 +21,7 @@ from typing import Any, Literal, NamedTuple
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.doubts import collect_doubts, find_doubts
 from kvcluster.errors import ConfigError
-from kvcluster.process.user_files import read_file
+from kvcluster.support.process.user_files import read_file
 
 COLUMNS = ("s", "span_s", "ops", "errors", "p50_ms", "p99_ms", "max_ms")
 

@@ -18,7 +18,7 @@ from kvcluster.bench.watching.scenario_reader import ScenarioReader
 from kvcluster.bench.watching.writer import TimestampWriter
 from kvcluster.bench.workloads import WorkerContext
 from kvcluster.errors import ConnectionLostError
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 
 RETRY_S = 0.05
 """It adds up to this much to the measured recovery: 5 % of a default election timeout."""

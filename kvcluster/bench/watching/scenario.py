@@ -20,7 +20,7 @@ from kvcluster.bench.plan import MAX_OUTAGE
 from kvcluster.bench.watching.writer import TimestampWriter
 from kvcluster.bench.workloads import WorkerContext
 from kvcluster.bench.workloads.unary import RANGE
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 
 MIDPOINT = MAX_OUTAGE
 MOVE_LEADER = "/etcdserverpb.Maintenance/MoveLeader"

@@ -17,7 +17,7 @@ from kvcluster.bench.connections import LoadError, open_channels
 from kvcluster.bench.watching.phases import POLL_S, WriteReport
 from kvcluster.bench.watching.reader import Reader
 from kvcluster.bench.watching.stream import ThrottledStream, WatchStream
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.wire import CLIENT_LIMITS
 
 SLOW_WINDOW_BYTES = 256 * 1024

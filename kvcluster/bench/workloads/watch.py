@@ -32,7 +32,7 @@ from kvcluster.bench.watching import (
 from kvcluster.bench.watching.failover import FailoverReader, FailureMonitor, can_fail_over, find_other_endpoint
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import PUT
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.wire import Outcome
 
 __all__ = ["make", "make_reader_or_writer", "merge", "processes"]

@@ -10,7 +10,7 @@ import pytest
 from kopf.testing import KopfRunner
 
 from apiserver.errors import StatusError
-from kvcluster.security.pki import issue_serving, make_ca
+from kvcluster.support.security.pki import issue_serving, make_ca
 from tests.builders import config_map
 
 OPERATOR = Path(__file__).parent / "operator_admission.py"

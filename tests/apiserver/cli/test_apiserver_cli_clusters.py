@@ -11,7 +11,7 @@ import pytest
 
 from apiserver.cli.clusters import find_kubeconfig
 from kvcluster.cluster import ClusterError
-from kvcluster.process.private_dir import try_lock
+from kvcluster.support.process.private_dir import try_lock
 
 
 @pytest.fixture(autouse=True)

@@ -27,8 +27,8 @@ from apiserver.cli.app import app
 from apiserver.cli.envtest import run_envtest
 from apiserver.cli.serve_flags import ComponentOptions
 from benchmarks.envtest_binaries import Environment
-from kvcluster.security.pki import issue_serving, make_ca
-from kvcluster.security.trust import load_certificate
+from kvcluster.support.security.pki import issue_serving, make_ca
+from kvcluster.support.security.trust import load_certificate
 from tests.apiserver.cli.processes import ROOT
 from tests.builders import pod
 from tests.ports import free_ports

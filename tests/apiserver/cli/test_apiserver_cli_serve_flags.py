@@ -11,8 +11,8 @@ import pytest
 
 from apiserver.cli.serve_flags import ServeOptions, help_text, parse_flags
 from apiserver.cli.upstream_flags import UPSTREAM_FLAGS
-from kvcluster.configuration.settings import settings_of
 from kvcluster.errors import ConfigError
+from kvcluster.support.configuration.settings import settings_of
 
 
 def parse(line: str) -> ServeOptions:

@@ -12,7 +12,7 @@ from apiserver.cli.app import app
 from apiserver.cli.serve_flags import parse_flags
 from apiserver.config import ApiServerConfig
 from kvcluster.cli.click_flags import with_flags
-from kvcluster.configuration.settings import Setting, arguments_of, build, settings_of
+from kvcluster.support.configuration.settings import Setting, arguments_of, build, settings_of
 
 SETTINGS = settings_of(ApiServerConfig)
 

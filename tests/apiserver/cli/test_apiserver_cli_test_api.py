@@ -17,8 +17,8 @@ import pytest
 
 from apiserver import AsyncLocalCluster
 from apiserver.testing.test_api import serve_test_api
-from kvcluster.process.loop_thread import LoopThread
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.process.loop_thread import LoopThread
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.waiting import WAIT_S
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"

@@ -12,7 +12,7 @@ from apiserver.client import Client, HttpTransport, is_ready, load_kubeconfig
 from apiserver.config import AccessConfig
 from apiserver.scheduler import Scheduler, SchedulerConfig
 from apiserver.server.auth import User
-from kvcluster.security.pki import issue_serving, make_ca, write_pair
+from kvcluster.support.security.pki import issue_serving, make_ca, write_pair
 from tests.apiserver.changes import until
 
 WHOAMI = "authentication.k8s.io/v1/selfsubjectreviews"

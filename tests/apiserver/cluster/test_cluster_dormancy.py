@@ -13,7 +13,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.client import Object, load_manifests
 from apiserver.cluster.triggers import GARBAGE_COLLECTOR, NODE_LIFECYCLE, NODES, SCHEDULER, TRIGGERS
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, deployment, job, pod, pvc, requesting
 from tests.waiting import WAIT_S
 

@@ -17,7 +17,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.nodes.runtimes import missing_packages
 from kvcluster import Cluster
-from kvcluster.configuration.config import ServerConfig
+from kvcluster.config import ServerConfig
 from kvcluster.server import Server
 
 MAX_GROWTH_BYTES = 10_000

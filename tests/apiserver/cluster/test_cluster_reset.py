@@ -21,7 +21,7 @@ from apiserver.controllers import Controller, ControllerContext
 from apiserver.errors import StatusError
 from apiserver.objects.meta import deep_copy
 from kvcluster import connect
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, deployment, pod
 from tests.waiting import WAIT_S
 

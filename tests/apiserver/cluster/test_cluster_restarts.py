@@ -15,7 +15,7 @@ from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.client import Client, is_ready
 from apiserver.cluster import SupervisedCluster, components, processes
 from apiserver.controllers import Controller
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.changes import changed
 from tests.clocks import ManualTimerClock
 from tests.waiting import WAIT_S

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from apiserver.cli.app import app
 from apiserver.cluster import ProcessFailed, SupervisedCluster
 from apiserver.config import AccessConfig, ApiServerConfig
-from kvcluster.security.pki import write_pair
+from kvcluster.support.security.pki import write_pair
 from tests.kvcluster.test_trust import ROOT, issue
 
 pytestmark = pytest.mark.process

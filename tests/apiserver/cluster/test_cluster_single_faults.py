@@ -32,8 +32,8 @@ from apiserver.explore.planning.tracker import match_target
 from apiserver.explore.results import Point
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
-from kvcluster.faults.rules import FaultRule
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.faults.rules import FaultRule
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.cluster.outages import OUTAGES
 from tests.apiserver.cluster.scenarios import (
     DEPLOYMENT,

@@ -28,7 +28,7 @@ from apiserver.cluster.triggers import (
 )
 from apiserver.controllers import CONTROLLERS, SIMULATED_VOLUMES
 from kvcluster.client import Event
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, deployment, job, pod, pod_spec, pvc, service
 
 CLOCK = VirtualClock("manual")

@@ -17,7 +17,7 @@ from apiserver.diagnosis.differences import differences
 from apiserver.diagnosis.history import build_history, build_last_changes, read_events
 from apiserver.objects.kinds import catalog
 from apiserver.server.registry import Writers
-from kvcluster.timing.clock import SystemClock
+from kvcluster.support.timing.clock import SystemClock
 from tests.builders import config_map
 
 

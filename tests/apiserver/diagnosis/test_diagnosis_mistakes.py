@@ -17,7 +17,7 @@ from apiserver.client import find_kubectl, load_manifests
 from apiserver.dashboard.events import stream_events
 from apiserver.diagnosis.manifest_check import check_manifests
 from apiserver.diagnosis.manifest_files import Finding, Manifest, read_manifests
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import deployment
 from tests.waiting import WAIT_S
 

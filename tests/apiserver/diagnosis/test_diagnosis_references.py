@@ -12,7 +12,7 @@ from apiserver.diagnosis.manifest_check import check_manifests
 from apiserver.diagnosis.manifest_files import read_manifests
 from apiserver.objects.kinds import catalog
 from apiserver.objects.placement import REFERENCE_FIELDS
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.waiting import WAIT_S
 
 DATA = Path(__file__).parent / "testdata"

@@ -13,7 +13,7 @@ from apiserver import AsyncLocalCluster
 from apiserver.client import Object
 from apiserver.explore.comparing.end_state import EndState, StateRecorder
 from apiserver.explore.running.variation import reset_varied
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 
 Action = Object | str | Callable[[Object], Object]
 """An object to apply, the name of one to delete, or a function that makes an object from the previous one.

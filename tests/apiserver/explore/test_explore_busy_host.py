@@ -21,7 +21,7 @@ from apiserver.explore.running.pod import process as operator_process
 from apiserver.explore.running.pod.process import OperatorProcess
 from apiserver.explore.running.supervisor import Command, Supervisor
 from apiserver.server.fault_injection import activity
-from kvcluster.security.pki import make_kubeconfig_key
+from kvcluster.support.security.pki import make_kubeconfig_key
 
 pytestmark = pytest.mark.process
 

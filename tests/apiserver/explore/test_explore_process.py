@@ -18,7 +18,7 @@ from apiserver.explore.results import Run
 from apiserver.explore.running.faster_clock import GO_MARKER, LEFTOVERS, find_faster_clock, suggest_faster_clock
 from apiserver.explore.running.pod.environment import build_environment
 from apiserver.explore.running.pod.process import OperatorProcess
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.waiting import WAIT_S
 
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process adopt orphans")

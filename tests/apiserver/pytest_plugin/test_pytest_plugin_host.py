@@ -69,7 +69,7 @@ def test_fails():
 
 def test_process():
     ours = {name for name in sys.modules if name.startswith(("apiserver", "kvcluster"))}
-    assert ours == {"kvcluster", "kvcluster.lazy", "kvcluster.pytest_plugin"}
+    assert ours == {"kvcluster", "kvcluster.support.lazy", "kvcluster.pytest_plugin"}
     assert not [finder for finder in sys.meta_path if "kvcluster" in finder.__module__]
 """
     report = run_pytest(project, suite)
@@ -107,7 +107,7 @@ def test_modules(kube):
     ours = [module for name, module in sys.modules.items() if name.startswith(("apiserver", "kvcluster"))]
     assert len(ours) > 100
     rewritten = {module.__name__ for module in ours if "Rewriting" in type(module.__loader__).__name__}
-    assert rewritten <= {"kvcluster", "kvcluster.lazy", "kvcluster.pytest_plugin"}  # pytest loads these to find the plugin
+    assert rewritten <= {"kvcluster", "kvcluster.support.lazy", "kvcluster.pytest_plugin"}  # pytest loads these to find the plugin
     assert gc.get_freeze_count() == 0
 """
     report = run_pytest(project, suite)

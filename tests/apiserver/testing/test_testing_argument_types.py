@@ -12,8 +12,8 @@ import pytest
 from apiserver import AccessConfig, AsyncLocalCluster, LocalCluster
 from apiserver.scheduler import ProfileConfig, SchedulerConfig
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, Session, TlsFiles, connect
-from kvcluster.configuration.argument_types import check_types, checked
-from kvcluster.configuration.arguments import list_arguments
+from kvcluster.support.configuration.argument_types import check_types, checked
+from kvcluster.support.configuration.arguments import list_arguments
 
 MISTAKES = {
     "LocalCluster(nodes=True)": "nodes True: expected a whole number",

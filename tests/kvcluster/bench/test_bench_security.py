@@ -26,7 +26,7 @@ from kvcluster.bench import BenchProgress, LoadError, Plan, run_on_dask, run_pla
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.client import READ, READWRITE, WRITE, connect, prefix_end, sync
 from kvcluster.errors import KvClusterError
-from kvcluster.security.pki import issue_client, issue_serving, make_ca, write_pair
+from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
 from tests.ports import free_ports
 from tests.processes import etcd_command, run_process
 from tests.waiting import WAIT_S

@@ -14,7 +14,7 @@ from tests.waiting import WAIT_S
 
 SCRIPT = """
 import atexit, sys
-from kvcluster.process.fast_exit import fast_exit
+from kvcluster.support.process.fast_exit import fast_exit
 
 class Record:
     def __del__(self): print("freed")

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from kvcluster.client import connect
-from kvcluster.process.systemd import notify_ready
 from kvcluster.server import Server
+from kvcluster.support.process.systemd import notify_ready
 from tests.kvcluster.server.conftest import build_member_config
 from tests.ports import free_ports
 from tests.processes import run_process

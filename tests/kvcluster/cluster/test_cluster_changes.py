@@ -13,7 +13,7 @@ from kvcluster import ProcessCluster, connect
 from kvcluster.client import Client, TlsConfig
 from kvcluster.cluster import ClusterError, is_alive
 from kvcluster.errors import TooManyLearnersError
-from kvcluster.security.pki import issue_serving, make_ca, write_pair
+from kvcluster.support.security.pki import issue_serving, make_ca, write_pair
 
 pytestmark = pytest.mark.process
 

@@ -12,9 +12,9 @@ import pytest
 from kvcluster import AsyncCluster, ProcessCluster, connect
 from kvcluster.cluster import ClusterError, StateDir
 from kvcluster.cluster.signals import is_running
-from kvcluster.configuration.config import ServerConfig
-from kvcluster.process.private_dir import open_private_file
+from kvcluster.config import ServerConfig
 from kvcluster.server import extract_database, restore_snapshot
+from kvcluster.support.process.private_dir import open_private_file
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 

@@ -14,7 +14,7 @@ from kvcluster import AsyncCluster, WatchBatch, Watcher, connect
 from kvcluster.cluster.snapshots import MAX_FROZEN_BYTES, MEMBER_BYTES
 from kvcluster.errors import ConfigError, NotLeaderError, RequestTimeoutError, StoppedError
 from kvcluster.server import extract_database
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.ports import free_ports
 
 

@@ -35,7 +35,7 @@ from kvcluster.cluster.signals import kill_processes
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
 from kvcluster.peer import fetch_membership, read_secret
-from kvcluster.process.private_dir import TEMP_SUFFIX
+from kvcluster.support.process.private_dir import TEMP_SUFFIX
 from tests.ports import free_ports
 
 PREFIX = b"writes/"

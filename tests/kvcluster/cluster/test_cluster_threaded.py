@@ -17,7 +17,7 @@ from kvcluster.client.sync import connect as connect_blocking
 from kvcluster.cluster.local_faults import LocalFaults
 from kvcluster.cluster.process_faults import ProcessFaults
 from kvcluster.errors import CompactedError, ConfigError, LeaseNotFoundError, NoSpaceError
-from kvcluster.process.loop_thread import LoopThread
+from kvcluster.support.process.loop_thread import LoopThread
 from tests.waiting import WAIT_S
 
 

@@ -16,7 +16,7 @@ from kvcluster.cli.logs import JsonFormatter
 from kvcluster.cluster import LogReader, MemberStatus, Timeline
 from kvcluster.cluster.logs import LogLine
 from kvcluster.server import Server
-from kvcluster.terminal import LogFormatter
+from kvcluster.support.terminal import LogFormatter
 from tests.kvcluster.server.conftest import build_config, build_member_config
 from tests.ports import free_ports
 from tests.waiting import WAIT_S

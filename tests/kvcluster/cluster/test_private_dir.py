@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from kvcluster.process.private_dir import (
+from kvcluster.support.process.private_dir import (
     PrivateDir,
     find_temp_files,
     hide_from_pods,
@@ -37,7 +37,7 @@ def ordinary_user() -> Iterator[None]:
     os.seteuid(0)
 
 
-CREATE_DIR = "from kvcluster.process.private_dir import *; f = PrivateDir(); print(f.name, flush=True); input()"
+CREATE_DIR = "from kvcluster.support.process.private_dir import *; f = PrivateDir(); print(f.name, flush=True); input()"
 
 
 @pytest.mark.process
@@ -89,7 +89,7 @@ def test_symlinks_in_protected_directories_are_removed_and_not_followed(ordinary
 
 MOUNT = """
 import pathlib, subprocess, sys
-from kvcluster.process.private_dir import PrivateDir
+from kvcluster.support.process.private_dir import PrivateDir
 directory = PrivateDir()
 mounted = pathlib.Path(directory.name, "with space/mounted")
 mounted.mkdir(parents=True)

@@ -6,7 +6,7 @@ import asyncio
 import weakref
 from contextvars import ContextVar
 
-from kvcluster.timing.virtual_clock import MIN_PURGE, VirtualClock
+from kvcluster.support.timing.virtual_clock import MIN_PURGE, VirtualClock
 
 
 def test_a_timer_that_is_cancelled_when_it_is_due_does_not_run():

@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from kvcluster.client import READWRITE, RangeResult, RemoteClient, connect
-from kvcluster.configuration.config import ServerConfig
+from kvcluster.config import ServerConfig
 from kvcluster.errors import CorruptSnapshotError, PermissionDeniedError
 from kvcluster.server import Server, extract_database, restore_snapshot
 from tests.kvcluster.etcdctl.sides import serving

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from kvcluster import pb
 from kvcluster.apply import range_totals
-from kvcluster.encoding.varints import encode_varint
 from kvcluster.mvcc import DELETE, PUT, Event, KeyValue, WireCache, encode_pairs
+from kvcluster.support.encoding.varints import encode_varint
 
 INT64 = st.integers(min_value=-(2**63), max_value=2**63 - 1)
 EDGES = st.sampled_from([0, 1, 127, 128, 16383, 16384, 2**21 - 1, 2**21, 2**35, 2**63 - 1, -1, -(2**63)])

@@ -39,7 +39,7 @@ from kvcluster.peer.protocol import (
     encode_welcome,
 )
 from kvcluster.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot, chunks_of
-from kvcluster.timing.histogram import Histogram
+from kvcluster.support.timing.histogram import Histogram
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 

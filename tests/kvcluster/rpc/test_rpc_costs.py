@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvcluster import pb
-from kvcluster.encoding.packed import GroupCompressor
+from kvcluster.support.encoding.packed import GroupCompressor
 from tests.call_counter import calls_of
 
 from .conftest import Bench, FakeCall

@@ -11,7 +11,7 @@ import grpc
 import pytest
 
 from kvcluster import pb
-from kvcluster.configuration.config import ServerConfig
+from kvcluster.config import ServerConfig
 from kvcluster.server import Server
 
 StartServer = Callable[..., Awaitable[Server]]

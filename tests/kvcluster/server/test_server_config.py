@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kvcluster.configuration.config import Address, ServerConfig, parse_initial_cluster, parse_url
+from kvcluster.config import Address, ServerConfig, parse_initial_cluster, parse_url
 from kvcluster.errors import ConfigError
 from kvcluster.server import build_member_config
 

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from kvcluster import pb
-from kvcluster.process import free_memory
 from kvcluster.server import Server, connections
+from kvcluster.support.process import free_memory
 from kvcluster.wire import PREFACE, ClientConnection, Outcome, WireLimits, frames
 from tests.call_counter import CountedCalls
 from tests.ports import free_ports

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from kvcluster import connect
-from kvcluster.configuration.config import ServerConfig
+from kvcluster.config import ServerConfig
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.server import Server, extract_database, restore_snapshot

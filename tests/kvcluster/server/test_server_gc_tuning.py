@@ -8,8 +8,8 @@ import itertools
 import weakref
 
 from kvcluster import connect
-from kvcluster.process.gc_tuning import MAX_YOUNG_TICKS, SLOW_COLLECTION_S, YOUNG, GcTuner
 from kvcluster.server import Server
+from kvcluster.support.process.gc_tuning import MAX_YOUNG_TICKS, SLOW_COLLECTION_S, YOUNG, GcTuner
 
 
 def test_objects_are_frozen_after_a_long_collection_of_an_older_generation():

@@ -248,7 +248,7 @@ async def test_stopped_server_closes_connections_to_its_metrics_port(start: Star
 
 _CHECK_IMPORTS = """
 import asyncio, sys, threading
-from kvcluster.configuration.config import ServerConfig
+from kvcluster.config import ServerConfig
 from kvcluster import pb
 from kvcluster.server import Server
 

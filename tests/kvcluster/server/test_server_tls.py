@@ -20,18 +20,18 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from kvcluster import pb
-from kvcluster.configuration.tls_files import TlsFiles
 from kvcluster.errors import ConfigError
 from kvcluster.peer import fetch_membership
-from kvcluster.security.pki import load_pair, make_ca, parse_request, sign_request
-from kvcluster.security.tls import (
+from kvcluster.server import Server
+from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.security.pki import load_pair, make_ca, parse_request, sign_request
+from kvcluster.support.security.tls import (
     RELOAD_TICKS,
     ReloadingTls,
     build_peer_client_context,
     build_server_context,
     extract_common_name,
 )
-from kvcluster.server import Server
 from tests.ports import free_ports
 
 from .conftest import StartServer, Stubs, address_of, build_member_config
@@ -336,7 +336,8 @@ def test_certificate_that_changes_while_it_is_loaded_is_reported(authority: Auth
     cert_file, _ = authority.issue("server")
     os.utime(cert_file, ns=(1, 1))
     monkeypatch.setattr(
-        "kvcluster.security.tls.build_server_context", lambda files: authority.write("server.crt", b"incomplete\n")
+        "kvcluster.support.security.tls.build_server_context",
+        lambda files: authority.write("server.crt", b"incomplete\n"),
     )
     assert "do not match" in str(tls.reload_if_changed())
 

@@ -48,8 +48,8 @@ from apiserver.nodes.runtimes.node_network.host_pod import HostPod, find_host_po
 from apiserver.nodes.runtimes.sandbox.host_pod import HostPodSpec
 from apiserver.protocols.forwarding import forward, new_local_socket
 from apiserver.server.assembly.tls import SERVICE_NAMES
-from kvcluster.process.private_dir import PrivateDir
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.tasks import cancel_tasks
 
 if TYPE_CHECKING:
     from apiserver.cluster.in_process import InProcessCluster

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any
 from apiserver.explore.results import ExplorationError
 from apiserver.explore.running.faster_clock import LEFTOVERS, FasterClock
 from apiserver.explore.running.pod.environment import build_environment
-from kvcluster.process import guard
-from kvcluster.process.listening import listen_tcp
+from kvcluster.support.process import guard
+from kvcluster.support.process.listening import listen_tcp
 
 if TYPE_CHECKING:
     from apiserver.nodes.runtimes.node_network.host_pod import HostPod

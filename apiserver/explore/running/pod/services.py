@@ -17,7 +17,7 @@ from apiserver.client import Object
 from apiserver.errors import StatusError
 from apiserver.nodes.pods import find_port
 from apiserver.server.upstreams import Upstream, connect, tls_context
-from kvcluster.security import pki
+from kvcluster.support.security import pki
 
 if TYPE_CHECKING:
     from apiserver.cluster.in_process import InProcessCluster

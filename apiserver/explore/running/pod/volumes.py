@@ -25,7 +25,7 @@ from apiserver.nodes.pods import (
     mount_failure,
 )
 from apiserver.server.auth import EXTENDED_SECONDS
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks
 
 
 class Mount(NamedTuple):

@@ -20,7 +20,7 @@ from urllib.parse import quote, unquote
 
 from apiserver.nodes.runtimes.host import architecture
 from apiserver.nodes.runtimes.interface import full_name
-from kvcluster.process.user_files import open_file
+from kvcluster.support.process.user_files import open_file
 
 Commands = Callable[[str, Path, Path], list[list[str]]]
 """A function that returns the build commands for an image name, a Dockerfile's directory and an archive path."""

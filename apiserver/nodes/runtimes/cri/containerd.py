@@ -27,7 +27,7 @@ from apiserver.nodes.runtimes.node_network import (
     open_http_proxy,
 )
 from apiserver.nodes.runtimes.requirements import find_busybox, find_cni_plugin_dir, search_path
-from kvcluster.process.private_dir import hide_from_pods
+from kvcluster.support.process.private_dir import hide_from_pods
 
 log = logging.getLogger(__name__)
 

@@ -41,8 +41,8 @@ from apiserver.nodes.runtimes.sandbox.safe_open import make_dir
 from apiserver.protocols.forwarding import NewSocket, connect_socket, new_local_socket
 from kvcluster import pb
 from kvcluster.client import Channel, open_channel, parse_endpoints
-from kvcluster.errors import KvClusterError
-from kvcluster.process.private_dir import remove_dir
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.private_dir import remove_dir
 
 POLL_S = 1.0
 """The polling interval if the runtime sends no events.

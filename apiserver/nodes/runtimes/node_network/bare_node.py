@@ -26,7 +26,7 @@ from apiserver.nodes.runtimes.sandbox.rootfs import Volume
 from apiserver.nodes.runtimes.sandbox.safe_open import make_dir, open_beneath, path_of
 from apiserver.nodes.runtimes.sandbox.usage import read_private_memory, read_usage
 from apiserver.protocols.forwarding import POD_CLIENTS
-from kvcluster.process.private_dir import PrivateDir, private_paths, remove_dir
+from kvcluster.support.process.private_dir import PrivateDir, private_paths, remove_dir
 
 _SUPERVISOR = (
     f"import sys; sys.path.append({CODE_DIR!r}); from apiserver.nodes.runtimes.sandbox.supervisor import main; main()"

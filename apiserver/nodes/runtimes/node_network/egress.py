@@ -16,7 +16,7 @@ from urllib.request import getproxies
 
 from apiserver.nodes.runtimes.node_network.namespace import NodeNamespace
 from apiserver.protocols.forwarding import Connect, connect_for_pod, relay
-from kvcluster.process.listening import BACKLOG
+from kvcluster.support.process.listening import BACKLOG
 
 _ORIGINAL_TARGET = 80  # SO_ORIGINAL_DST of linux/netfilter_ipv4.h
 _SERVICE_RANGE = "10.96.0.0/12"

@@ -32,7 +32,7 @@ from apiserver.nodes.runtimes.requirements import search_path
 from apiserver.nodes.runtimes.sandbox.launch import ProcessSpec
 from apiserver.nodes.runtimes.sandbox.node_init import MAX_MESSAGE_BYTES
 from apiserver.protocols.forwarding import connect_socket
-from kvcluster.process.private_dir import private_paths, remove_dir
+from kvcluster.support.process.private_dir import private_paths, remove_dir
 
 POD_CIDR = IPv4Network("10.244.0.0/16")
 """The pod CIDR, which contains the addresses of the bridge (the first one), the pods and the nodes."""

@@ -43,8 +43,8 @@ from apiserver.nodes.runtimes.process.entrypoints import (
 from apiserver.nodes.runtimes.process.streams import ParentStdio, ProcessStreams
 from apiserver.nodes.runtimes.sandbox.safe_open import open_beneath
 from kvcluster import __version__
-from kvcluster.process.tasks import Tasks
-from kvcluster.timing.clock import Clock, SystemClock
+from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.timing.clock import Clock, SystemClock
 
 _PAUSE_COMMAND = ["sh", "-c", "trap '' CHLD; exec sleep infinity"]
 """The command of PID 1 in pods with a shared PID namespace. It ignores SIGCHLD, so that no zombies remain."""

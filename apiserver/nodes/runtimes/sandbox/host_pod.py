@@ -1,4 +1,4 @@
-"""Starts a pod that has the host's file system: a guard (kvcluster/process/guard.py) in namespaces of its own.
+"""Starts a pod that has the host's file system: a guard (kvcluster/support/process/guard.py) in namespaces of its own.
 
     network     only the loopback interface, with the pod's address and those at which the host listens
     host name   the pod's
@@ -22,7 +22,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from apiserver.nodes.runtimes.sandbox import kernel, netlink
-from kvcluster.process import guard
+from kvcluster.support.process import guard
 
 HOST_ROOT = "/.host"
 HOST_TMP = "/.host-tmp"

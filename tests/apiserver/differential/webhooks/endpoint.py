@@ -14,7 +14,7 @@ from pathlib import Path
 from aiohttp import web
 
 from apiserver.client import Object
-from kvcluster.security.pki import issue_serving, make_ca, write_pair
+from kvcluster.support.security.pki import issue_serving, make_ca, write_pair
 from tests.apiserver.differential.webhooks.behaviors import respond
 from tests.apiserver.differential.webhooks.scenarios import USER
 

@@ -17,7 +17,7 @@ from apiserver.nodes.runtimes import (
     Sandbox,
     SandboxConfig,
 )
-from kvcluster.process.private_dir import remove_dir
+from kvcluster.support.process.private_dir import remove_dir
 
 
 class FakeCommand:

@@ -21,7 +21,7 @@ from apiserver.features import DEFAULT_VERSION, find_features
 from apiserver.nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.protocols.forwarding import POD_CLIENTS
 from apiserver.protocols.kubelet_socket import SOCKET_ANNOTATION, has_kubelet
-from kvcluster.security.pki import issue_client, make_ca
+from kvcluster.support.security.pki import issue_client, make_ca
 from tests.apiserver.nodes.kubelet.fake_runtime import FakeRuntime
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S

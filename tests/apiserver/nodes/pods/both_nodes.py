@@ -24,7 +24,7 @@ from apiserver.nodes.simulated import Fleet
 from apiserver.nodes.simulated.image_names import is_missing, not_found
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.servers import running
 from tests.waiting import WAIT_S
 

@@ -11,7 +11,7 @@ import pytest
 
 from apiserver.client import Object, events
 from apiserver.nodes.runtimes.node_network import NamespacesRejectedError
-from kvcluster.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.nodes.pods.both_nodes import NODES, Life, open_nodes
 from tests.apiserver.nodes.pods.lives import OBJECTS, OTHERS, RESTARTS
 

@@ -20,7 +20,7 @@ from apiserver.nodes.runtimes.cri.archives import write_archive, write_bare_imag
 from apiserver.nodes.runtimes.node_network import NamespacesRejectedError, NodeNamespace
 from apiserver.nodes.runtimes.requirements import find_busybox, missing_packages
 from apiserver.nodes.runtimes.sandbox import kernel
-from kvcluster.process.loop_thread import LoopThread
+from kvcluster.support.process.loop_thread import LoopThread
 
 ACCOUNT = "kvcluster-test"
 IMAGE = "app:1"

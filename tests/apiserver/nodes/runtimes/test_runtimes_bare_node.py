@@ -14,7 +14,7 @@ from apiserver.nodes.runtimes import Mount, RuntimeFailure
 from apiserver.nodes.runtimes.node_network import BareNode, open_node
 from apiserver.nodes.runtimes.sandbox import kernel
 from kvcluster import AsyncCluster
-from kvcluster.process.private_dir import PrivateDir, write_private_file
+from kvcluster.support.process.private_dir import PrivateDir, write_private_file
 from tests.waiting import WAIT_S
 
 DAEMONS = """

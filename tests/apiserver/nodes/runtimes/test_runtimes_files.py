@@ -16,7 +16,7 @@ import pytest
 
 from apiserver.nodes.runtimes import Mount, Security
 from apiserver.nodes.runtimes.node_network import NamespacesRejectedError, NodeNamespace
-from kvcluster.process.private_dir import hide_from_pods
+from kvcluster.support.process.private_dir import hide_from_pods
 from tests.apiserver.nodes.runtimes.conftest import Pods, find_python, find_user
 
 pytestmark = pytest.mark.process

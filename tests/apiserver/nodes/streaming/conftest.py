@@ -17,7 +17,7 @@ from aiohttp import web
 from apiserver import LocalCluster
 from apiserver.nodes.runtimes import RuntimeFailure
 from apiserver.nodes.streaming import serve_attached, serve_command, serve_ports
-from kvcluster.process.loop_thread import LoopThread
+from kvcluster.support.process.loop_thread import LoopThread
 
 POD = {
     "apiVersion": "v1",

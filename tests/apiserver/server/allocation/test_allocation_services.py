@@ -17,7 +17,7 @@ from apiserver.server import ApiServer
 from apiserver.server.allocation.node_ports import NodePortAllocator, PortTakenError
 from kvcluster import AsyncCluster
 from kvcluster.errors import RequestTimeoutError
-from kvcluster.timing.timers import LoopClock
+from kvcluster.support.timing.timers import LoopClock
 from tests.apiserver.servers import running
 from tests.builders import service
 from tests.clocks import ManualTimerClock

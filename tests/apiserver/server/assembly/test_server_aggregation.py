@@ -16,7 +16,7 @@ from apiserver import AccessConfig, AsyncLocalCluster
 from apiserver.client import Client, discover
 from apiserver.errors import StatusError
 from apiserver.server.auth import User
-from kvcluster.security.pki import issue_client, issue_serving, make_ca
+from kvcluster.support.security.pki import issue_client, issue_serving, make_ca
 from tests.apiserver.server.assembly.conftest import serving
 from tests.waiting import WAIT_S
 

@@ -8,8 +8,8 @@ import pytest
 
 from apiserver.config import AccessConfig
 from apiserver.server.assembly.tls import ApiServerTls
-from kvcluster.security.pki import PkiError, find_pair, is_valid_for, issue_serving, make_ca, write_pair
-from kvcluster.security.trust import build_client_context, load_certificate
+from kvcluster.support.security.pki import PkiError, find_pair, is_valid_for, issue_serving, make_ca, write_pair
+from kvcluster.support.security.trust import build_client_context, load_certificate
 from tests.apiserver.server.assembly.conftest import call_over_socket
 from tests.kvcluster.test_trust import issue
 

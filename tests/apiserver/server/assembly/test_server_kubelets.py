@@ -11,7 +11,7 @@ from aiohttp import web
 from apiserver.config import AccessConfig
 from apiserver.protocols.pod_usage import ContainerUsage, decode_summary
 from apiserver.server.auth import ADMIN_USER
-from kvcluster.security.pki import issue_serving, make_ca
+from kvcluster.support.security.pki import issue_serving, make_ca
 from tests.apiserver.server.assembly.conftest import call
 
 SECURE = AccessConfig(tls=True, authorization_modes=("Node", "RBAC"))

@@ -22,7 +22,7 @@ from apiserver.server import ApiServer
 from apiserver.server.assembly.access_control import check_access_config
 from apiserver.server.assembly.tls import ApiServerTls
 from apiserver.server.auth import ADMIN_USER, User
-from kvcluster.security.pki import (
+from kvcluster.support.security.pki import (
     KeyPair,
     find_pair,
     is_valid_for,

@@ -27,7 +27,7 @@ from apiserver.server.auth import (
     parse_tokens,
 )
 from apiserver.server.auth.authentication import UNSECURED_USER
-from kvcluster.security.pki import make_key_file
+from kvcluster.support.security.pki import make_key_file
 
 ISSUER = "https://kubernetes.default.svc"
 ACCOUNT = {"metadata": {"name": "bot", "namespace": "shop", "uid": "u-1"}}

@@ -16,7 +16,7 @@ from apiserver.features import DEFAULT_VERSION
 from apiserver.server import ApiServer
 from apiserver.server.http import HttpServer
 from kvcluster import AsyncCluster
-from kvcluster.timing.timers import TimerClock
+from kvcluster.support.timing.timers import TimerClock
 from tests.apiserver.servers import running
 from tests.apiserver.sharing import assert_unchanged
 from tests.waiting import WAIT_S

@@ -14,7 +14,7 @@ from apiserver.server import ApiServer
 from apiserver.server.storage import compaction
 from apiserver.server.storage.pagination import SharedChunks
 from kvcluster import AsyncCluster
-from kvcluster.encoding.packed import GROUP
+from kvcluster.support.encoding.packed import GROUP
 from tests.apiserver.servers import running
 from tests.waiting import WAIT_S
 

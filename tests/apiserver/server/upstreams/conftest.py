@@ -12,7 +12,7 @@ from aiohttp import web
 from apiserver.nodes.reports import RejectedError
 from apiserver.nodes.streaming import KubeletServer, serve_ports
 from apiserver.protocols.kubelet_socket import KubeletSocket
-from kvcluster.security.pki import KeyPair, issue_serving, make_ca
+from kvcluster.support.security.pki import KeyPair, issue_serving, make_ca
 
 NAME = "web.shop.svc"
 

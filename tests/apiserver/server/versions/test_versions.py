@@ -10,7 +10,7 @@ from apiserver.config import ApiServerConfig
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
-from kvcluster.timing.timers import LoopClock
+from kvcluster.support.timing.timers import LoopClock
 from tests.apiserver.server.versions.player import Player
 from tests.apiserver.server.versions.webhook import running_webhook
 from tests.apiserver.servers import running

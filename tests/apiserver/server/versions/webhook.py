@@ -12,7 +12,7 @@ from pathlib import Path
 from aiohttp import web
 
 from apiserver.client import Object
-from kvcluster.security.pki import issue_serving, make_ca, write_pair
+from kvcluster.support.security.pki import issue_serving, make_ca, write_pair
 from tests.apiserver.server.assembly.conftest import serving
 
 _RENAMED = (("old", "new"), ("replicas", "count"))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from kvcluster.security.pki import issue_client, make_ca
+from kvcluster.support.security.pki import issue_client, make_ca
 from tests.apiserver.objects.kinds.cases import rows, validation
 
 AUTHORITY = make_ca()

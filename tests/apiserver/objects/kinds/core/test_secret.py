@@ -5,7 +5,7 @@ from __future__ import annotations
 from base64 import b64encode
 
 from apiserver.objects.meta import Object
-from kvcluster.security.pki import make_ca
+from kvcluster.support.security.pki import make_ca
 from tests.apiserver.objects.kinds.cases import create, find, validation, warnings
 
 test_validation = validation("""

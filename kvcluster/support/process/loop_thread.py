@@ -22,9 +22,9 @@ from concurrent.futures import Future
 from enum import Flag, auto
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, overload
 
-from kvcluster.configuration.argument_types import check_types
-from kvcluster.configuration.arguments import check_call
-from kvcluster.process.tasks import cancel_tasks
+from kvcluster.support.configuration.argument_types import check_types
+from kvcluster.support.configuration.arguments import check_call
+from kvcluster.support.process.tasks import cancel_tasks
 
 P = ParamSpec("P")
 R = TypeVar("R")

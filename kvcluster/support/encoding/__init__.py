@@ -2,5 +2,5 @@
 
 varints        protobuf varints
 packed         in-memory compression of values
-status_marker  the field of StatusResponse that identifies the server as kvcluster
+chunking       cuts a stream of bytes into chunks
 """

@@ -29,7 +29,7 @@ A member needs it only to flush its WAL and close its connections. One that hang
 
 def child_command(module: str, *arguments: str) -> list[str]:
     """Returns the command `python -m module arguments`, which exits with its parent. Start it with a pipe as stdin."""
-    return [sys.executable, "-m", "kvcluster.process.child", module, *arguments]
+    return [sys.executable, "-m", "kvcluster.support.process.child", module, *arguments]
 
 
 def _wait_for_parent() -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvcluster.encoding.varints import encode_varint
+from kvcluster.support.encoding.varints import encode_varint
 
 _FIELD_NUMBER: Final = 1000
 _LENGTH_DELIMITED: Final = 2

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from kvcluster.errors import ConfigError
+from kvcluster.support.errors import ConfigError
 
 TLS_VERSIONS = ("", "TLS1.2", "TLS1.3")
 
@@ -40,7 +40,7 @@ class TlsFiles(NamedTuple):
         return self.is_auto or bool(self.cert_file)
 
     def validate(self) -> None:
-        """Raises ConfigError for inconsistent flags. kvcluster/security/tls.py reads the files."""
+        """Raises ConfigError for inconsistent flags. kvcluster/support/security/tls.py reads the files."""
         flag = f"--{self.prefix}"
         if bool(self.cert_file) != bool(self.key_file):
             raise ConfigError(f"{flag}cert-file and {flag}key-file must be given together")

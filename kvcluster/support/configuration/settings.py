@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping
 from functools import cache
 from typing import Any, NamedTuple, TypeVar, get_origin, get_type_hints
 
-from kvcluster.errors import ConfigError
+from kvcluster.support.errors import ConfigError
 
 T = TypeVar("T")
 

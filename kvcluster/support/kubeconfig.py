@@ -23,9 +23,9 @@ import subprocess
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from kvcluster.process.private_dir import hide_from_pods
-from kvcluster.process.user_files import read_file, read_text_file
-from kvcluster.security.trust import build_client_context, load_certificate
+from kvcluster.support.process.private_dir import hide_from_pods
+from kvcluster.support.process.user_files import read_file, read_text_file
+from kvcluster.support.security.trust import build_client_context, load_certificate
 
 PLUGIN_TIMEOUT_S = 60.0
 """The timeout of an exec plugin.

@@ -14,7 +14,7 @@ import re
 import textwrap
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from kvcluster.errors import ConfigError
+from kvcluster.support.errors import ConfigError
 
 Value = str | int | bool
 

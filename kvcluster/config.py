@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Annotated, Any, NamedTuple
 from urllib.parse import urlsplit
 
-from kvcluster.configuration.settings import DURATION, LIST, Flag
-from kvcluster.configuration.settings import parse_duration as parse_duration
-from kvcluster.configuration.tls_files import TlsFiles
 from kvcluster.errors import ConfigError
+from kvcluster.support.configuration.settings import DURATION, LIST, Flag
+from kvcluster.support.configuration.settings import parse_duration as parse_duration
+from kvcluster.support.configuration.tls_files import TlsFiles
 
 DEFAULT_QUOTA_BYTES = 2 * 1024**3
 """etcd's DefaultQuotaBytes. Beyond it, the member raises NOSPACE, and the cluster rejects puts."""

@@ -7,8 +7,8 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any, Generic, TypeVar
 
-from kvcluster.faults.rules import FaultRule, FaultRules
-from kvcluster.process.loop_thread import Handle, LoopThread, SyncFacade, blocking
+from kvcluster.support.faults.rules import FaultRule, FaultRules
+from kvcluster.support.process.loop_thread import Handle, LoopThread, SyncFacade, blocking
 
 Entry = TypeVar("Entry")
 

@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from kvcluster.process.paced_tls import PacedTls
+from kvcluster.support.process.paced_tls import PacedTls
 
 HAS_UNIX_SOCKETS = hasattr(socket, "AF_UNIX")
 BACKLOG = 1024

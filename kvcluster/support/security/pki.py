@@ -27,8 +27,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from kvcluster.process.private_dir import open_private_file, write_private_file
-from kvcluster.process.user_files import read_file
+from kvcluster.support.process.private_dir import open_private_file, write_private_file
+from kvcluster.support.process.user_files import read_file
 
 CA_DAYS = 3650
 """Ten years, as with kubeadm. After them, every certificate of the cluster must be replaced."""

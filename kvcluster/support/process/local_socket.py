@@ -14,9 +14,9 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from kvcluster.process.listening import BACKLOG, HAS_UNIX_SOCKETS, PeerCredFilter, listen_tcp, serve_tcp
-from kvcluster.process.private_dir import write_private_file
-from kvcluster.process.user_files import read_file
+from kvcluster.support.process.listening import BACKLOG, HAS_UNIX_SOCKETS, PeerCredFilter, listen_tcp, serve_tcp
+from kvcluster.support.process.private_dir import write_private_file
+from kvcluster.support.process.user_files import read_file
 
 _HOST = "127.0.0.1"
 _PORT_BYTES = 2

@@ -16,9 +16,9 @@ import ssl
 from pathlib import Path
 from typing import Any
 
-from kvcluster.configuration.tls_files import TlsFiles
-from kvcluster.errors import ConfigError
-from kvcluster.process.user_files import read_file
+from kvcluster.support.errors import ConfigError
+from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.process.user_files import read_file
 
 log = logging.getLogger(__name__)
 
@@ -42,7 +42,7 @@ class ReloadingTls:
 
         `client_context`, from `build_peer_client_context`, gets reloaded certificates too.
         """
-        from kvcluster.process.private_dir import PrivateDir
+        from kvcluster.support.process.private_dir import PrivateDir
 
         self._client_context = client_context
         self._own_dir = None if files.cert_file else PrivateDir()  # deleted when this object is freed
@@ -84,7 +84,7 @@ class ReloadingTls:
 
 def build_server_context(files: TlsFiles) -> Any:
     """Builds the TLS context of a server. Raises ConfigError."""
-    from kvcluster.security.trust import load_ca_bundle
+    from kvcluster.support.security.trust import load_ca_bundle
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.set_alpn_protocols(ALPN)
@@ -130,7 +130,7 @@ def build_grpc_client_context(
 
 
 def _build_client_context(ca_file: str, name: str, *, verifies: bool) -> Any:
-    from kvcluster.security.trust import build_client_context
+    from kvcluster.support.security.trust import build_client_context
 
     return build_client_context(_read_ca(ca_file, name) if ca_file else b"", verifies=verifies)
 
@@ -181,7 +181,7 @@ def _load_named_chain(context: Any, cert_file: str, key_file: str, cert_name: st
 
 def _read_ca(path: str, name: str) -> bytes:
     """Reads a CA bundle. Raises ConfigError, which begins with `name`, unless it contains a certificate."""
-    from kvcluster.security.trust import load_ca_bundle
+    from kvcluster.support.security.trust import load_ca_bundle
 
     _check_readable(name, path)
     bundle = read_file(path)
@@ -228,7 +228,7 @@ def _check_readable(flag: str, path: str) -> None:
 
 def _with_self_signed_certificate(files: TlsFiles, directory: Path) -> TlsFiles:
     """Creates a self-signed certificate for localhost in the directory."""
-    from kvcluster.security.pki import make_self_signed, write_pair
+    from kvcluster.support.security.pki import make_self_signed, write_pair
 
     write_pair(directory, "server", make_self_signed(("localhost", "127.0.0.1", "::1")))
     return files._replace(cert_file=str(directory / "server.crt"), key_file=str(directory / "server.key"))

@@ -1,8 +1,8 @@
 """Configuration and command-line flags. Each module can be used on its own.
 
 settings        flags, declared as fields of a configuration
-config          the configuration of a store server
-tls_files       its TLS settings
+go_flags        command lines in the notation of Go
+tls_files       the TLS settings of a listener or a peer
 arguments       function signatures, for editors and for error messages
 argument_types  checks the arguments of public functions against their annotations
 """

@@ -28,7 +28,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from kvcluster.process.file_locks import HAS_FLOCK, flock
+from kvcluster.support.process.file_locks import HAS_FLOCK, flock
 
 PARENT = "kvcluster-{}~"
 """The parent of all temporary directories of a user.

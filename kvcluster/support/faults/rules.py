@@ -19,9 +19,9 @@ from contextlib import contextmanager
 from random import Random
 from typing import Any, Generic, Self, TypedDict, TypeVar
 
-from kvcluster.errors import UnusedFaultError
-from kvcluster.faults.request_log import LogEntry, Matcher, RequestBuffer
-from kvcluster.timing.timers import TimerClock
+from kvcluster.support.errors import UnusedFaultError
+from kvcluster.support.faults.request_log import LogEntry, Matcher, RequestBuffer
+from kvcluster.support.timing.timers import TimerClock
 
 MAX_NEAREST = 3
 """The number of different requests that the error of an unused fault shows. More would hide the nearest."""

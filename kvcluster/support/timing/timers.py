@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from kvcluster.timing.clock import Clock, SystemClock
+from kvcluster.support.timing.clock import Clock, SystemClock
 
 
 class TimerHandle(Protocol):
@@ -23,7 +23,7 @@ class TimerHandle(Protocol):
 
 
 class TimerClock(Clock, Protocol):
-    """A `kvcluster.timing.clock.Clock` with timers. Tests use the implementation in kvcluster.timing.virtual_clock."""
+    """A `kvcluster.support.timing.clock.Clock` with timers. Tests use the implementation in kvcluster.support.timing.virtual_clock."""
 
     @property
     def routine(self) -> TimerClock:

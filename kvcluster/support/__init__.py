@@ -1,0 +1,13 @@
+"""Utilities that the store and the control plane share. This package imports nothing else of the project.
+
+process/        child processes, threads, sockets, private files and memory
+timing/         injectable clocks, backoff and latency histograms
+configuration/  command-line flags, and checks of arguments
+security/       certificates, TLS and mTLS
+faults/         the rule engine and the request log of fault injection
+encoding/       varints, chunks and in-memory compression
+kubeconfig      loads a kubeconfig file
+terminal        sanitizes terminal and log output
+lazy            lazy exports of packages
+errors          the base errors
+"""

@@ -1,0 +1,33 @@
+"""The errors that all layers raise. Users import them from `kvcluster.errors`, beside the errors of the store."""
+
+from __future__ import annotations
+
+
+class KvClusterError(Exception):
+    """Base class of all errors that kvcluster raises on purpose.
+
+    Args:
+        message: The error message. The default is the class attribute `message`.
+    """
+
+    message = ""
+
+    def __init__(self, message: str | None = None) -> None:
+        super().__init__(self.message if message is None else message)
+
+
+class ConfigError(KvClusterError):
+    """A flag, argument or file is invalid. The message names it and says what is expected."""
+
+
+class WrongLoopError(KvClusterError, RuntimeError):
+    """An object that belongs to one event loop was used in another one, where the call would never return."""
+
+    message = "this object belongs to another event loop; use it in the loop (the asyncio.run) that it was created in"
+
+
+class UnusedFaultError(AssertionError):
+    """An injected fault has had no effect, so its test proves nothing. The message shows the nearest requests.
+
+    The fault has ended nevertheless. A fault with `optional=True` or a `probability` never raises this error.
+    """

@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from typing import Annotated, Literal, NamedTuple
 
 from apiserver.features import DEFAULT_VERSION, RELEASES, FeatureSet, KubernetesVersion, find_features, parse_gates
-from kvcluster.support.errors import ConfigError
 from kvcluster.support.configuration.go_flags import parse_int
 from kvcluster.support.configuration.settings import DURATION, LIST, Flag, FlagCodec, repr_non_defaults, split_list
+from kvcluster.support.errors import ConfigError
 
 KUBERNETES_VERSION = RELEASES[DEFAULT_VERSION]
 """The Kubernetes release that is served by default. A test checks that the documentation names it."""

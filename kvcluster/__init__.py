@@ -68,9 +68,9 @@ if TYPE_CHECKING:  # declares the lazy exports for type checkers and editors
         run_stm,
     )
     from kvcluster.cluster import AsyncCluster, Cluster, ClusterError, MemberProcess, MemberStatus, ProcessCluster
-    from kvcluster.cluster.request_log import LoggedRequest
-    from kvcluster.cluster.request_matching import FaultMatch, Match, WatchMatch
-    from kvcluster.cluster.sync import AwaitableCluster, Requests
+    from kvcluster.cluster.in_process.request_log import LoggedRequest
+    from kvcluster.cluster.in_process.request_matching import FaultMatch, Match, WatchMatch
+    from kvcluster.cluster.in_process.sync import AwaitableCluster, Requests
     from kvcluster.embedded import EmbeddedClient
     from kvcluster.support.configuration.tls_files import TlsFiles
     from kvcluster.support.faults.handles import Fault
@@ -133,9 +133,9 @@ else:
                 "MemberStatus",
                 "ProcessCluster",
             ],
-            "kvcluster.cluster.request_log": ["LoggedRequest"],
-            "kvcluster.cluster.request_matching": ["FaultMatch", "Match", "WatchMatch"],
-            "kvcluster.cluster.sync": ["AwaitableCluster", "Requests"],
+            "kvcluster.cluster.in_process.request_log": ["LoggedRequest"],
+            "kvcluster.cluster.in_process.request_matching": ["FaultMatch", "Match", "WatchMatch"],
+            "kvcluster.cluster.in_process.sync": ["AwaitableCluster", "Requests"],
             "kvcluster.support.configuration.tls_files": ["TlsFiles"],
             "kvcluster.embedded": ["EmbeddedClient"],
             "kvcluster.support.faults.handles": ["Fault"],

@@ -13,7 +13,7 @@ import os
 import socket
 import tempfile
 
-from kvcluster.cluster.member_specs import CHOSEN_PORTS
+from kvcluster.cluster.processes.member_specs import CHOSEN_PORTS
 
 _PORTS = range(7_000, CHOSEN_PORTS.start)
 """Higher ports are chosen by clusters of processes and by the kernel, which know nothing of these locks."""

@@ -1,7 +1,7 @@
 """The state directory of a background cluster, and `apiserver down`, which stops that cluster.
 
 `apiserver up --detach` (detached.py) runs an ordinary `apiserver up --json` in the background. The state directory has
-the same format as that of `kvcluster up` (kvcluster/cluster/state.py).
+the same format as that of `kvcluster up` (kvcluster/cluster/processes/state.py).
 """
 
 from __future__ import annotations

@@ -14,8 +14,8 @@ from apiserver.cli.running import run_command, usage_errors
 from apiserver.client import Client, KubeconfigError, LeaderElector, ServerUnreachableError, load_kubeconfig
 from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, FeatureSet, find_features, nearest_version, parse_gates
-from kvcluster.support.errors import KvClusterError
 from kvcluster.support.configuration.settings import split_list
+from kvcluster.support.errors import KvClusterError
 
 log = logging.getLogger(__name__)
 

@@ -17,7 +17,6 @@ from apiserver.cli.upstream_flags import UPSTREAM_FLAGS, ValueType
 from apiserver.config import IP_ADDRESS, ApiServerConfig
 from apiserver.features import RELEASES
 from kvcluster.client import TlsConfig
-from kvcluster.support.errors import ConfigError
 from kvcluster.support.configuration.go_flags import format_flags, parse_bool, parse_int, read_flags
 from kvcluster.support.configuration.settings import (
     LIST,
@@ -29,6 +28,7 @@ from kvcluster.support.configuration.settings import (
     settings_of,
     split_list,
 )
+from kvcluster.support.errors import ConfigError
 
 INFO_VERBOSITY, DEBUG_VERBOSITY = 2, 5
 """The lowest values of --v that mean --log-level info and debug."""

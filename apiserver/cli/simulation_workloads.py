@@ -12,10 +12,13 @@ from itertools import count
 from typing import NamedTuple
 
 from apiserver.client import Object, Objects, controller_of, is_deleting
-from apiserver.controllers import daemon_pods, job_plan, job_status, stateful_pods
-from apiserver.controllers.pod_control import pod_from_template
-from apiserver.controllers.pods import is_active
-from apiserver.controllers.rollout import TEMPLATE_HASH
+from apiserver.controllers.daemon_set import pods as daemon_pods
+from apiserver.controllers.deployment.rollout import TEMPLATE_HASH
+from apiserver.controllers.job import plan as job_plan
+from apiserver.controllers.job import status as job_status
+from apiserver.controllers.stateful_set import pods as stateful_pods
+from apiserver.controllers.workload.pod_control import pod_from_template
+from apiserver.controllers.workload.pods import is_active
 from apiserver.errors import StatusError
 from apiserver.objects import kinds
 from kvcluster.cli.running import UsageError

@@ -1,45 +1,30 @@
 """The built-in controllers, and the public API for writing your own.
 
-catalog                   the names of the controllers, and their selection
-manager                   runs their informers and workers
-initial_objects           the objects that controllers write when a cluster starts
-controller                the base classes, and shared API writes
-deployment                Deployments (rollout, deployment_status)
-replica_set               ReplicaSets and ReplicationControllers (replicas)
-stateful_set              StatefulSets (stateful_pods, revisions)
-daemon_set                DaemonSets (daemon_pods, revisions)
-job                       Jobs (job_plan, job_status, job_policies, job_indexes, job_backoff)
-                          shared by the workload controllers: pod_owner, pod_control, ownership, pods
-autoscaling/              HorizontalPodAutoscalers (HPA)
-cron_job                  CronJobs
-ttl_after_finished        deletes finished Jobs
-disruption                the status of PodDisruptionBudgets (PDB)
-resource_quota            the usage of ResourceQuotas
-namespace                 deletes the content of terminating namespaces
-namespace_defaults        the default ServiceAccount and the root CA ConfigMap of each namespace
-token_secrets             legacy service account tokens in Secrets
-endpoint_slice            EndpointSlices of Services (backends, zone_hints)
-endpoint_slice_mirroring  mirrors custom Endpoints to EndpointSlices
-endpoints                 Endpoints of Services (backends)
-service_cidrs             the readiness and the finalizer of ServiceCIDRs
-garbage_collector         cascading deletion by owner references (dependency_graph)
-node_lifecycle            node heartbeats and condition taints (node_zones)
-taint_eviction            evicts pods from nodes with NoExecute taints
-device_taint_eviction     evicts pods whose devices have NoExecute taints
-pod_garbage_collector     deletes orphaned pods, and finished pods beyond a threshold
-volume_protection         the protection finalizers of PersistentVolumes (PV), their claims (PVC) and VolumeAttributesClasses
-volume_binder             binds PVCs to PVs, and reclaims PVs; volume_plugins has the in-tree plugins
-volume_expander           reports PVCs that wait for a resizer
-ephemeral_volumes         the PVCs of generic ephemeral volumes
-resource_claims           creates ResourceClaims from templates, and deallocates them
-local_volumes             a dynamic provisioner of local PVs; not in kube-controller-manager
-bootstrap_tokens          signs cluster-info and cleans up tokens, for `kubeadm join`
-node_ipam                 allocates pod CIDRs to nodes
-attachments               attaches and detaches CSI volumes
-certificates              approves, signs and cleans up CertificateSigningRequests (CSR)
-cluster_role_aggregation  aggregated ClusterRoles
-policy_types              type-checks ValidatingAdmissionPolicies
-clouds/                   cloud-controller-manager and the cloud providers
+controller          the base classes, and shared API writes
+catalog             the names of the controllers, and their selection
+manager             runs their informers and workers
+initial_objects     the objects that controllers write when a cluster starts
+
+deployment/         Deployments
+replica_set/        ReplicaSets and ReplicationControllers
+stateful_set/       StatefulSets
+daemon_set/         DaemonSets
+job/                Jobs and CronJobs
+workload/           what these controllers share
+autoscaling/        HorizontalPodAutoscalers (HPA)
+disruption          the status of PodDisruptionBudgets (PDB)
+
+service/            EndpointSlices, Endpoints and ServiceCIDRs
+volume/             PersistentVolumes and their claims
+devices/            ResourceClaims and device taints
+node/               node heartbeats, taints and evictions
+clouds/             cloud-controller-manager and the cloud providers
+
+garbage_collector/  cascading deletion by owner references
+namespace/          the default objects of a new namespace, and the deletion of a namespace
+resource_quota      the usage of ResourceQuotas
+auth/               certificates, tokens and aggregated ClusterRoles
+policy_types        type-checks ValidatingAdmissionPolicies
 
 Modules are loaded lazily, because a custom controller needs only the base class.
 
@@ -64,8 +49,8 @@ if TYPE_CHECKING:
         delete_object,
         set_finalizer,
     )
-    from apiserver.controllers.local_volumes import LocalVolumeController
     from apiserver.controllers.manager import ControllerManager
+    from apiserver.controllers.volume.local_provisioner import LocalVolumeController
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -77,7 +62,7 @@ else:
                 "delete_object",
                 "set_finalizer",
             ],
-            "apiserver.controllers.local_volumes": ["LocalVolumeController"],
+            "apiserver.controllers.volume.local_provisioner": ["LocalVolumeController"],
             "apiserver.controllers.manager": ["ControllerManager"],
             "apiserver.controllers.catalog": [
                 "CONTROLLERS",

@@ -25,9 +25,9 @@ from apiserver.client import (
     key_of,
 )
 from apiserver.controllers.controller import ControllerContext, ObjectController, if_changed
-from apiserver.controllers.ownership import owner_of
-from apiserver.controllers.pods import batch_period_s, watch_pod_changes
-from apiserver.controllers.rollout import resolve_int_or_percent
+from apiserver.controllers.deployment.rollout import resolve_int_or_percent
+from apiserver.controllers.workload.ownership import owner_of
+from apiserver.controllers.workload.pods import batch_period_s, watch_pod_changes
 from apiserver.errors import StatusError
 from apiserver.objects.meta import (
     NOTHING,

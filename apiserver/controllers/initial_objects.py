@@ -39,7 +39,7 @@ def build_root_ca(namespace: str, certificate: str) -> Object:
 
 
 def build_default_class() -> Object:
-    """Builds the default StorageClass, whose volumes local_volumes.py provisions."""
+    """Builds the default StorageClass, whose volumes volume/local_provisioner.py provisions."""
     return {
         "metadata": {"name": CLASS_NAME, "annotations": {IS_DEFAULT: "true"}},
         "provisioner": LOCAL_PROVISIONER,

@@ -19,8 +19,8 @@ from typing import Literal, cast
 
 from apiserver.features.changes import CHANGES
 from apiserver.features.gates import GATES, Stage
-from kvcluster.support.errors import ConfigError
 from kvcluster.support.configuration.go_flags import parse_bool
+from kvcluster.support.errors import ConfigError
 
 KubernetesVersion = Literal["1.34", "1.35", "1.36", "1.37"]
 """A Kubernetes version that a cluster can serve."""

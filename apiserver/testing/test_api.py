@@ -43,8 +43,8 @@ from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.sync import LocalCluster
 from apiserver.testing.webhooks import WebhookEndpoint
-from kvcluster.support.errors import UnusedFaultError
 from kvcluster.support.configuration.arguments import list_arguments
+from kvcluster.support.errors import UnusedFaultError
 from kvcluster.support.faults.rules import FaultRule
 from kvcluster.support.process.listening import BACKLOG
 

@@ -1,7 +1,7 @@
 """The commands for clusters of local processes: lifecycle, status, membership changes and fault injection.
 
 `up` starts the members in the background and records them in a state directory, where the other commands find them
-(kvcluster/cluster/processes.py). With --json, each command prints a JSON document instead of a message. A failure
+(kvcluster/cluster/processes/cluster.py). With --json, each command prints a JSON document instead of a message. A failure
 exits with code 1.
 """
 

@@ -3,6 +3,14 @@
 `Cluster` runs in a background thread, `AsyncCluster` in the caller's event loop, and `ProcessCluster` as local
 processes. They are imported lazily, because stopping a cluster of processes needs none of them.
 
+in_process/  Cluster and AsyncCluster
+processes/   ProcessCluster
+status/      the status, the logs and the timeline of a running cluster
+faults       the methods of fault injection, which all three classes have
+roles        resolves "leader" and "follower" to members
+replacement  replaces a lost member
+compactor    auto-compaction
+
 Upstream: etcd's tests/framework.
 """
 
@@ -10,8 +18,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvcluster.cluster.signals import terminate_cluster
-from kvcluster.cluster.state import (
+from kvcluster.cluster.processes.signals import terminate_cluster
+from kvcluster.cluster.processes.state import (
     ClusterError,
     MemberProcess,
     StateDir,
@@ -23,15 +31,16 @@ from kvcluster.cluster.state import (
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from kvcluster.cluster.aio import AsyncCluster
     from kvcluster.cluster.compactor import build_compactor, run_compactor
-    from kvcluster.cluster.endpoints import endpoint_status
-    from kvcluster.cluster.layout import BASE_PORT, HOST, MEMBER_COUNT, Layout
-    from kvcluster.cluster.logs import LogReader
-    from kvcluster.cluster.member_specs import RESERVED_FLAGS, split_flags
-    from kvcluster.cluster.processes import ProcessCluster
+    from kvcluster.cluster.in_process.aio import AsyncCluster
+    from kvcluster.cluster.in_process.sync import Cluster
+    from kvcluster.cluster.processes.cluster import ProcessCluster
+    from kvcluster.cluster.processes.layout import BASE_PORT, HOST, MEMBER_COUNT, Layout
+    from kvcluster.cluster.processes.member_specs import RESERVED_FLAGS, split_flags
     from kvcluster.cluster.roles import ROLES, resolve_roles
-    from kvcluster.cluster.status import (
+    from kvcluster.cluster.status.endpoints import endpoint_status
+    from kvcluster.cluster.status.logs import LogReader
+    from kvcluster.cluster.status.members import (
         MemberStatus,
         cluster_status,
         describe_alarms,
@@ -40,22 +49,21 @@ if TYPE_CHECKING:
         describe_lost_quorum,
         may_be_slow,
     )
-    from kvcluster.cluster.sync import Cluster
-    from kvcluster.cluster.timeline import Timeline, TimelineEvent
+    from kvcluster.cluster.status.timeline import Timeline, TimelineEvent
     from kvcluster.raft import Snapshot
 else:
     __getattr__ = lazy_getattr(
         __name__,
         {
-            "kvcluster.cluster.aio": ["AsyncCluster"],
+            "kvcluster.cluster.in_process.aio": ["AsyncCluster"],
             "kvcluster.cluster.compactor": ["build_compactor", "run_compactor"],
-            "kvcluster.cluster.endpoints": ["endpoint_status"],
-            "kvcluster.cluster.layout": ["BASE_PORT", "HOST", "MEMBER_COUNT", "Layout"],
-            "kvcluster.cluster.logs": ["LogReader"],
-            "kvcluster.cluster.member_specs": ["RESERVED_FLAGS", "split_flags"],
-            "kvcluster.cluster.processes": ["ProcessCluster"],
+            "kvcluster.cluster.status.endpoints": ["endpoint_status"],
+            "kvcluster.cluster.processes.layout": ["BASE_PORT", "HOST", "MEMBER_COUNT", "Layout"],
+            "kvcluster.cluster.status.logs": ["LogReader"],
+            "kvcluster.cluster.processes.member_specs": ["RESERVED_FLAGS", "split_flags"],
+            "kvcluster.cluster.processes.cluster": ["ProcessCluster"],
             "kvcluster.cluster.roles": ["ROLES", "resolve_roles"],
-            "kvcluster.cluster.status": [
+            "kvcluster.cluster.status.members": [
                 "MemberStatus",
                 "cluster_status",
                 "describe_alarms",
@@ -64,8 +72,8 @@ else:
                 "describe_lost_quorum",
                 "may_be_slow",
             ],
-            "kvcluster.cluster.sync": ["Cluster"],
-            "kvcluster.cluster.timeline": ["Timeline", "TimelineEvent"],
+            "kvcluster.cluster.in_process.sync": ["Cluster"],
+            "kvcluster.cluster.status.timeline": ["Timeline", "TimelineEvent"],
             "kvcluster.raft": ["Snapshot"],
         },
     )

@@ -5,7 +5,7 @@
     await cluster.faults.heal()
 
 A member is a name, a number as in partition([0], [1, 2]), "leader" or "follower" (roles.py). `Cluster` has the same methods
-as blocking calls. request_faults.py has the faults of single requests.
+as blocking calls. in_process/request_faults.py has the faults of single requests.
 
 Upstream: the failure cases of etcd's tests/functional.
 """

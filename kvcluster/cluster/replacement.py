@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 
 from kvcluster.client import MemberInfo, UnaryCalls
-from kvcluster.cluster.status import AUTH_ERRORS
+from kvcluster.cluster.status.members import AUTH_ERRORS
 from kvcluster.errors import (
     KvClusterError,
     MemberNotFoundError,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvcluster.cluster.status import MemberStatus
+from kvcluster.cluster.status.members import MemberStatus
 
 ROLES = ("leader", "follower")
 

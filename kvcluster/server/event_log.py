@@ -3,7 +3,7 @@
 A member is pure and cannot log. So its driver calls `EventLog`, which compares the member's state with what it saw
 before: at each tick, and at once when the leader or the term changes. This adds no cost to requests.
 
-kvcluster/cluster/timeline.py parses these messages.
+kvcluster/cluster/status/timeline.py parses these messages.
 
 Upstream: the log messages of raft.go, node.go and server/etcdserver/server.go.
 """

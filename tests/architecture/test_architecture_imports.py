@@ -46,7 +46,8 @@ asyncio.run(main())
 @pytest.mark.parametrize("package", ["kvcluster", "apiserver"])
 def test_importing_a_package_does_not_load_its_modules(package: str):
     found = list_modules(f"import {package}, sys; print(*sys.modules)")
-    assert {name for name in found if name.startswith(("kvcluster.", "apiserver."))} == {"kvcluster.support.lazy"}
+    ours = {name for name in found if name.startswith(("kvcluster.", "apiserver."))}
+    assert ours == {"kvcluster.support", "kvcluster.support.lazy"}
     assert "asyncio" not in found
 
 

@@ -33,7 +33,7 @@ STARTS_PROCESSES = {
     "apiserver.testing.operators",
     "kvcluster.bench",
     "kvcluster.bench.workers",
-    "kvcluster.cluster.processes",
+    "kvcluster.cluster.processes.cluster",
 }
 NEED_A_VERSION = ("apiserver.features", "apiserver.objects")
 """Internal packages whose callers set the Kubernetes version. All other examples must choose it themselves."""

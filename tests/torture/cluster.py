@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from kvcluster.cluster import ProcessCluster
-from kvcluster.cluster.children import Children
-from kvcluster.cluster.state import MemberProcess
+from kvcluster.cluster.processes.children import Children
+from kvcluster.cluster.processes.state import MemberProcess
 from tests.faulty_member import measure_directory
 
 SERVE_ARGS = ("--heartbeat-interval", "30", "--election-timeout", "300", "--snapshot-count", "500")

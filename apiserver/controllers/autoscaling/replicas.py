@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from apiserver.client import Object, Objects, find_condition, is_deleting, is_ready
-from apiserver.controllers.pods import long_running_containers
+from apiserver.controllers.workload.pods import long_running_containers
 from apiserver.objects.meta import milli_value, parse_time
 
 CPU_INITIALIZATION_S = 300.0

@@ -18,8 +18,8 @@ from collections.abc import Iterable, Mapping
 from apiserver.features import GATES, FeatureSet, find_prereleases
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
-from kvcluster.support.errors import ConfigError
 from kvcluster.support.configuration.go_flags import parse_bool
+from kvcluster.support.errors import ConfigError
 
 _STAGES = ("api/all", "api/ga", "api/beta", "api/alpha")
 _PRERELEASE = re.compile(r"v\d+(alpha|beta)\d+")

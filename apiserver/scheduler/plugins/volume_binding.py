@@ -8,7 +8,7 @@
                 bound
 
 apiserver/objects/placement/volumes.py matches PVCs and PVs. The PV controller binds them: either
-apiserver/controllers/volume_binder.py or a real kube-controller-manager.
+apiserver/controllers/volume/binder.py or a real kube-controller-manager.
 
 The order and wording of the reasons are kube-scheduler's.
 

@@ -27,8 +27,8 @@ from apiserver.server.storage.object_store import read_with_retries
 from apiserver.server.storage.stored import Stored
 from kvcluster.client import Client, Event, Watcher, prefix_end
 from kvcluster.errors import CompactedError
-from kvcluster.support.errors import KvClusterError
 from kvcluster.support.encoding.packed import GroupCompressor, Packed
+from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.tasks import cancel_tasks
 
 log = logging.getLogger(__name__)

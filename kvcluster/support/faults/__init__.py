@@ -4,6 +4,6 @@ rules        how often and for how long a fault applies, and the check that it h
 request_log  keeps the latest requests, and finds those that come nearest to a selection
 handles      the blocking forms of a rule, of a request log and of a cluster with faults
 
-Each server brings its own requests, selections and effects: kvcluster/cluster/request_faults.py and
+Each server brings its own requests, selections and effects: kvcluster/cluster/in_process/request_faults.py and
 apiserver/server/fault_injection/.
 """

@@ -16,8 +16,8 @@ import ssl
 from pathlib import Path
 from typing import Any
 
-from kvcluster.support.errors import ConfigError
 from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.errors import ConfigError
 from kvcluster.support.process.user_files import read_file
 
 log = logging.getLogger(__name__)

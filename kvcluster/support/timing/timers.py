@@ -23,7 +23,7 @@ class TimerHandle(Protocol):
 
 
 class TimerClock(Clock, Protocol):
-    """A `kvcluster.support.timing.clock.Clock` with timers. Tests use the implementation in kvcluster.support.timing.virtual_clock."""
+    """A `Clock` with timers. Tests use the implementation in virtual_clock.py."""
 
     @property
     def routine(self) -> TimerClock:

@@ -13,7 +13,7 @@ from typing import Any
 
 from apiserver import AsyncLocalCluster
 from apiserver.client import Object, find_condition, is_ready
-from apiserver.controllers.node_lifecycle import LEASES
+from apiserver.controllers.node.lifecycle import LEASES
 from apiserver.objects.meta.times import parse_time
 
 STEP_S = 1.0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from apiserver.controllers.bootstrap_tokens import sign
+from apiserver.controllers.auth.bootstrap_tokens import sign
 from apiserver.objects.meta import format_time
 
 NAMES = ("bootstrap-signer-controller", "token-cleaner-controller")

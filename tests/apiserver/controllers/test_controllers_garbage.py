@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.controllers.garbage_collector import REDISCOVER_S
+from apiserver.controllers.garbage_collector.controller import REDISCOVER_S
 from apiserver.errors import ServerUnreachableError, StatusError
 from tests.apiserver.controllers.conftest import owned_by
 from tests.apiserver.transports import PassingTransport, WithoutAccept

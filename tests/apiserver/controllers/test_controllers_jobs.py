@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.controllers.job_indexes import COMPLETION_INDEX, format_indexes, index_of, parse_indexes
-from apiserver.controllers.job_plan import count_pods, plan
-from apiserver.controllers.pod_control import BURST
+from apiserver.controllers.job.indexes import COMPLETION_INDEX, format_indexes, index_of, parse_indexes
+from apiserver.controllers.job.plan import count_pods, plan
+from apiserver.controllers.workload.pod_control import BURST
 from apiserver.errors import StatusError
 from tests.builders import job
 

@@ -10,8 +10,8 @@ import pytest
 
 from apiserver.client import Object
 from apiserver.controllers import LocalVolumeController
-from apiserver.controllers.local_volumes import CLASSES
-from apiserver.controllers.volume_binder import STORAGE_PROVISIONERS
+from apiserver.controllers.volume.binder import STORAGE_PROVISIONERS
+from apiserver.controllers.volume.local_provisioner import CLASSES
 from apiserver.objects.placement import LOCAL_PROVISIONER, SELECTED_NODE
 from tests import builders
 from tests.waiting import WAIT_S

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.controllers.node_lifecycle import BATCH_PERIOD_S, GRACE_S, STARTUP_GRACE_S
-from apiserver.controllers.node_zones import NORMAL_INTERVAL_S, Zones
+from apiserver.controllers.node.lifecycle import BATCH_PERIOD_S, GRACE_S, STARTUP_GRACE_S
+from apiserver.controllers.node.zones import NORMAL_INTERVAL_S, Zones
 
 LEASES = "coordination.k8s.io/v1/leases"
 NODE_READY = {"type": "Ready", "status": "True", "lastTransitionTime": "2023-11-14T22:13:20Z"}

@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from apiserver.client import InformerFactory
-from apiserver.controllers.ownership import claim, index_orphans
-from apiserver.controllers.pod_control import MAX_REQUESTS
-from apiserver.controllers.replica_set import ReplicaSetController
+from apiserver.controllers.replica_set.controller import ReplicaSetController
+from apiserver.controllers.workload.ownership import claim, index_orphans
+from apiserver.controllers.workload.pod_control import MAX_REQUESTS
 from apiserver.errors import StatusError
 from tests.apiserver.controllers.conftest import CONTAINERS
 from tests.apiserver.transports import PassingTransport

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.controllers.pod_control import Expectations
-from apiserver.controllers.pods import rank_for_deletion
-from apiserver.controllers.rollout import (
+from apiserver.controllers.deployment.rollout import (
     DESIRED_REPLICAS,
     MAX_REPLICAS,
     next_new_size,
@@ -17,6 +15,8 @@ from apiserver.controllers.rollout import (
     template_hash,
     with_hash,
 )
+from apiserver.controllers.workload.pod_control import Expectations
+from apiserver.controllers.workload.pods import rank_for_deletion
 from tests import builders
 
 

@@ -107,7 +107,8 @@ def test_modules(kube):
     ours = [module for name, module in sys.modules.items() if name.startswith(("apiserver", "kvcluster"))]
     assert len(ours) > 100
     rewritten = {module.__name__ for module in ours if "Rewriting" in type(module.__loader__).__name__}
-    assert rewritten <= {"kvcluster", "kvcluster.support.lazy", "kvcluster.pytest_plugin"}  # pytest loads these to find the plugin
+    # pytest loads these to find the plugin.
+    assert rewritten <= {"kvcluster", "kvcluster.support", "kvcluster.support.lazy", "kvcluster.pytest_plugin"}
     assert gc.get_freeze_count() == 0
 """
     report = run_pytest(project, suite)

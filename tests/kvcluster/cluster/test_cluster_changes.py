@@ -75,7 +75,7 @@ async def test_a_member_that_fails_to_join_is_removed_again(tmp_path: Path, monk
 
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path, serve_args=FAST) as cluster:
         with monkeypatch.context() as patches, pytest.raises(ClusterError, match="not promoted"):
-            patches.setattr("kvcluster.cluster.processes.promote", fail)
+            patches.setattr("kvcluster.cluster.processes.cluster.promote", fail)
             await cluster.add_member()
         assert await states(cluster) == {"m0": "leader"}
         async with await connect(cluster.client_urls) as client:

@@ -11,7 +11,7 @@ import pytest
 
 from kvcluster import AsyncCluster, ProcessCluster, connect
 from kvcluster.cluster import ClusterError, StateDir
-from kvcluster.cluster.signals import is_running
+from kvcluster.cluster.processes.signals import is_running
 from kvcluster.config import ServerConfig
 from kvcluster.server import extract_database, restore_snapshot
 from kvcluster.support.process.private_dir import open_private_file

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from kvcluster import AsyncCluster, WatchBatch, Watcher, connect
-from kvcluster.cluster.snapshots import MAX_FROZEN_BYTES, MEMBER_BYTES
+from kvcluster.cluster.in_process.snapshots import MAX_FROZEN_BYTES, MEMBER_BYTES
 from kvcluster.errors import ConfigError, NotLeaderError, RequestTimeoutError, StoppedError
 from kvcluster.server import extract_database
 from kvcluster.support.timing.virtual_clock import VirtualClock

@@ -28,10 +28,10 @@ from kvcluster.cluster import (
     state,
     terminate_cluster,
 )
-from kvcluster.cluster.children import Children
-from kvcluster.cluster.links import wait_applied
-from kvcluster.cluster.readiness import PortInUseError
-from kvcluster.cluster.signals import kill_processes
+from kvcluster.cluster.processes.children import Children
+from kvcluster.cluster.processes.links import wait_applied
+from kvcluster.cluster.processes.readiness import PortInUseError
+from kvcluster.cluster.processes.signals import kill_processes
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
 from kvcluster.peer import fetch_membership, read_secret

@@ -14,8 +14,8 @@ import pytest
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, connect
 from kvcluster.cli.app import app
 from kvcluster.client.sync import connect as connect_blocking
-from kvcluster.cluster.local_faults import LocalFaults
-from kvcluster.cluster.process_faults import ProcessFaults
+from kvcluster.cluster.in_process.faults import LocalFaults
+from kvcluster.cluster.processes.faults import ProcessFaults
 from kvcluster.errors import CompactedError, ConfigError, LeaseNotFoundError, NoSpaceError
 from kvcluster.support.process.loop_thread import LoopThread
 from tests.waiting import WAIT_S

@@ -14,7 +14,7 @@ import pytest
 from kvcluster import AsyncCluster, connect
 from kvcluster.cli.logs import JsonFormatter
 from kvcluster.cluster import LogReader, MemberStatus, Timeline
-from kvcluster.cluster.logs import LogLine
+from kvcluster.cluster.status.logs import LogLine
 from kvcluster.server import Server
 from kvcluster.support.terminal import LogFormatter
 from tests.kvcluster.server.conftest import build_config, build_member_config

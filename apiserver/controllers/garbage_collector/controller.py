@@ -1,0 +1,195 @@
+"""The garbage collector: deletes objects whose owners are gone, and implements cascading deletion.
+
+    Background   the owner is deleted first; then each dependent without any other existing owner
+    Foreground   the owner keeps the finalizer foregroundDeletion until no dependent with blockOwnerDeletion is left
+    Orphan       the owner keeps the finalizer orphan until its dependents no longer refer to it
+
+dependency_graph.py tracks ownership. A missing owner is confirmed with the API server, because an informer may be
+stale. Deletions have UID and resourceVersion preconditions, so that an object that has changed meanwhile is kept.
+
+A queue key is the UID of an object whose owners or dependents must be checked, or REDISCOVER. That key resyncs the
+watched resources with discovery, every 30 s and soon after a CRD has changed.
+
+Upstream: pkg/controller/garbagecollector.
+"""
+
+from __future__ import annotations
+
+from apiserver.client import Object, Objects, PropagationPolicy, is_deleting, key_of
+from apiserver.controllers.controller import (
+    Controller,
+    ControllerContext,
+    delete_object,
+    find_object,
+    patch_metadata,
+    set_finalizer,
+)
+from apiserver.controllers.garbage_collector.dependency_graph import (
+    FOREGROUND,
+    DependencyGraph,
+    ObjectLocation,
+    waits_for_dependents,
+)
+from apiserver.errors import StatusError
+
+ORPHAN = "orphan"
+
+REDISCOVER = "*"
+REDISCOVER_S = 30.0
+"""The period of upstream's discovery. A new resource that is no CRD is noticed up to this much later."""
+REDISCOVER_SOON_S = 0.3
+"""The delay after a change of a CRD.
+
+The server needs a moment to serve it, and CRDs that are applied together share one discovery.
+"""
+
+
+class _InvalidOwnerNamespaceError(Exception):
+    """An owner reference crosses namespaces. Retrying does not help."""
+
+
+class GarbageCollector(Controller):
+    workers = 10
+
+    def __init__(self, context: ControllerContext) -> None:
+        super().__init__(context)
+        self._graph = DependencyGraph(self._client, context.informers, self.queue.add, self._crd_changed)
+        self._recorder = context.recorder("garbage-collector-controller")
+        self.queue.add(REDISCOVER)
+
+    def _crd_changed(self, crd: Object) -> None:
+        self.queue.add_after(REDISCOVER, REDISCOVER_SOON_S)
+
+    async def reconcile(self, key: str) -> None:
+        if key == REDISCOVER:
+            self.queue.add_after(REDISCOVER, REDISCOVER_S, is_routine=True)
+            await self._graph.discover_resources()
+            return
+        await self._graph.synced()
+        obj = self._graph.find(key)
+        if obj is None:
+            return
+        location = self._graph.location_of(key)
+        finalizers = obj["metadata"].get("finalizers") or ()
+        if is_deleting(obj):
+            if ORPHAN in finalizers:
+                await self._orphan(location, obj)
+            elif FOREGROUND in finalizers:
+                await self._delete_dependents_first(location, obj)
+            return
+        await self._check_owners(location, obj)
+
+    async def _check_owners(self, location: ObjectLocation, obj: Object) -> None:
+        """Deletes the object if all its owners are gone or in foreground deletion.
+
+        If the object still has a live owner, it is kept, and only its references to the other owners are removed.
+        """
+        solid, waiting, dangling = [], [], []
+        for reference in obj["metadata"].get("ownerReferences") or ():
+            try:
+                owner = await self._find_owner(reference, location, obj)
+            except _InvalidOwnerNamespaceError:
+                self._report_invalid_namespace(location, obj, reference)
+                return
+            if owner is None:
+                dangling.append(reference)
+            elif waits_for_dependents(owner):
+                waiting.append(reference)
+            else:
+                solid.append(reference)
+        if solid:
+            if dangling or waiting:
+                await self._set_owner_references(location, obj, solid)
+            return
+        dependents = self._graph.dependents(_uid(obj)) if waiting else []
+        if dependents:
+            if any(waits_for_dependents(dependent) for _, dependent in dependents):
+                await self._clear_block_owner_deletion(location, obj)  # a cycle: each would wait for the other
+            await self._delete(location, obj, "Foreground")
+        elif waiting or dangling:
+            finalizers = obj["metadata"].get("finalizers") or ()
+            policy: PropagationPolicy = (
+                "Orphan" if ORPHAN in finalizers else "Foreground" if FOREGROUND in finalizers else "Background"
+            )
+            await self._delete(location, obj, policy)
+
+    async def _clear_block_owner_deletion(self, location: ObjectLocation, obj: Object) -> None:
+        references = [
+            {**r, "blockOwnerDeletion": False} if r.get("blockOwnerDeletion") else r
+            for r in obj["metadata"]["ownerReferences"]
+        ]
+        await self._set_owner_references(location, obj, references)
+
+    async def _find_owner(self, reference: Object, location: ObjectLocation, obj: Object) -> Object | None:
+        """Returns the owner from an informer or else from the server, or None if it does not exist.
+
+        Raises _InvalidOwnerNamespaceError if a cluster-scoped object references a namespaced owner.
+        """
+        resource = self._graph.find_kind(reference["apiVersion"], reference["kind"])
+        if resource is None:
+            # The kind may be served again later, so nothing is deleted.
+            raise StatusError(404, "NotFound", f"{reference['apiVersion']} {reference['kind']} is not served")
+        namespace = obj["metadata"].get("namespace")
+        cached = self._graph.find(reference["uid"])
+        if cached is not None:
+            owner_namespace = cached["metadata"].get("namespace")
+            if owner_namespace and not namespace:
+                raise _InvalidOwnerNamespaceError
+            if (not owner_namespace or owner_namespace == namespace) and self._graph.matches_owner(cached, reference):
+                return cached
+            if owner_namespace and owner_namespace != namespace:
+                self._report_invalid_namespace(location, obj, reference)
+        if resource.namespaced and not namespace:
+            raise _InvalidOwnerNamespaceError
+        owner_namespace = namespace if resource.namespaced else None
+        owner = await find_object(self._client, resource.name, reference["name"], owner_namespace)
+        return owner if owner is not None and owner["metadata"]["uid"] == reference["uid"] else None
+
+    def _report_invalid_namespace(self, location: ObjectLocation, obj: Object, reference: Object) -> None:
+        """Records an Event that the owner does not exist in the object's namespace."""
+        namespace = obj["metadata"].get("namespace") or ""
+        identity = f"{reference['apiVersion']}/{reference['kind']}, namespace: {namespace}, name: {reference['name']}"
+        message = f'ownerRef [{identity}, uid: {reference["uid"]}] does not exist in namespace "{namespace}"'
+        involved = {
+            "apiVersion": location.resource.api_version,
+            "kind": location.resource.kind,
+            "metadata": obj["metadata"],
+        }
+        self._recorder.event(involved, "Warning", "OwnerRefInvalidNamespace", message)
+
+    # ------------------------------------------------------------------------------------------------ the policies
+
+    async def _delete_dependents_first(self, location: ObjectLocation, obj: Object) -> None:
+        """Foreground deletion: queues the dependents, and removes the finalizer when none of them blocks."""
+        dependents = [dependent for _, dependent in self._graph.dependents(_uid(obj))]
+        blocking = [dependent for dependent in dependents if self._blocks_owner_deletion(dependent, _uid(obj))]
+        for dependent in dependents:
+            if not is_deleting(dependent):
+                self.queue.add(_uid(dependent))
+        if not blocking:
+            await set_finalizer(self._client, location.resource.name, obj, FOREGROUND, present=False)
+
+    async def _orphan(self, location: ObjectLocation, obj: Object) -> None:
+        for resource, dependent in self._graph.dependents(_uid(obj)):
+            kept = [r for r in dependent["metadata"]["ownerReferences"] if r["uid"] != _uid(obj)]
+            await self._set_owner_references(ObjectLocation(resource, key_of(dependent)), dependent, kept)
+        await set_finalizer(self._client, location.resource.name, obj, ORPHAN, present=False)
+
+    def _blocks_owner_deletion(self, dependent: Object, uid: str) -> bool:
+        references = dependent["metadata"].get("ownerReferences") or ()
+        return any(reference["uid"] == uid and reference.get("blockOwnerDeletion") for reference in references)
+
+    # ------------------------------------------------------------------------------------------------ writes
+
+    async def _delete(self, location: ObjectLocation, obj: Object, policy: PropagationPolicy) -> None:
+        version = obj["metadata"]["resourceVersion"]
+        await delete_object(
+            self._client, location.resource.name, obj, resource_version=version, propagation_policy=policy
+        )
+
+    async def _set_owner_references(self, location: ObjectLocation, obj: Object, references: Objects) -> None:
+        await patch_metadata(self._client, location.resource.name, obj, {"ownerReferences": references})
+
+
+def _uid(obj: Object) -> str:
+    return str(obj["metadata"]["uid"])

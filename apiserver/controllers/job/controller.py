@@ -1,0 +1,254 @@
+"""The Job controller: runs pods until enough have succeeded or too many have failed.
+
+A reconcile adopts and releases pods, and counts the finished ones. Unless the Job has failed or succeeded, it creates
+or deletes pods. It then writes the counts with the UIDs of finished pods, removes the finalizer from those pods, and
+removes the UIDs from the status.
+
+Every pod has the finalizer batch.kubernetes.io/job-tracking, so that it cannot disappear before it is counted.
+status.uncountedTerminatedPods lists pods that are recorded but still have the finalizer, so each pod is counted exactly
+once, even if a write fails. A Job finishes in two steps: FailureTarget or SuccessCriteriaMet stops the pods, and
+once all are gone, Failed or Complete becomes true. See plan.py, policies.py and status.py.
+
+Upstream: pkg/controller/job.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+from collections.abc import Callable
+
+from apiserver.client import Object, Objects, controller_of, is_deleting, key_of
+from apiserver.controllers.controller import ControllerContext
+from apiserver.controllers.job.backoff import NO_BACKOFF, JobBackoff
+from apiserver.controllers.job.indexes import format_indexes
+from apiserver.controllers.job.plan import TRACKING, JobPlan, JobState, build_pod, count_pods, is_suspended, plan
+from apiserver.controllers.job.status import (
+    enact_finished,
+    find_true_condition,
+    is_finished,
+    seconds_until_deadline,
+    set_outcome_condition,
+    sync_suspended_condition,
+)
+from apiserver.controllers.workload.ownership import claim, owner_of
+from apiserver.controllers.workload.pod_control import BURST, PODS, is_namespace_terminating
+from apiserver.controllers.workload.pod_owner import PodOwnerController
+from apiserver.controllers.workload.pods import batch_period_s, restarts, without_zeros
+from apiserver.errors import StatusError, ignoring
+from apiserver.objects.meta import format_time
+
+JOBS = "batch/v1/jobs"
+MANAGER = "kubernetes.io/job-controller"
+RECHECK_S = 1.0
+"""The delay before a Job rechecks pods that it could not delete because they had changed.
+
+The informer has normally seen the change by then. If not, the Job is checked again.
+"""
+_POINTERS = ("ready", "terminating", "uncountedTerminatedPods", "failedIndexes")
+"""Status fields that are written even if empty, because they are pointers in Kubernetes' Go type."""
+
+
+class JobController(PodOwnerController):
+    resource = JOBS
+    kind = "Job"
+    component = "job-controller"
+
+    def __init__(self, context: ControllerContext) -> None:
+        super().__init__(context, base_delay_s=1.0, max_delay_s=60.0)
+        self._released: set[str] = set()  # UIDs of pods whose finalizer removal is not in the cache yet
+        self._backoffs: dict[str, JobBackoff] = {}  # by Job UID
+        self._replaced: dict[str, set[str]] = {}  # by Job UID: the resourceVersions that status writes have replaced
+
+    def _delay_s(self, owner: Object) -> float:
+        return 10 * batch_period_s(owner["spec"].get("parallelism") or 0)
+
+    def matcher(self, owner: Object) -> Callable[[Object], bool]:
+        """Returns the pod predicate. A Job without a selector matches the pods that it controls."""
+        if owner["spec"].get("selector"):
+            return super().matcher(owner)
+        uid = owner["metadata"]["uid"]
+        return lambda pod: (controller_of(pod) or {}).get("uid") == uid
+
+    # ------------------------------------------------------------------------------------------------ events
+
+    def _owner_deleted(self, owner: Object) -> None:
+        super()._owner_deleted(owner)
+        self._backoffs.pop(owner["metadata"]["uid"], None)
+        self._replaced.pop(owner["metadata"]["uid"], None)
+        for pod in self._pods.owned_by(owner["metadata"]["uid"]):
+            self._release_orphan(pod)
+
+    def _pod_added(self, pod: Object) -> None:
+        super()._pod_added(pod)
+        if controller_of(pod) is not None:
+            self._release_orphan(pod)
+
+    def _pod_updated(self, old: Object, pod: Object) -> None:
+        if not _is_tracked(pod):
+            self._released.discard(pod["metadata"]["uid"])
+        super()._pod_updated(old, pod)
+        self._release_orphan(pod)
+
+    def _is_relevant(self, old: Object, pod: Object) -> bool:
+        is_counted = _is_tracked(old) != _is_tracked(pod) or restarts(old) != restarts(pod)
+        return is_counted or super()._is_relevant(old, pod)
+
+    def _pod_deleted(self, pod: Object) -> None:
+        self._released.discard(pod["metadata"]["uid"])
+        super()._pod_deleted(pod)
+
+    def _release_orphan(self, pod: Object) -> None:
+        """Removes the finalizer from a pod whose Job is gone, since nothing will count it."""
+        if _is_tracked(pod) and owner_of(pod, "Job", self._owners) is None:
+            self.queue.add(f"{key_of(pod)}/orphan")
+
+    # ------------------------------------------------------------------------------------------------ reconcile
+
+    async def reconcile(self, key: str) -> None:
+        if key.endswith("/orphan"):
+            await self._release_if_orphaned(key.removesuffix("/orphan"))
+            return
+        cached = self._owners.store.find(key)
+        if cached is None:
+            self._expectations.forget(key)
+            return
+        if cached["spec"].get("managedBy", MANAGER) != MANAGER:
+            return
+        if cached["metadata"]["resourceVersion"] in self._replaced.get(cached["metadata"]["uid"], ()):
+            # The cached Job predates our last status write, so pods that were already counted would be created again.
+            # The watch event for that write will requeue the Job.
+            return
+        self._replaced.pop(cached["metadata"]["uid"], None)
+        if is_finished(cached):
+            for pod in self._pods.owned_by(cached["metadata"]["uid"]):
+                if _is_tracked(pod):
+                    await self._remove_finalizer(pod)
+            return
+        job = copy.deepcopy(cached)
+        pods = await claim(self._client, PODS, job, self._pods, self.matcher(job))
+        await self._sync(key, job, pods)
+
+    async def _sync(self, key: str, job: Object, pods: Objects) -> None:
+        now_s = self._clock.now_s()
+        before = copy.deepcopy(job.get("status") or {})
+        state = count_pods(job, pods, self._released, self._backoffs.get(job["metadata"]["uid"], NO_BACKOFF))
+        status = job.setdefault("status", {})
+        if not status.get("startTime") and not is_suspended(job):
+            status["startTime"] = format_time(now_s)
+        set_outcome_condition(job, state, now_s)
+        target, met = find_true_condition(job, "FailureTarget"), find_true_condition(job, "SuccessCriteriaMet")
+        failure: StatusError | None = None
+        pod_plan, active = JobPlan(), len(state.active)
+        try:
+            if target or met:
+                active = 0
+                await self._control.change(key, job, delete=state.active)
+                state.count_as_terminating(state.active)
+                state.finish_all(job, fail_running=target is not None)
+            elif self._expectations.satisfied(key) and not is_deleting(job):
+                pod_plan = plan(job, state, now_s)
+                active += await self._apply_plan(key, job, pod_plan, state)
+        except StatusError as error:
+            failure = error
+        if not (target or met):
+            event = sync_suspended_condition(job, now_s)
+            if event is not None:
+                self._recorder.event(job, "Normal", event[0], event[1])
+        await self._count(job, before, state, active, now_s)
+        if failure is not None and not is_namespace_terminating(failure):
+            raise failure
+        deadline_s = seconds_until_deadline(job, now_s)
+        self.reconcile_after(key, deadline_s, pod_plan.wait_s, self._expiry_s(key))
+
+    async def _apply_plan(self, key: str, job: Object, pod_plan: JobPlan, state: JobState) -> int:
+        """Creates or deletes the planned pods. Returns the change in the number of active pods."""
+        if pod_plan.delete:
+            # Remove the finalizer first, so that pods that the Job itself stops are not counted as failed. A pod that
+            # has changed meanwhile may have finished and must be counted, so it is skipped until the next reconcile.
+            pods = pod_plan.delete[:BURST]
+            freed = await asyncio.gather(*(self._remove_finalizer(pod, unchanged=True) for pod in pods))
+            to_delete = [pod for pod, is_free in zip(pods, freed, strict=True) if is_free]
+            await self._control.change(key, job, delete=to_delete)
+            state.count_as_terminating(to_delete)
+            if len(to_delete) < len(pods):
+                self.queue.add_after(key, RECHECK_S)
+            return -len(to_delete)
+        starts = pod_plan.create[:BURST]
+        if starts:
+            await self._control.change(key, job, create=[build_pod(job, start) for start in starts])
+        return len(starts)
+
+    # ------------------------------------------------------------------------------------------------ counting
+
+    async def _count(self, job: Object, before: Object, state: JobState, active: int, now_s: float) -> None:
+        """Writes the status, removes the finalizer from finished pods, and adds these pods to the counts in the status."""
+        status = job["status"]
+        status.update(active=active, ready=state.ready, terminating=state.terminating)
+        status.update(succeeded=state.counted_succeeded, failed=state.counted_failed)
+        if state.succeeded_indexes is not None:
+            status["completedIndexes"] = format_indexes(state.succeeded_indexes)
+        if state.failed_indexes is not None:
+            status["failedIndexes"] = format_indexes(state.failed_indexes)
+        uncounted = {"succeeded": state.uncounted_succeeded, "failed": state.uncounted_failed}
+        status["uncountedTerminatedPods"] = {name: uids for name, uids in uncounted.items() if uids}
+        is_done = active == 0 and not state.active and not state.terminating
+        if state.finished:
+            job = await self._write(job, before)
+            self._backoffs[job["metadata"]["uid"]] = state.backoff
+            await asyncio.gather(*(self._remove_finalizer(pod) for pod in state.finished))
+            before = copy.deepcopy(job["status"])
+            status = job["status"]
+            for name in ("succeeded", "failed"):
+                status[name] = (status.get(name) or 0) + len(uncounted[name])
+            status["uncountedTerminatedPods"] = {}
+        event = enact_finished(job, now_s) if is_done else None
+        await self._write(job, before)
+        if event is not None:
+            self._recorder.event(job, *event)
+
+    async def _write(self, job: Object, before: Object) -> Object:
+        """Writes the status if it differs from `before`. Returns a copy of the stored Job, which the caller may change."""
+        status = {name: value for name, value in job["status"].items() if value or name in _POINTERS}
+        if without_zeros(status) != without_zeros(before):
+            with ignoring("NotFound"):
+                stored = await self._client.update_status(JOBS, {**job, "status": status})
+                version = job["metadata"]["resourceVersion"]
+                if stored["metadata"]["resourceVersion"] != version:
+                    self._replaced.setdefault(job["metadata"]["uid"], set()).add(version)
+                return stored
+        return job
+
+    async def _release_if_orphaned(self, key: str) -> None:
+        """Removes the finalizer from a pod, unless its Job exists on the server."""
+        pod = self._pods.store.find(key)
+        if pod is None or not _is_tracked(pod) or owner_of(pod, "Job", self._owners) is not None:
+            return
+        reference = controller_of(pod)
+        if reference is not None and reference.get("kind") == "Job":
+            with ignoring("NotFound"):
+                job = await self._client.get(JOBS, reference["name"], pod["metadata"]["namespace"])
+                if job["metadata"]["uid"] == reference["uid"]:
+                    return
+        await self._remove_finalizer(pod)
+
+    async def _remove_finalizer(self, pod: Object, *, unchanged: bool = False) -> bool:
+        """Removes the finalizer from a pod. With `unchanged`, returns False instead if the pod has changed or is gone."""
+        metadata = pod["metadata"]
+        identity = {"uid": metadata["uid"], **({"resourceVersion": metadata["resourceVersion"]} if unchanged else {})}
+        patch = {"metadata": {**identity, "$deleteFromPrimitiveList/finalizers": [TRACKING]}}
+        try:
+            await self._client.patch(PODS, metadata["name"], patch, metadata["namespace"], patch_type="strategic")
+        except StatusError as error:
+            if error.reason not in ("NotFound", "Conflict"):
+                raise
+            if unchanged:
+                return False
+        cached_pod = self._pods.store.find(key_of(pod))
+        if cached_pod is not None and cached_pod["metadata"]["uid"] == metadata["uid"] and _is_tracked(cached_pod):
+            self._released.add(metadata["uid"])
+        return True
+
+
+def _is_tracked(pod: Object) -> bool:
+    return TRACKING in (pod["metadata"].get("finalizers") or ())

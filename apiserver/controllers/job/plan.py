@@ -1,0 +1,330 @@
+"""Counts the pods of a Job, and decides which pods to create or delete next. Pure functions.
+
+`count_pods` counts each finished pod once: it is new (with the tracking finalizer, not named in the status), uncounted (named in
+status.uncountedTerminatedPods) or counted. `plan` decides how many pods should run now: at most spec.parallelism, and no
+more than the remaining completions. No pod runs while the Job is suspended, and none is created during a backoff.
+
+Upstream: pkg/controller/job (job_controller.go manageJob, indexed_job_utils.go).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import NamedTuple
+
+from apiserver.client import Object, Objects, is_deleting, is_finished, is_ready
+from apiserver.controllers.job.backoff import NO_BACKOFF, JobBackoff, finished_s
+from apiserver.controllers.job.indexes import (
+    COMPLETION_INDEX,
+    FAILURE_COUNT,
+    IGNORED_FAILURE_COUNT,
+    failure_count,
+    index_of,
+    parse_indexes,
+)
+from apiserver.controllers.job.policies import COUNT, FAIL_INDEX, FAIL_JOB, IGNORE, match_failure_policy
+from apiserver.controllers.workload.pod_control import BURST, pod_from_template
+from apiserver.controllers.workload.pods import is_active, is_terminating, rank_for_deletion
+
+TRACKING = "batch.kubernetes.io/job-tracking"
+
+
+def is_indexed(job: Object) -> bool:
+    return bool(job["spec"].get("completionMode") == "Indexed")
+
+
+def is_suspended(job: Object) -> bool:
+    return bool(job["spec"].get("suspend"))
+
+
+def replaces_only_failed(job: Object) -> bool:
+    """Returns whether a terminating pod counts as running until it has failed."""
+    return bool(job["spec"].get("podReplacementPolicy") == "Failed" or job["spec"].get("podFailurePolicy"))
+
+
+def has_failed(job: Object, pod: Object) -> bool:
+    phase = (pod.get("status") or {}).get("phase")
+    if phase == "Failed":
+        return True
+    if phase == "Succeeded" or replaces_only_failed(job):
+        return False
+    return is_deleting(pod)
+
+
+@dataclass(slots=True)
+class JobState:
+    """The pods of a Job, and the numbers of succeeded and failed pods."""
+
+    pods: Objects
+    active: Objects
+    # The pods with the tracking finalizer.
+    tracked: Objects
+    ready: int
+    terminating: int
+    # The counts for the status.
+    counted_succeeded: int = 0
+    counted_failed: int = 0
+    # The UIDs of pods that are added to the counts once their finalizer is removed.
+    uncounted_succeeded: list[str] = field(default_factory=list)
+    uncounted_failed: list[str] = field(default_factory=list)
+    # The succeeded indexes, or None unless the Job is Indexed.
+    succeeded_indexes: set[int] | None = None
+    # The failed indexes, or None unless the Job has backoffLimitPerIndex.
+    failed_indexes: set[int] | None = None
+    # Tracked pods that have finished, except those in last_failed.
+    finished: Objects = field(default_factory=list)
+    # With backoffLimitPerIndex: the last failed pod of each index that has no other pod yet. Its annotations count the failures
+    # of the index, so it keeps its finalizer until the next pod continues the count.
+    last_failed: dict[int, Object] = field(default_factory=dict)
+    backoff: JobBackoff = NO_BACKOFF
+    fail_message: str = ""
+
+    @property
+    def succeeded(self) -> int:
+        return self.counted_succeeded + len(self.uncounted_succeeded)
+
+    @property
+    def failed(self) -> int:
+        return self.counted_failed + len(self.uncounted_failed) + len(self.last_failed)
+
+    def count_as_terminating(self, pods: Objects) -> None:
+        """Counts active pods that were just deleted as terminating, so that ready never exceeds active."""
+        self.ready -= sum(map(is_ready, pods))
+        self.terminating += len(pods)
+
+    def finish_all(self, job: Object, *, fail_running: bool) -> None:
+        """Marks all tracked pods as finished when the Job finishes. With `fail_running`, running pods count as failed."""
+        known = {pod["metadata"]["uid"] for pod in self.finished}
+        for pod in self.tracked:
+            if pod["metadata"]["uid"] not in known:
+                self.finished.append(pod)
+                if (fail_running or is_finished(pod)) and match_failure_policy(job, pod).action != IGNORE:
+                    self.uncounted_failed.append(pod["metadata"]["uid"])
+        self.last_failed = {}
+
+
+def count_pods(job: Object, pods: Objects, released: Collection[str], backoff: JobBackoff = NO_BACKOFF) -> JobState:
+    """Counts a Job's pods.
+
+    `released` has the UIDs of pods whose finalizer was removed, even if `pods` still shows the finalizer. `backoff` is
+    the backoff that results from the pods counted so far.
+    """
+    tracked = [
+        pod
+        for pod in pods
+        if TRACKING in (pod["metadata"].get("finalizers") or ()) and pod["metadata"]["uid"] not in released
+    ]
+    active = [pod for pod in pods if is_active(pod)]
+    state = JobState(pods, active, tracked, sum(map(is_ready, active)), sum(map(is_terminating, pods)))
+    _count(job, state, backoff)
+    return state
+
+
+def _count(job: Object, state: JobState, backoff: JobBackoff) -> None:
+    status = job.get("status") or {}
+    held = {pod["metadata"]["uid"] for pod in state.tracked}
+    uncounted = status.get("uncountedTerminatedPods") or {}
+    succeeded, failed = uncounted.get("succeeded") or [], uncounted.get("failed") or []
+    state.counted_succeeded = (status.get("succeeded") or 0) + sum(uid not in held for uid in succeeded)
+    state.counted_failed = (status.get("failed") or 0) + sum(uid not in held for uid in failed)
+    state.uncounted_succeeded = [uid for uid in succeeded if uid in held]
+    state.uncounted_failed = [uid for uid in failed if uid in held]
+    known = {*succeeded, *failed}
+    completions = int(job["spec"].get("completions") or 0)
+    indexed = is_indexed(job)
+    done = parse_indexes(status.get("completedIndexes") or "", completions)
+    finish_times_s: dict[bool, list[float]] = {True: [], False: []}  # by whether the pod failed
+    for pod in state.tracked:
+        uid, index = pod["metadata"]["uid"], index_of(pod)
+        valid = index is not None and index < completions
+        if uid not in known and (valid or not indexed) and (is_finished(pod) or has_failed(job, pod)):
+            finish_times_s[has_failed(job, pod)].append(finished_s(pod))
+        if (pod.get("status") or {}).get("phase") == "Succeeded" and uid not in state.uncounted_failed:
+            state.finished.append(pod)
+            if indexed and valid:
+                done.add(index or 0)
+            elif not indexed and uid not in known:
+                state.uncounted_succeeded.append(uid)
+        elif has_failed(job, pod):
+            state.finished.append(pod)
+            match = match_failure_policy(job, pod)
+            if match.action == FAIL_JOB and not state.fail_message:
+                state.fail_message = match.message
+            if uid not in known and match.action != IGNORE and (valid or not indexed):
+                state.uncounted_failed.append(uid)
+    state.backoff = backoff.with_finished_pods(finish_times_s[False], finish_times_s[True])
+    if not indexed:
+        return
+    state.succeeded_indexes = done
+    state.counted_succeeded = len(done)
+    limit = job["spec"].get("backoffLimitPerIndex")
+    if limit is None:
+        return
+    state.failed_indexes = parse_indexes(status.get("failedIndexes") or "", completions)
+    for pod in state.finished:
+        index = index_of(pod)
+        if index is None or index >= completions or index in done or not has_failed(job, pod):
+            continue
+        action = match_failure_policy(job, pod).action
+        if action == FAIL_INDEX or (action in (COUNT, FAIL_JOB) and failure_count(pod) >= limit):
+            state.failed_indexes.add(index)
+    if not is_deleting(job):
+        settled = done | state.failed_indexes | {index_of(pod) for pod in state.active}
+        _retain_last_failed_pods(
+            state, [pod for pod in state.finished if pod["metadata"]["uid"] not in known], settled, completions
+        )
+
+
+def _retain_last_failed_pods(state: JobState, new: Objects, settled: Collection[int | None], completions: int) -> None:
+    """Moves the last failed pod of each index from `new`, the uncounted pods, to `state.last_failed`.
+
+    It skips the `settled` indexes, which have an active pod or need no further pod.
+    """
+    for pod in new:
+        index = index_of(pod)
+        if index is None or index >= completions or index in settled:
+            continue
+        last = state.last_failed.get(index)
+        if last is None or _total_failure_count(last) <= _total_failure_count(pod):
+            state.last_failed[index] = pod
+    kept = {pod["metadata"]["uid"] for pod in state.last_failed.values()}
+    state.finished = [pod for pod in state.finished if pod["metadata"]["uid"] not in kept]
+    state.uncounted_failed = [uid for uid in state.uncounted_failed if uid not in kept]
+
+
+def _total_failure_count(pod: Object) -> int:
+    """Returns the number of earlier failures of the pod's index, including those that podFailurePolicy ignores."""
+    return failure_count(pod) + failure_count(pod, IGNORED_FAILURE_COUNT)
+
+
+# ------------------------------------------------------------------------------------------------ planning
+
+
+class PlannedPod(NamedTuple):
+    """A pod to create: its completion index, and the numbers of counted and of ignored failures of that index."""
+
+    number: int | None = None
+    failures: int | None = None
+    ignored: int = 0
+
+
+class JobPlan(NamedTuple):
+    """The pods to create and delete, and the seconds until a backoff expires and the Job must be requeued."""
+
+    create: Sequence[PlannedPod] = ()
+    delete: Sequence[Object] = ()
+    wait_s: float | None = None
+
+
+def wanted_pods(job: Object, active: int, succeeded: int, failed_indexes: int = 0) -> int:
+    """Returns how many pods of a Job that is not suspended should run now."""
+    parallelism, completions = int(job["spec"].get("parallelism", 1)), job["spec"].get("completions")
+    if completions is None:
+        # After the first success, the remaining pods run to completion.
+        return active if succeeded else parallelism
+    return max(min(int(completions) - succeeded - failed_indexes, parallelism), 0)
+
+
+def plan(job: Object, state: JobState, now_s: float) -> JobPlan:
+    active = state.active
+    if is_suspended(job):
+        return JobPlan(delete=active)
+    wanted = wanted_pods(job, len(active), state.succeeded, len(state.failed_indexes or ()))
+    surplus = _excess_pods(job, state, max(len(active) - wanted, 0))
+    if surplus:
+        return JobPlan(delete=surplus)
+    stopping = state.terminating if replaces_only_failed(job) else 0
+    missing = wanted - len(active) - stopping
+    if missing <= 0:
+        return JobPlan()
+    if not is_indexed(job):
+        wait_s = state.backoff.wait_s(now_s)
+        return JobPlan(wait_s=wait_s) if wait_s > 0 else JobPlan([PlannedPod()] * min(missing, BURST))
+    return _plan_indexes(job, state, missing, now_s)
+
+
+def _plan_indexes(job: Object, state: JobState, missing: int, now_s: float) -> JobPlan:
+    """Plans pods for the lowest free indexes. With backoffLimitPerIndex, each index has its own backoff."""
+    spec = job["spec"]
+    per_index = spec.get("backoffLimitPerIndex") is not None
+    busy = {index_of(pod) for pod in state.active}
+    if replaces_only_failed(job):
+        busy |= {index_of(pod) for pod in state.pods if not has_failed(job, pod) and not is_finished(pod)}
+    taken = busy | (state.succeeded_indexes or set()) | (state.failed_indexes or set())
+    free = (index for index in range(int(spec["completions"])) if index not in taken)
+    if not per_index:
+        wait_s = state.backoff.wait_s(now_s)
+        if wait_s > 0:
+            return JobPlan(wait_s=wait_s)
+        return JobPlan([PlannedPod(index) for index in islice(free, min(missing, BURST))])
+    starts: list[PlannedPod] = []
+    waits: list[float] = []
+    for index in free:
+        if len(starts) + len(waits) >= missing or len(starts) == BURST:
+            break
+        last = state.last_failed.get(index)
+        wait_s = 0.0 if last is None else JobBackoff(_total_failure_count(last) + 1, finished_s(last)).wait_s(now_s)
+        if wait_s > 0:
+            waits.append(wait_s)
+        else:
+            starts.append(_plan_replacement(job, index, last))
+    return JobPlan(starts, wait_s=min(waits) if waits else None)
+
+
+def _plan_replacement(job: Object, index: int, last: Object | None) -> PlannedPod:
+    """Plans the pod that replaces the failed pod `last`."""
+    if last is None:
+        return PlannedPod(index, 0)
+    counts, ignored = failure_count(last), failure_count(last, IGNORED_FAILURE_COUNT)
+    if match_failure_policy(job, last).action == IGNORE:
+        return PlannedPod(index, counts, ignored + 1)
+    return PlannedPod(index, counts + 1, ignored)
+
+
+def _excess_pods(job: Object, state: JobState, min_count: int) -> Objects:
+    """Returns the pods to delete.
+
+    For Indexed Jobs, pods with an invalid or duplicate index are deleted first. The rest are ranked as for any Job,
+    with ties broken by the lowest index.
+    """
+    if not is_indexed(job):
+        return rank_for_deletion(state.active, for_job=True)[:min_count]
+    completions = int(job["spec"]["completions"])
+    dead = (state.succeeded_indexes or set()) | (state.failed_indexes or set())
+    to_delete: Objects = []
+    kept: Objects = []
+    seen: set[int] = set()
+    for pod in reversed(rank_for_deletion(state.active, for_job=True)):
+        index = index_of(pod)
+        if index is None or index >= completions or index in seen or index in dead:
+            to_delete.append(pod)
+        else:
+            seen.add(index)
+            kept.append(pod)
+    kept.sort(key=lambda pod: index_of(pod) or 0)
+    return to_delete + rank_for_deletion(kept, for_job=True)[: max(min_count - len(to_delete), 0)]
+
+
+def build_pod(job: Object, planned: PlannedPod) -> Object:
+    name = job["metadata"]["name"]
+    prefix = f"{name}-" if planned.number is None else f"{name}-{planned.number}-"
+    pod = pod_from_template(job["spec"]["template"], job, prefix)
+    metadata = pod["metadata"]
+    metadata["finalizers"] = [*(f for f in metadata.get("finalizers") or () if f != TRACKING), TRACKING]
+    if planned.number is None:
+        return pod
+    metadata.setdefault("annotations", {})[COMPLETION_INDEX] = str(planned.number)
+    metadata.setdefault("labels", {})[COMPLETION_INDEX] = str(planned.number)
+    if planned.failures is not None:
+        metadata["annotations"][FAILURE_COUNT] = str(planned.failures)
+        if planned.ignored:
+            metadata["annotations"][IGNORED_FAILURE_COUNT] = str(planned.ignored)
+    pod["spec"]["hostname"] = f"{name}-{planned.number}"
+    source = {"fieldRef": {"fieldPath": f"metadata.labels['{COMPLETION_INDEX}']"}}
+    for container in [*(pod["spec"].get("initContainers") or ()), *(pod["spec"].get("containers") or ())]:
+        env = container.setdefault("env", [])
+        if not any(variable.get("name") == "JOB_COMPLETION_INDEX" for variable in env):
+            env.append({"name": "JOB_COMPLETION_INDEX", "valueFrom": source})
+    return pod

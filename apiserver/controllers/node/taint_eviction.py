@@ -1,0 +1,145 @@
+"""The taint eviction controller: evicts pods from nodes with NoExecute taints that they do not tolerate.
+
+    taint appears ─► pod does not tolerate it ─► deleted now
+                  └─► tolerates it for tolerationSeconds ─► deleted then, unless the taint is removed first
+                  └─► tolerates it without a limit ─► stays
+
+The timer starts when this controller observes the taint; other changes of the node or the pod do not restart it.
+A pod gets the condition DisruptionTarget before it is deleted.
+
+Upstream: pkg/controller/tainteviction.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+
+from apiserver.client import Object, Objects, find_condition, is_deleting, key_of
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object, if_changed, mark_disrupted
+from apiserver.controllers.workload.pods import index_by_node, node_name_of, pods_on
+from apiserver.objects.placement import toleration_matches
+
+PODS = "pods"
+NODES = "nodes"
+NO_EXECUTE = "NoExecute"
+CANCELLING = "Cancelling deletion"
+
+
+class PodEviction(Controller):
+    """The base of the eviction controllers: deletes each pod when its toleration expires. Queue keys are pods."""
+
+    workers = 8
+    component: str
+    event_reason: str
+    disruption: tuple[str, str]
+    """The reason and message of the condition DisruptionTarget."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        super().__init__(context)
+        self._pods = context.informers.informer(PODS)
+        self._recorder = context.recorder(self.component)
+        # The pods with a pending eviction, by key: the pod's UID, and the time at which the eviction became pending.
+        self._since_s: dict[str, tuple[str, float]] = {}
+        self._pods.add_handler(on_delete=self._pod_deleted)
+
+    def _pod_deleted(self, pod: Object) -> None:
+        """Records the cancellation if another client deletes the pod before its eviction."""
+        disruption = find_condition(pod, "DisruptionTarget") or {}
+        if self._since_s.pop(key_of(pod), None) is not None and disruption.get("reason") != self.disruption[0]:
+            self._record_event(pod, CANCELLING)
+
+    @abstractmethod
+    def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
+        """Returns the seconds until the pod's eviction, or None for never. `waited_s` seconds have already passed."""
+
+    def _describe(self, action: str, pod: Object) -> str:
+        """Returns the Event message for an action on the pod."""
+        return action
+
+    async def reconcile(self, key: str) -> None:
+        pod = self._pods.store.find(key)
+        if pod is None or is_deleting(pod):
+            return
+        now_s, uid = self._clock.monotonic_s(), pod["metadata"]["uid"]
+        known_uid, since_s = self._since_s.get(key, ("", now_s))
+        if known_uid != uid:
+            since_s = now_s
+        remaining_s = self._remaining_s(pod, now_s - since_s)
+        if remaining_s is None:
+            if self._since_s.pop(key, None) is not None:
+                self._record_event(pod, CANCELLING)
+            return
+        self._since_s[key] = (uid, since_s)
+        if remaining_s > 0:
+            self.queue.add_after(key, remaining_s)
+            return
+        self._record_event(pod, "Marking for deletion")
+        await self._evict(pod)
+        self._since_s.pop(key, None)
+
+    def _record_event(self, pod: Object, action: str) -> None:
+        self._recorder.event(pod, "Normal", self.event_reason, self._describe(action, pod))
+
+    async def _evict(self, pod: Object) -> None:
+        await mark_disrupted(self._client, pod, *self.disruption, self._clock.now_s())
+        await delete_object(self._client, PODS, pod)
+
+
+class TaintEvictionController(PodEviction):
+    component = "taint-eviction-controller"
+    event_reason = "TaintManagerEviction"
+    disruption = ("DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint")
+
+    def __init__(self, context: ControllerContext) -> None:
+        super().__init__(context)
+        self._nodes = context.informers.informer(NODES)
+        index_by_node(self._pods)
+        self._nodes.add_handler(on_add=self._on_node_event, on_update=if_changed(no_execute_taints, self._enqueue_pods))
+        self._pods.add_handler(on_add=self._on_pod_event, on_update=self._pod_updated)
+
+    def _on_node_event(self, node: Object) -> None:
+        if no_execute_taints(node):
+            self._enqueue_pods(node)
+
+    def _enqueue_pods(self, node: Object) -> None:
+        for pod in pods_on(node["metadata"]["name"], self._pods):
+            self.enqueue(pod)
+
+    def _on_pod_event(self, pod: Object) -> None:
+        node = self._nodes.get(node_name_of(pod))
+        if node is not None and no_execute_taints(node):
+            self.enqueue(pod)
+
+    def _pod_updated(self, old: Object, pod: Object) -> None:
+        before, now = old.get("spec") or {}, pod.get("spec") or {}
+        if (before.get("nodeName"), before.get("tolerations")) != (now.get("nodeName"), now.get("tolerations")):
+            self._on_pod_event(pod)
+
+    def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
+        node = self._nodes.get(node_name_of(pod))
+        stay_s = None if node is None else _min_toleration_s(pod, no_execute_taints(node))
+        return None if stay_s is None else stay_s - waited_s
+
+    def _describe(self, action: str, pod: Object) -> str:
+        return f"{action}{' of' if action == CANCELLING else ''} Pod {key_of(pod)}"
+
+
+def no_execute_taints(node: Object) -> Objects:
+    taints = (node.get("spec") or {}).get("taints") or ()
+    return [taint for taint in taints if taint.get("effect") == NO_EXECUTE]
+
+
+def _min_toleration_s(pod: Object, taints: Objects) -> float | None:
+    """Returns the seconds that the pod may stay: 0 if it does not tolerate a taint, None if there is no limit.
+
+    If several tolerations match a taint, the first applies.
+    """
+    tolerations = (pod.get("spec") or {}).get("tolerations") or []
+    times: list[float] = []
+    for taint in taints:
+        first = next((toleration for toleration in tolerations if toleration_matches(toleration, taint)), None)
+        if first is None:
+            return 0.0
+        if first.get("tolerationSeconds") is not None:
+            times.append(max(float(first["tolerationSeconds"]), 0.0))
+    return min(times) if times else None

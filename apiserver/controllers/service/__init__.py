@@ -1,0 +1,9 @@
+"""The endpoints and the address ranges of Services. Upstream: pkg/controller/endpointslice and its siblings.
+
+endpoint_slice            the EndpointSlices of Services
+endpoints                 the Endpoints of Services
+endpoint_slice_mirroring  mirrors custom Endpoints to EndpointSlices
+backends                  finds the pods of a Service, and their ports
+zone_hints                the hints of Topology Aware Routing
+cidrs                     the readiness and the finalizer of ServiceCIDRs
+"""

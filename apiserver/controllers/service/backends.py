@@ -1,0 +1,139 @@
+"""Finds the backend pods of a Service and their ports, for the EndpointSlice and Endpoints controllers.
+
+Upstream: endpointslice/utils.go (podToEndpoint, getEndpointPorts) and pkg/controller/endpoint.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from apiserver.client import Informer, Object, find_condition, is_deleting, is_finished, is_ready, key_of
+from apiserver.controllers.workload.pods import long_running_containers
+from apiserver.objects.meta import label_selector_of
+
+TRIGGER_TIME = "endpoints.kubernetes.io/last-change-trigger-time"
+
+BackendPort = tuple[str, int, str, str | None]
+"""A backend's port: (name, port, protocol, appProtocol)."""
+
+
+class Backend(NamedTuple):
+    """A pod with an IP address. It is `ready` if it is serving and not terminating."""
+
+    pod: Object
+    address: str
+    ready: bool
+    serving: bool
+    terminating: bool
+    ports: tuple[BackendPort, ...]
+
+    def endpoint_fields(self, service: Object) -> Object:
+        """Returns the fields that EndpointSlices and Endpoints share: targetRef, nodeName and hostname.
+
+        The hostname is set only if the pod's subdomain is the Service's name.
+        """
+        spec, metadata = self.pod["spec"], self.pod["metadata"]
+        reference = {"kind": "Pod", **{field: metadata[field] for field in ("namespace", "name", "uid")}}
+        hostname = spec.get("hostname") if spec.get("subdomain") == service["metadata"]["name"] else None
+        fields = {"targetRef": reference, "nodeName": spec.get("nodeName"), "hostname": hostname}
+        return {name: value for name, value in fields.items() if value}
+
+
+def has_selector(service: Object) -> bool:
+    """Returns whether endpoints are computed for the Service: it has a selector and is not an ExternalName."""
+    spec = service.get("spec") or {}
+    return bool(spec.get("selector")) and spec.get("type") != "ExternalName"
+
+
+def address_family(service: Object) -> str:
+    """Returns the Service's primary IP family, "IPv4" or "IPv6"."""
+    families: list[str] = service["spec"].get("ipFamilies") or ["IPv4"]
+    return families[0]
+
+
+def find_backends(service: Object, pods: Informer) -> list[Backend]:
+    """Returns the Service's unfinished pods that have an address of its IP family, sorted by name."""
+    spec = service["spec"]
+    selector = label_selector_of({"matchLabels": spec["selector"]})
+    publish_all = bool(spec.get("publishNotReadyAddresses"))
+    is_v6 = address_family(service) == "IPv6"
+    backends = []
+    for pod in pods.list(service["metadata"]["namespace"]):
+        status = pod.get("status") or {}
+        addresses = [status.get("podIP"), *(entry.get("ip") for entry in status.get("podIPs") or ())]
+        address = next((ip for ip in addresses if ip and (":" in ip) == is_v6), None)
+        if address is None or is_finished(pod):
+            continue
+        if not selector.matches(pod["metadata"].get("labels")):
+            continue
+        serving = is_ready(pod)
+        terminating = is_deleting(pod)
+        ready = publish_all or (serving and not terminating)
+        backends.append(Backend(pod, address, ready, serving, terminating, _ports(service, pod)))
+    return sorted(backends, key=lambda backend: backend.pod["metadata"]["name"])
+
+
+def _ports(service: Object, pod: Object) -> tuple[BackendPort, ...]:
+    """Returns the Service's ports on this pod, without named target ports that the pod does not have."""
+    ports: list[BackendPort] = []
+    for port in service["spec"].get("ports") or ():
+        protocol = port.get("protocol") or "TCP"
+        number = _target_port(port, protocol, pod)
+        if number is not None:
+            ports.append((port.get("name") or "", number, protocol, port.get("appProtocol")))
+    return tuple(ports)
+
+
+def _target_port(port: Object, protocol: str, pod: Object) -> int | None:
+    target = port.get("targetPort")
+    if not target:
+        return int(port["port"])
+    if isinstance(target, int):
+        return target
+    for container in long_running_containers(pod):
+        for declared in container.get("ports") or ():
+            if declared.get("name") == target and (declared.get("protocol") or "TCP") == protocol:
+                return int(declared["containerPort"])
+    return None
+
+
+def services_of(pod: Object, services: Informer) -> list[Object]:
+    """Returns the Services whose selector matches the pod."""
+    labels = pod["metadata"].get("labels") or {}
+    return [
+        service
+        for service in services.list(pod["metadata"]["namespace"])
+        if has_selector(service) and service["spec"]["selector"].items() <= labels.items()
+    ]
+
+
+class TriggerTimes:
+    """Computes the last-change-trigger-time annotation, with which proxies measure their latency.
+
+    Its value is the time of the earliest change to a Service or its pods since the last write. Upstream: TriggerTimeTracker in
+    endpointslice/util.
+    """
+
+    def __init__(self, services: Informer) -> None:
+        # The last change times by Service key, then by pod name. The name "" stands for the Service.
+        self._known: dict[str, dict[str, str]] = {}
+        services.add_handler(on_delete=lambda service: self._known.pop(key_of(service), None))
+
+    def take(self, service: Object, backends: list[Backend]) -> dict[str, str]:
+        """Returns the annotation for the changes since the last call, or {} if there are none."""
+        times = {"": service["metadata"].get("creationTimestamp") or ""}
+        for backend in backends:
+            since = (find_condition(backend.pod, "Ready") or {}).get("lastTransitionTime")
+            times[backend.pod["metadata"]["name"]] = since or ""
+        before = self._known.get(key_of(service), {})
+        self._known[key_of(service)] = times
+        changed = [time for name, time in times.items() if time > before.get(name, "")]
+        return {TRIGGER_TIME: min(changed)} if changed else {}
+
+
+def annotate(obj: Object, trigger_time: dict[str, str]) -> None:
+    """Replaces the trigger time annotation in place, on a copy that is about to be written."""
+    annotations = obj["metadata"].pop("annotations", None) or {}
+    annotations = {name: value for name, value in annotations.items() if name != TRIGGER_TIME} | trigger_time
+    if annotations:
+        obj["metadata"]["annotations"] = annotations

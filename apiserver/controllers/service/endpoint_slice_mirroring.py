@@ -1,0 +1,91 @@
+"""The EndpointSlice mirroring controller: mirrors custom Endpoints to EndpointSlices, which proxies read.
+
+Users write Endpoints for Services without a selector, such as a database outside the cluster. There is one slice for each address
+family and each list of ports.
+
+Upstream: pkg/controller/endpointslicemirroring.
+"""
+
+from __future__ import annotations
+
+from apiserver.client import Object, Objects, is_deleting
+from apiserver.controllers.controller import ControllerContext, ObjectController
+from apiserver.controllers.deployment.rollout import template_hash
+from apiserver.controllers.service.backends import has_selector
+from apiserver.controllers.service.endpoint_slice import MANAGED_BY, SERVICE_NAME, SLICES, replace_slices, watch_slices
+from apiserver.controllers.service.endpoints import ENDPOINTS
+from apiserver.controllers.workload.ownership import controller_reference
+
+MANAGER = "endpointslicemirroring-controller.k8s.io"
+SKIP = "endpointslice.kubernetes.io/skip-mirror"
+LEADER = "control-plane.alpha.kubernetes.io/leader"
+"""The annotation of Endpoints that serve as a legacy leader election lock. These are not mirrored."""
+NOT_COPIED = ("endpoints.kubernetes.io/last-change-trigger-time", "kubectl.kubernetes.io/last-applied-configuration")
+MAX_ADDRESSES = 1000
+"""The maximum number of mirrored addresses per subset. An Event reports any excess.
+
+Upstream: --mirroring-max-endpoints-per-subset.
+"""
+
+
+class EndpointSliceMirroringController(ObjectController):
+    """Mirrors Endpoints, which have the names of their Services. Slices are deleted with their owner."""
+
+    resource = ENDPOINTS
+
+    def __init__(self, context: ControllerContext) -> None:
+        super().__init__(context)
+        self._recorder = context.recorder("endpoint-slice-mirroring-controller")
+        self._services = context.informers.informer("services")
+        self._slices = context.informers.informer(SLICES)
+        self._services.add_handler(on_change=self.enqueue, on_delete=self.enqueue)
+        watch_slices(self._slices, MANAGER, self.queue)
+
+    async def reconcile_object(self, key: str, endpoints: Object) -> None:
+        if is_deleting(endpoints):
+            return
+        service = self._services.store.find(key)
+        is_wanted = service is not None and not has_selector(service) and _is_mirrored(endpoints)
+        wanted = self._build(endpoints) if is_wanted else []
+        await replace_slices(self._client, self._slices, MANAGER, endpoints, wanted)
+
+    def _build(self, endpoints: Object) -> Objects:
+        groups: dict[str, Object] = {}
+        skipped = 0
+        for subset in endpoints.get("subsets") or ():
+            ports = [{**port, "name": port.get("name") or ""} for port in subset.get("ports") or ()]
+            ready, not_ready = subset.get("addresses") or [], subset.get("notReadyAddresses") or []
+            mirrored = [
+                _endpoint(address, is_ready=index < len(ready)) for index, address in enumerate([*ready, *not_ready])
+            ]
+            skipped += len(mirrored[MAX_ADDRESSES:])
+            for endpoint in mirrored[:MAX_ADDRESSES]:
+                family = "IPv6" if ":" in endpoint["addresses"][0] else "IPv4"
+                key = template_hash({"family": family, "ports": ports})
+                group = groups.setdefault(key, {"addressType": family, "ports": ports, "endpoints": []})
+                group["endpoints"].append(endpoint)
+        if skipped:
+            limit = f"A max of {MAX_ADDRESSES} addresses can be mirrored to EndpointSlices per Endpoints subset."
+            message = f"{limit} {skipped} addresses were skipped"
+            self._recorder.event(endpoints, "Warning", "TooManyAddressesToMirror", message)
+        return [{"metadata": _metadata(endpoints), **group} for group in groups.values()]
+
+
+def _is_mirrored(endpoints: Object) -> bool:
+    metadata = endpoints["metadata"]
+    return (metadata.get("labels") or {}).get(SKIP) != "true" and LEADER not in (metadata.get("annotations") or {})
+
+
+def _metadata(endpoints: Object) -> Object:
+    metadata = endpoints["metadata"]
+    annotations = {key: value for key, value in (metadata.get("annotations") or {}).items() if key not in NOT_COPIED}
+    return {
+        "labels": {**(metadata.get("labels") or {}), SERVICE_NAME: metadata["name"], MANAGED_BY: MANAGER},
+        **({"annotations": annotations} if annotations else {}),
+        "ownerReferences": [controller_reference(endpoints)],
+    }
+
+
+def _endpoint(address: Object, *, is_ready: bool) -> Object:
+    optional = {field: address[field] for field in ("hostname", "nodeName", "targetRef") if address.get(field)}
+    return {"addresses": [address["ip"]], "conditions": {"ready": is_ready}, **optional}

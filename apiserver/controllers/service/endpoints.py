@@ -1,0 +1,127 @@
+"""The Endpoints controller: maintains the deprecated predecessor of EndpointSlices, with one object per Service.
+
+It omits terminating pods, and pods that have none of the Service's ports. A named port may have a different number in
+each pod, so each subset groups the ports that the same pods serve. Addresses beyond MAX_ADDRESSES are dropped, and the
+annotation OVER_CAPACITY is set.
+
+Upstream: pkg/controller/endpoint.
+"""
+
+from __future__ import annotations
+
+from apiserver.client import Object, Objects, is_deleting, split_key
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object
+from apiserver.controllers.service.backends import (
+    Backend,
+    BackendPort,
+    TriggerTimes,
+    annotate,
+    find_backends,
+    has_selector,
+)
+from apiserver.controllers.service.endpoint_slice import HEADLESS, build_port, watch_pods
+from apiserver.controllers.workload.pod_control import ignoring_namespace_termination
+from apiserver.controllers.workload.pods import without_zeros
+from apiserver.errors import ignoring
+from apiserver.objects.meta import deep_copy
+from apiserver.objects.placement import is_headless
+
+ENDPOINTS = "endpoints"
+MANAGED_BY = "endpoints.kubernetes.io/managed-by"
+MANAGER = "endpoint-controller"
+OVER_CAPACITY = "endpoints.kubernetes.io/over-capacity"
+MAX_ADDRESSES = 1000
+"""maxCapacity of upstream's controller."""
+
+
+class EndpointsController(Controller):
+    """Maintains the Endpoints of Services. Queue keys are Services, whose Endpoints have the same names."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        super().__init__(context)
+        self._services = context.informers.informer("services")
+        self._pods = context.informers.informer("pods")
+        self._endpoints = context.informers.informer(ENDPOINTS)
+        self._services.add_handler(on_change=self.enqueue, on_delete=self.enqueue)
+        self._trigger_times = TriggerTimes(self._services)
+        watch_pods(self._pods, self._services, self.queue)
+        self._endpoints.add_handler(on_delete=self.enqueue)
+
+    async def reconcile(self, key: str) -> None:
+        namespace, name = split_key(key)
+        service = self._services.get(name, namespace)
+        current = self._endpoints.get(name, namespace)
+        if service is None:
+            if current is not None and (current["metadata"].get("labels") or {}).get(MANAGED_BY) == MANAGER:
+                await delete_object(self._client, ENDPOINTS, current)
+            return
+        if is_deleting(service) or not has_selector(service):
+            return
+        backends = find_backends(service, self._pods)
+        built, changed = _build(service, backends), self._trigger_times.take(service, backends)
+        with ignoring_namespace_termination():
+            if current is None:
+                annotate(built, changed)
+                with ignoring("AlreadyExists"):  # the informer may be stale
+                    await self._client.create(ENDPOINTS, built)
+                    return
+                current = await self._client.get(ENDPOINTS, name, namespace)
+            updated = deep_copy(current)
+            updated["metadata"]["labels"] = built["metadata"]["labels"]
+            before = current["metadata"].get("annotations") or {}
+            annotations = {name: value for name, value in before.items() if name != OVER_CAPACITY}
+            annotations |= built["metadata"].get("annotations") or {}
+            if annotations != before:
+                updated["metadata"]["annotations"] = annotations
+            if built["subsets"] or updated.get("subsets"):
+                updated["subsets"] = built["subsets"]
+            if updated != current:
+                annotate(updated, changed)
+                await self._client.update(ENDPOINTS, updated)
+
+
+def _build(service: Object, backends: list[Backend]) -> Object:
+    metadata = service["metadata"]
+    labels = {**(metadata.get("labels") or {}), MANAGED_BY: MANAGER}
+    if is_headless(service["spec"]):
+        labels[HEADLESS] = ""
+    included = [backend for backend in backends if backend.ready or not backend.terminating]
+    if service["spec"].get("ports"):
+        included = [backend for backend in included if backend.ports]
+    new_metadata: Object = {"name": metadata["name"], "namespace": metadata["namespace"], "labels": labels}
+    if len(included) > MAX_ADDRESSES:
+        new_metadata["annotations"] = {OVER_CAPACITY: "truncated"}
+        included = sorted(included, key=lambda backend: not backend.ready)[:MAX_ADDRESSES]
+    return {
+        "apiVersion": "v1",
+        "kind": "Endpoints",
+        "metadata": new_metadata,
+        "subsets": [_subset(service, ports, group) for ports, group in _group(included)],
+    }
+
+
+def _group(backends: list[Backend]) -> list[tuple[list[BackendPort], list[Backend]]]:
+    """Groups the ports that have the same backends. Returns a (ports, backends) pair for each subset."""
+    by_port: dict[BackendPort | None, list[Backend]] = {}
+    for backend in backends:
+        for port in backend.ports or (None,):
+            by_port.setdefault(port, []).append(backend)
+    groups: dict[tuple[str, ...], tuple[list[BackendPort], list[Backend]]] = {}
+    for port, port_backends in by_port.items():
+        ports, _ = groups.setdefault(
+            tuple(backend.pod["metadata"]["uid"] for backend in port_backends), ([], port_backends)
+        )
+        if port is not None:
+            ports.append(port)
+    return list(groups.values())
+
+
+def _subset(service: Object, ports: list[BackendPort], backends: list[Backend]) -> Object:
+    lists: dict[str, Objects] = {"addresses": [], "notReadyAddresses": []}
+    for backend in backends:
+        address = {"ip": backend.address, **backend.endpoint_fields(service)}
+        lists["addresses" if backend.ready else "notReadyAddresses"].append(address)
+    subset: Object = {name: addresses for name, addresses in lists.items() if addresses}
+    if ports:
+        subset["ports"] = [without_zeros(build_port(port)) for port in ports]
+    return subset

@@ -1,0 +1,360 @@
+"""The StatefulSet controller: runs pods with stable names and their own PVCs, in order or in parallel.
+
+Each reconcile takes these steps:
+
+1. Adopt and release pods, and find the revision of the template.
+2. For each ordinal, in order, replace a finished pod, create a missing one, or wait for an unready one.
+3. Delete pods beyond the last ordinal, highest first.
+4. With RollingUpdate, delete outdated pods, highest first, down to the partition and within maxUnavailable.
+5. Write the status.
+
+With podManagementPolicy OrderedReady, a reconcile makes one change; with Parallel, it makes all possible changes. An
+update deletes a pod, and the next reconcile recreates it. Pods below the partition get the current revision, and the
+others get the update revision. The update revision becomes the current revision when all pods have it. Pod names are
+fixed, so no expectations are needed: creating a pod twice fails with AlreadyExists.
+
+Upstream: pkg/controller/statefulset.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable
+
+from apiserver.client import Object, Objects, is_deleting, is_finished
+from apiserver.controllers.controller import ControllerContext, patch_metadata
+from apiserver.controllers.deployment.rollout import resolve_int_or_percent
+from apiserver.controllers.stateful_set.pods import (
+    build_claims,
+    build_pod,
+    claim_names,
+    claim_owners,
+    first_ordinal,
+    identity_labels,
+    is_created,
+    is_in_range,
+    is_running_and_ready,
+    ordinal_of,
+    parent_and_ordinal,
+    replicas_of,
+    revision_of,
+)
+from apiserver.controllers.workload import revisions
+from apiserver.controllers.workload.ownership import claim, index_orphans
+from apiserver.controllers.workload.pod_control import BURST, PODS, is_namespace_terminating, slow_start
+from apiserver.controllers.workload.pod_owner import PodOwnerController
+from apiserver.controllers.workload.pods import batch_period_s, is_available
+from apiserver.errors import StatusError
+from apiserver.features import is_enabled
+
+STATEFUL_SETS = "apps/v1/statefulsets"
+CLAIMS = "persistentvolumeclaims"
+
+
+class StatefulSetController(PodOwnerController):
+    resource = STATEFUL_SETS
+    kind = "StatefulSet"
+    component = "statefulset-controller"
+
+    def __init__(self, context: ControllerContext) -> None:
+        super().__init__(context)
+        self._claims = context.informers.informer(CLAIMS)
+        self._revisions = context.informers.informer(revisions.REVISIONS)
+        index_orphans(self._revisions)
+
+    def _delay_s(self, owner: Object) -> float:
+        return batch_period_s(replicas_of(owner))
+
+    def matcher(self, owner: Object) -> Callable[[Object], bool]:
+        """Returns the pod predicate, which also checks the name: "web-0" belongs to "web"."""
+        name, matches = owner["metadata"]["name"], super().matcher(owner)
+        return lambda pod: parent_and_ordinal(pod["metadata"]["name"])[0] == name and matches(pod)
+
+    # ------------------------------------------------------------------------------------------------ reconcile
+
+    async def reconcile(self, key: str) -> None:
+        owner = self._owners.store.find(key)
+        if owner is None:
+            return
+        now_s = self._clock.now_s()
+        pods = await claim(self._client, PODS, owner, self._pods, self.matcher(owner))
+        history = await revisions.ensure_revision(self._client, owner, self._revisions, revisions.HASH_LABEL)
+        update = history.current
+        names = {revision["metadata"]["name"]: revision for revision in history.revisions}
+        current = names.get((owner.get("status") or {}).get("currentRevision") or "", update)
+        sync = _Sync(self, owner, pods, current, update, now_s)
+        failure: StatusError | None = None
+        try:
+            await sync.run()
+        except StatusError as error:
+            failure = error
+        status = _status(owner, sync.current_pods(), current, update, history.collisions, now_s)
+        await self._write_status(owner, status)
+        if failure is not None and not is_namespace_terminating(failure):
+            raise failure
+        live = [*map(revision_of, pods), current["metadata"]["name"]]
+        await revisions.truncate(self._client, owner, history, live)
+        self._reconcile_when_available(key, owner, pods, now_s)
+
+    async def _write_status(self, owner: Object, status: Object) -> None:
+        before = owner.get("status") or {}
+        if status != {name: before.get(name, 0) for name in status}:
+            conditions = {"conditions": before["conditions"]} if before.get("conditions") else {}
+            await self._update_status(STATEFUL_SETS, owner, {**status, **conditions})
+
+    # ------------------------------------------------------------------------------------------------ writes
+
+    def record_event(self, owner: Object, verb: str, pod: Object, error: StatusError | None) -> None:
+        """Records an Event such as "Create Pod web-0 in StatefulSet web successful", where `verb` is "Create"."""
+        action = f"{_event_verb(verb)} Pod {pod['metadata']['name']} in StatefulSet {owner['metadata']['name']}"
+        if error is None:
+            self._recorder.event(owner, "Normal", f"Successful{verb}", f"{action} successful")
+        elif not is_namespace_terminating(error):
+            message = f"{action} failed error: {error.message}"
+            self._recorder.event(owner, "Warning", f"Failed{verb}", message)
+
+    async def create(self, owner: Object, pod: Object) -> Object:
+        """Creates a pod and its PVCs.
+
+        Raises StatusError AlreadyExists while another pod has the name. Only a retry detects that pod's deletion.
+        """
+        try:
+            await self.create_claims(owner, pod)
+            created = await self._client.create(PODS, pod)
+        except StatusError as error:
+            if error.reason != "AlreadyExists":
+                self.record_event(owner, "Create", pod, error)
+            raise
+        self.record_event(owner, "Create", created, None)
+        await self.update_claims(owner, created)  # for PVCs that already existed
+        return created
+
+    async def delete(self, owner: Object, pod: Object) -> None:
+        metadata = pod["metadata"]
+        try:
+            await self._client.delete(PODS, metadata["name"], metadata["namespace"], uid=metadata["uid"])
+        except StatusError as error:
+            if error.reason in ("NotFound", "Conflict"):
+                return
+            self.record_event(owner, "Delete", pod, error)
+            raise
+        self.record_event(owner, "Delete", pod, None)
+
+    async def update(self, owner: Object, pod: Object) -> None:
+        """Restores the labels that identify the pod, and the owners of its PVCs."""
+        is_changed = await self._update_identity(pod)
+        if await self.update_claims(owner, pod) or is_changed:
+            self.record_event(owner, "Update", pod, None)
+
+    async def _update_identity(self, pod: Object) -> bool:
+        """Restores the pod's identity labels. Returns whether any was missing."""
+        metadata = pod["metadata"]
+        wanted = identity_labels(metadata["name"], ordinal_of(pod))
+        if wanted.items() <= (metadata.get("labels") or {}).items():
+            return False
+        patch = {"metadata": {"uid": metadata["uid"], "labels": wanted}}
+        await self._client.patch(PODS, metadata["name"], patch, metadata["namespace"])
+        return True
+
+    async def create_claims(self, owner: Object, pod: Object) -> None:
+        """Creates the pod's missing PVCs.
+
+        Raises StatusError if a creation fails, or while an earlier PVC of the same name is terminating.
+        """
+        for built in build_claims(owner, ordinal_of(pod)):
+            metadata = built["metadata"]
+            existing = self._claims.get(metadata["name"], metadata["namespace"])
+            if existing is not None:
+                if is_deleting(existing):
+                    raise StatusError(409, "Conflict", f"pvc {metadata['name']} is being deleted")
+                continue
+            owners = claim_owners(owner, built, pod)
+            if owners:
+                metadata["ownerReferences"] = owners
+            pod_ref = f"Pod {pod['metadata']['name']} in StatefulSet {owner['metadata']['name']}"
+            try:
+                await self._client.create(CLAIMS, built)
+            except StatusError as error:
+                if error.reason == "AlreadyExists":
+                    continue
+                if not is_namespace_terminating(error):
+                    message = (
+                        f"{_event_verb('Create')} Claim {metadata['name']} for {pod_ref} failed error: {error.message}"
+                    )
+                    self._recorder.event(owner, "Warning", "FailedCreate", message)
+                detail = f"failed to create PVC {metadata['name']}: {error.message}"
+                raise StatusError(error.code, error.reason, detail, error.details) from error
+            message = f"{_event_verb('Create')} Claim {metadata['name']} {pod_ref} success"
+            self._recorder.event(owner, "Normal", "SuccessfulCreate", message)
+
+    async def update_claims(self, owner: Object, pod: Object) -> bool:
+        """Applies persistentVolumeClaimRetentionPolicy to the owners of the pod's PVCs. Returns whether any changed."""
+        is_changed = False
+        for name in claim_names(owner, ordinal_of(pod)).values():
+            pvc = self._claims.get(name, owner["metadata"]["namespace"])
+            if pvc is None or is_deleting(pvc):
+                continue
+            owners = claim_owners(owner, pvc, pod)
+            if owners != (pvc["metadata"].get("ownerReferences") or []):
+                await patch_metadata(self._client, CLAIMS, pvc, {"ownerReferences": owners})
+                is_changed = True
+        return is_changed
+
+
+class _Sync:
+    """One reconcile of the pods of one StatefulSet."""
+
+    def __init__(
+        self,
+        controller: StatefulSetController,
+        owner: Object,
+        pods: Objects,
+        current: Object,
+        update: Object,
+        now_s: float,
+    ) -> None:
+        self._controller = controller
+        self._owner = owner
+        self._pods = {pod["metadata"]["name"]: pod for pod in pods}
+        self._current, self._update = current, update
+        self._is_ordered = owner["spec"].get("podManagementPolicy") != "Parallel"
+        self._now_s = now_s
+
+    def current_pods(self) -> Objects:
+        """Returns the pods after `run`, for the status."""
+        return list(self._pods.values())
+
+    async def run(self) -> None:
+        replicas = self._replicas()
+        condemned = [pod for pod in self._pods.values() if not is_in_range(self._owner, ordinal_of(pod))]
+        condemned.sort(key=ordinal_of, reverse=True)
+        if is_deleting(self._owner):
+            return
+        for pod in condemned:
+            await self._controller.update_claims(self._owner, pod)
+        unhealthy = next((p for p in [*replicas, *reversed(condemned)] if not self._is_healthy(p)), None)
+        if await self._for_each(replicas, self._process_replica):
+            return
+        if await self._for_each(condemned, lambda pod: self._process_condemned(pod, unhealthy)):
+            return
+        await self._rolling_update(replicas)
+
+    def _replicas(self) -> Objects:
+        """Returns the pods in ordinal order. Missing pods are built, and the list ends when no more may be created now."""
+        start, missing = first_ordinal(self._owner), 1 if self._is_ordered else BURST
+        pods = []
+        for ordinal in range(start, start + replicas_of(self._owner)):
+            pods.append(self._pod_or_new(ordinal))
+            missing -= not is_created(pods[-1])
+            if not missing:
+                break
+        return pods
+
+    def _pod_or_new(self, ordinal: int) -> Object:
+        pod = self._pods.get(f"{self._owner['metadata']['name']}-{ordinal}")
+        if pod is not None:
+            return pod
+        revision = self._current if self._is_below_partition(ordinal) else self._update
+        return build_pod(self._owner, revisions.template_of(revision), ordinal, revision["metadata"]["name"])
+
+    def _is_below_partition(self, ordinal: int) -> bool:
+        strategy = self._owner["spec"].get("updateStrategy") or {}
+        if strategy.get("type") == "OnDelete":
+            return False
+        partition = int((strategy.get("rollingUpdate") or {}).get("partition") or 0)
+        return ordinal < first_ordinal(self._owner) + partition
+
+    def _is_available(self, pod: Object) -> bool:
+        min_ready_s = self._owner["spec"].get("minReadySeconds") or 0
+        return is_running_and_ready(pod) and is_available(pod, min_ready_s, self._now_s)
+
+    def _is_healthy(self, pod: Object) -> bool:
+        return is_running_and_ready(pod) and not is_deleting(pod)
+
+    async def _for_each(self, pods: Objects, act: Callable[[Object], Awaitable[bool]]) -> bool:
+        """Calls `act` for each pod. With OrderedReady, it stops and returns True as soon as `act` returns True."""
+        if self._is_ordered:
+            for pod in pods:
+                if await act(pod):
+                    return True
+            return False
+        _, failure = await slow_start(pods, act)
+        if failure is not None:
+            raise failure
+        return False
+
+    async def _process_replica(self, pod: Object) -> bool:
+        """Creates or repairs the pod of one ordinal. Returns True if later ordinals have to wait for it."""
+        if is_created(pod) and is_finished(pod):
+            if not is_deleting(pod):
+                await self._controller.delete(self._owner, pod)
+            return True  # it is recreated once it is gone
+        if not is_created(pod):
+            self._pods[pod["metadata"]["name"]] = await self._controller.create(self._owner, pod)
+            return True
+        if (pod.get("status") or {}).get("phase") == "Pending" and not is_deleting(pod):
+            await self._controller.create_claims(self._owner, pod)
+            await self._controller.update_claims(self._owner, pod)
+        if self._is_ordered and (is_deleting(pod) or not self._is_available(pod)):
+            return True
+        if not is_deleting(pod):
+            await self._controller.update(self._owner, pod)
+        return False
+
+    async def _process_condemned(self, pod: Object, unhealthy: Object | None) -> bool:
+        """Deletes a pod beyond the last ordinal, unless it has to wait for another pod that is unhealthy. Returns True."""
+        waits = self._is_ordered and pod is not unhealthy and not self._is_available(pod)
+        if not is_deleting(pod) and not waits:
+            await self._controller.delete(self._owner, pod)
+        return True
+
+    async def _rolling_update(self, replicas: Objects) -> None:
+        """Deletes outdated pods, highest ordinal first: all unavailable ones, and available ones within maxUnavailable."""
+        strategy = self._owner["spec"].get("updateStrategy") or {}
+        if strategy.get("type") == "OnDelete":
+            return
+        rolling = strategy.get("rollingUpdate") or {}
+        limit = max(resolve_int_or_percent(rolling.get("maxUnavailable", 1), replicas_of(self._owner), math.floor), 1)
+        available = [not is_deleting(pod) and self._is_available(pod) for pod in replicas]
+        headroom = limit - available.count(False)
+        first = int(rolling.get("partition") or 0)
+        for pod, is_serving in reversed([*zip(replicas, available, strict=True)][first:]):
+            if (
+                revision_of(pod) == self._update["metadata"]["name"]
+                or is_deleting(pod)
+                or (is_serving and headroom <= 0)
+            ):
+                continue
+            headroom -= is_serving
+            await self._controller.delete(self._owner, pod)
+
+
+def _status(owner: Object, pods: Objects, current: Object, update: Object, collisions: int, now_s: float) -> Object:
+    current_name, update_name = current["metadata"]["name"], update["metadata"]["name"]
+    min_ready_s = owner["spec"].get("minReadySeconds") or 0
+    counts = dict.fromkeys(("replicas", "readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas"), 0)
+    for pod in pods:
+        counts["replicas"] += 1
+        if is_running_and_ready(pod):
+            counts["readyReplicas"] += 1
+            counts["availableReplicas"] += is_available(pod, min_ready_s, now_s)
+        if not is_deleting(pod):
+            counts["currentReplicas"] += revision_of(pod) == current_name
+            counts["updatedReplicas"] += revision_of(pod) == update_name
+    wanted = replicas_of(owner)
+    rolling = (owner["spec"].get("updateStrategy") or {}).get("type") != "OnDelete"
+    reached = all(counts[name] == wanted for name in ("replicas", "readyReplicas", "updatedReplicas"))
+    if rolling and reached:
+        counts["currentReplicas"], current_name = counts["updatedReplicas"], update_name
+    return {
+        "observedGeneration": owner["metadata"].get("generation", 0),
+        **counts,
+        "currentRevision": current_name,
+        "updateRevision": update_name,
+        "collisionCount": collisions,
+    }
+
+
+def _event_verb(verb: str) -> str:
+    """Returns the verb that starts an Event message: "Create" or "create", depending on the Kubernetes version."""
+    return verb if is_enabled("StatefulSetEventsCapitalized") else verb.lower()

@@ -1,0 +1,132 @@
+"""Builds the pods and PVCs of StatefulSets: their names, labels, volumes and owners. Pure functions.
+
+Upstream: pkg/controller/statefulset/stateful_set_utils.go.
+"""
+
+from __future__ import annotations
+
+import copy
+
+from apiserver.client import Object, Objects, is_ready
+from apiserver.controllers.workload.ownership import controller_reference
+from apiserver.controllers.workload.pod_control import pod_from_template
+from apiserver.controllers.workload.revisions import REVISION_LABEL
+
+POD_NAME = "statefulset.kubernetes.io/pod-name"
+POD_INDEX = "apps.kubernetes.io/pod-index"
+
+
+def parent_and_ordinal(name: str) -> tuple[str, int]:
+    """Splits "web-3" into ("web", 3). Returns ("", -1) for a name of another form."""
+    parent, dash, ordinal = name.rpartition("-")
+    if not dash or not (ordinal.isascii() and ordinal.isdigit()) or (len(ordinal) > 1 and ordinal[0] == "0"):
+        return "", -1
+    return parent, int(ordinal)
+
+
+def ordinal_of(pod: Object) -> int:
+    return parent_and_ordinal(pod["metadata"]["name"])[1]
+
+
+def first_ordinal(owner: Object) -> int:
+    return int((owner["spec"].get("ordinals") or {}).get("start") or 0)
+
+
+def replicas_of(owner: Object) -> int:
+    return int(owner["spec"].get("replicas", 1))
+
+
+def is_in_range(owner: Object, ordinal: int) -> bool:
+    start = first_ordinal(owner)
+    return start <= ordinal < start + replicas_of(owner)
+
+
+def revision_of(pod: Object) -> str:
+    return str((pod["metadata"].get("labels") or {}).get(REVISION_LABEL, ""))
+
+
+def is_created(pod: Object) -> bool:
+    """Returns whether the pod exists on the server. A pod from `build_pod` does not."""
+    return "uid" in pod["metadata"]
+
+
+def is_running_and_ready(pod: Object) -> bool:
+    return (pod.get("status") or {}).get("phase") == "Running" and is_ready(pod)
+
+
+def build_pod(owner: Object, template: Object, ordinal: int, revision: str) -> Object:
+    """Builds the pod of an ordinal, with its labels and the volumes of its PVCs."""
+    name = f"{owner['metadata']['name']}-{ordinal}"
+    pod = pod_from_template(template, owner)
+    metadata, spec = pod["metadata"], pod["spec"]
+    metadata["name"] = name
+    metadata["labels"] = {**(metadata.get("labels") or {}), **identity_labels(name, ordinal), REVISION_LABEL: revision}
+    spec["hostname"] = name
+    if owner["spec"].get("serviceName"):
+        spec["subdomain"] = owner["spec"]["serviceName"]
+    claims = claim_names(owner, ordinal)
+    if claims:
+        other_volumes = [volume for volume in spec.get("volumes") or () if volume.get("name") not in claims]
+        own = [{"name": volume, "persistentVolumeClaim": {"claimName": claim}} for volume, claim in claims.items()]
+        spec["volumes"] = own + other_volumes
+    return pod
+
+
+def identity_labels(name: str, ordinal: int) -> dict[str, str]:
+    """Returns the labels by which a Service can select one pod of the StatefulSet."""
+    return {POD_NAME: name, POD_INDEX: str(ordinal)}
+
+
+# ------------------------------------------------------------------------------------------------ PVCs
+
+
+def claim_names(owner: Object, ordinal: int) -> dict[str, str]:
+    """Returns the names of the ordinal's PVCs, by volume name."""
+    name = owner["metadata"]["name"]
+    templates = owner["spec"].get("volumeClaimTemplates") or ()
+    return {t["metadata"]["name"]: f"{t['metadata']['name']}-{name}-{ordinal}" for t in templates}
+
+
+def build_claims(owner: Object, ordinal: int) -> Objects:
+    """Builds the PVCs of an ordinal, with the labels of their template and of the StatefulSet's selector."""
+    claims = []
+    names = claim_names(owner, ordinal)
+    for template in owner["spec"].get("volumeClaimTemplates") or ():
+        metadata = template["metadata"]
+        claim_metadata: Object = {
+            "name": names[metadata["name"]],
+            "namespace": owner["metadata"]["namespace"],
+            "labels": {
+                **(metadata.get("labels") or {}),
+                **((owner["spec"].get("selector") or {}).get("matchLabels") or {}),
+            },
+        }
+        if metadata.get("annotations"):
+            claim_metadata["annotations"] = dict(metadata["annotations"])
+        spec = copy.deepcopy(template.get("spec") or {})
+        claims.append({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": claim_metadata, "spec": spec})
+    return claims
+
+
+def claim_owners(owner: Object, claim: Object, pod: Object | None) -> Objects:
+    """Returns a PVC's owner references under persistentVolumeClaimRetentionPolicy. Other owners are kept.
+
+    whenDeleted: Delete    the StatefulSet owns the PVC, so that both are deleted together
+    whenScaled: Delete     the pod owns the PVC while the pod is removed by scaling down
+    """
+    policy = owner["spec"].get("persistentVolumeClaimRetentionPolicy") or {}
+    uids = {owner["metadata"]["uid"]}
+    if pod is not None and is_created(pod):
+        uids.add(pod["metadata"]["uid"])
+    kept = [r for r in claim["metadata"].get("ownerReferences") or () if r["uid"] not in uids and not _is_stale(r, pod)]
+    condemned = pod is not None and not is_in_range(owner, ordinal_of(pod))
+    if policy.get("whenScaled") == "Delete" and condemned and pod is not None and is_created(pod):
+        return [*kept, controller_reference(pod)]
+    if policy.get("whenDeleted") == "Delete" and not (condemned and policy.get("whenScaled") == "Delete"):
+        return [*kept, controller_reference(owner)]
+    return kept
+
+
+def _is_stale(reference: Object, pod: Object | None) -> bool:
+    """Returns whether the reference is to an earlier pod of the same name."""
+    return pod is not None and reference.get("kind") == "Pod" and reference.get("name") == pod["metadata"].get("name")

@@ -1,0 +1,160 @@
+"""The attach/detach controller: creates and deletes the VolumeAttachments that a CSI driver's attacher acts on.
+
+    a pod is on a node ─► VolumeAttachment ─► attached by the driver ─► the node's status.volumesAttached ─► the kubelet mounts it
+    no pod is left, and status.volumesInUse no longer lists the volume ─► the status entry and VolumeAttachment are removed
+
+Only nodes with the annotation MANAGED are handled. Simulated nodes lack that annotation, and track their
+attachments themselves (nodes/simulated/attachments.py).
+The rules and messages follow kube-controller-manager 1.34.3.
+
+Upstream: pkg/controller/volume/attachdetach.
+"""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+from apiserver.client import Object, Objects, is_deleting, is_finished
+from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object, if_changed
+from apiserver.controllers.volume.protection import CLAIMS, PODS, VOLUMES, index_by_claim, pods_with_claim
+from apiserver.errors import ignoring
+from apiserver.objects.placement import claims_of, describe_multi_attach, is_for_one_node
+
+ATTACHMENTS = "storage.k8s.io/v1/volumeattachments"
+DRIVERS = "storage.k8s.io/v1/csidrivers"
+NODES = "nodes"
+MANAGED = "volumes.kubernetes.io/controller-managed-attach-detach"
+
+
+def _unique_name(source: Object) -> str:
+    """Returns the volume's unique name, as it appears in a node's status."""
+    return f"kubernetes.io/csi/{source['driver']}^{source['volumeHandle']}"
+
+
+def _attachment_name(source: Object, node: str) -> str:
+    return "csi-" + sha256(f"{source['volumeHandle']}{source['driver']}{node}".encode()).hexdigest()
+
+
+class AttachDetachController(ObjectController):
+    resource = VOLUMES
+    workers = 1  # so that two volumes never update a node's status concurrently
+
+    def __init__(self, context: ControllerContext) -> None:
+        super().__init__(context)
+        informer = context.informers.informer
+        self._claims = informer(CLAIMS)
+        self._pods = informer(PODS)
+        self._nodes = informer(NODES)
+        self._drivers = informer(DRIVERS)
+        self._attachments = informer(ATTACHMENTS)
+        self._recorder = context.recorder("attachdetach-controller")
+        index_by_claim(self._pods)
+        self._claims.add_handler(on_change=self._on_claim_event)
+        self._pods.add_handler(on_change=self._on_pod_event, on_delete=self._on_pod_event)
+        self._attachments.add_handler(on_change=self._on_attachment_event, on_delete=self._on_attachment_event)
+        self._nodes.add_handler(on_add=self._on_node_event, on_update=if_changed(_attach_state, self._on_node_event))
+
+    def _on_claim_event(self, claim: Object) -> None:
+        if claim["spec"].get("volumeName"):
+            self.queue.add(claim["spec"]["volumeName"])
+
+    def _on_pod_event(self, pod: Object) -> None:
+        for key in claims_of(pod):
+            claim = self._claims.store.find(key)
+            if claim is not None:
+                self._on_claim_event(claim)
+
+    def _on_attachment_event(self, attachment: Object) -> None:
+        self.queue.add(attachment["spec"]["source"].get("persistentVolumeName") or "")
+
+    def _on_node_event(self, node: Object) -> None:
+        if _attach_state(node)[0]:
+            for volume in self._objects.store.objects():
+                self.enqueue(volume)
+
+    # ------------------------------------------------------------------------------------------------ reconcile
+
+    async def reconcile_object(self, key: str, volume: Object) -> None:
+        source = volume["spec"].get("csi")
+        if source is None:
+            return
+        driver = self._drivers.get(source["driver"])
+        if driver is not None and driver["spec"].get("attachRequired") is False:
+            return
+        users = self._pods_using(volume)
+        attached = {
+            attachment["spec"]["nodeName"]: attachment
+            for attachment in self._attachments.store.objects()
+            if attachment["spec"]["source"].get("persistentVolumeName") == key
+        }
+        for node in attached.keys() - users.keys():
+            await self._detach(node, source, attached[node])
+        for node, pods in users.items():
+            if node in attached:
+                if (attached[node].get("status") or {}).get("attached") and not is_deleting(attached[node]):
+                    await self._report_attached(node, source, pods, key)
+            elif attached and is_for_one_node(volume):
+                self._report_multi_attach(key, pods, [pod for other in attached for pod in users.get(other, ())])
+            else:
+                await self._attach(node, source, key)
+                attached[node] = {}
+
+    def _pods_using(self, volume: Object) -> dict[str, Objects]:
+        """Returns the pods that use the volume, by node name."""
+        claim = volume["spec"].get("claimRef") or {}
+        pods_by_node: dict[str, Objects] = {}
+        for pod in pods_with_claim(f"{claim.get('namespace')}/{claim.get('name')}", self._pods):
+            node = self._nodes.get(pod["spec"].get("nodeName") or "")
+            if node is not None and _attach_state(node)[0] and not is_finished(pod):
+                pods_by_node.setdefault(node["metadata"]["name"], []).append(pod)
+        return pods_by_node
+
+    async def _attach(self, node: str, source: Object, volume: str) -> None:
+        attachment: Object = {
+            "apiVersion": "storage.k8s.io/v1",
+            "kind": "VolumeAttachment",
+            "metadata": {"name": _attachment_name(source, node)},
+            "spec": {"attacher": source["driver"], "nodeName": node, "source": {"persistentVolumeName": volume}},
+        }
+        with ignoring("AlreadyExists"):
+            await self._client.create(ATTACHMENTS, attachment)
+
+    async def _detach(self, node: str, source: Object, attachment: Object) -> None:
+        node_object = self._nodes.get(node)
+        if node_object is not None and _unique_name(source) in _attach_state(node_object)[1]:
+            return  # the kubelet has not unmounted it yet
+        await self._set_attached(node, source, is_attached=False)
+        if not is_deleting(attachment):
+            await delete_object(self._client, ATTACHMENTS, attachment)
+
+    async def _report_attached(self, node: str, source: Object, pods: Objects, volume: str) -> None:
+        if await self._set_attached(node, source, is_attached=True):
+            for pod in pods:
+                message = f'AttachVolume.Attach succeeded for volume "{volume}"'
+                self._recorder.event(pod, "Normal", "SuccessfulAttachVolume", message)
+
+    async def _set_attached(self, name: str, source: Object, *, is_attached: bool) -> bool:
+        """Adds the volume to the node's status, or removes it. Returns whether that was necessary."""
+        node = self._nodes.get(name)
+        if node is None:
+            return False
+        entry = {"name": _unique_name(source), "devicePath": ""}
+        before = (node.get("status") or {}).get("volumesAttached") or []
+        others = [attached for attached in before if attached["name"] != entry["name"]]
+        if (len(others) < len(before)) == is_attached:
+            return False
+        wanted = [*others, entry] if is_attached else others
+        patch = {"metadata": {"resourceVersion": node["metadata"]["resourceVersion"]}}
+        with ignoring("NotFound"):
+            await self._client.patch_status(NODES, name, {**patch, "status": {"volumesAttached": wanted}})
+        return True
+
+    def _report_multi_attach(self, volume: str, pods: Objects, others: Objects) -> None:
+        for pod in pods:
+            self._recorder.event(pod, "Warning", "FailedAttachVolume", describe_multi_attach(volume, others))
+
+
+def _attach_state(node: Object) -> tuple[bool, list[str]]:
+    """Returns whether this controller manages the node's attachments, and the node's volumesInUse."""
+    annotations = node["metadata"].get("annotations") or {}
+    return annotations.get(MANAGED) == "true", (node.get("status") or {}).get("volumesInUse") or []

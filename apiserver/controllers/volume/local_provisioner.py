@@ -1,0 +1,185 @@
+"""A dynamic provisioner of PersistentVolumes, backed by host directories. On simulated nodes, volumes have no storage.
+
+    PVC ──► the binder requests a volume from LOCAL_PROVISIONER ──► a directory and a PV, which the binder binds
+    PVC requests more ──► the PV is expanded
+    PVC deleted ──► PV Released ──► reclaim policy Delete: the directory is removed; Retain: it stays
+
+Local nodes share one host, so a volume can be mounted on any of them. An external node gets its own directory, which
+stays there when the volume is deleted. The requested size is not enforced. The controller also creates the default
+StorageClass. Like the provisioners of other clusters, it is not in kube-controller-manager.
+
+Closest counterpart: the local-path-provisioner of kind and k3s.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+from apiserver.client import Object, is_deleting, split_key
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object, patch_status
+from apiserver.controllers.initial_objects import CLASSES, build_default_class
+from apiserver.controllers.volume.binder import STORAGE_PROVISIONERS
+from apiserver.controllers.volume.expander import needs_expansion
+from apiserver.controllers.volume.protection import CLAIMS, VOLUMES
+from apiserver.errors import ignoring
+from apiserver.objects.placement import (
+    LOCAL_PROVISIONER,
+    PROVISIONED_BY,
+    SELECTED_NODE,
+    is_external_node,
+    is_prebound_to,
+    requested_size,
+    size_of_volume,
+    storage_class_of,
+)
+from kvcluster.support.process.private_dir import remove_dir
+
+RETRY_S = 15.0
+"""The backoff after a directory could not be created. It equals the resync period of PVCs (binder.py)."""
+_CLASS_KEY = ""
+_SIMULATED_DIR = Path("/simulated")
+_EXTERNAL_NODE_DIR = Path("/var/lib/kvcluster/volumes")
+HOSTNAME = "kubernetes.io/hostname"
+
+
+async def _remove_dir(path: str) -> None:
+    await asyncio.to_thread(remove_dir, path)
+
+
+class LocalVolumeController(Controller):
+    """Provisions volumes for the default StorageClass. Queue keys are PVCs (NAMESPACE/NAME) and PVs (NAME).
+
+    Args:
+        context: The client, informers and clock.
+        directory: The parent of the volumes' directories. With None, the nodes are simulated and no directories are
+            created.
+        remove_dir: Removes a volume's directory with everything that pods have written to it.
+    """
+
+    workers = 4
+
+    def __init__(
+        self,
+        context: ControllerContext,
+        directory: Path | None = None,
+        remove_dir: Callable[[str], Awaitable[object]] = _remove_dir,
+    ) -> None:
+        super().__init__(context)
+        self._directory, self._remove_dir = directory, remove_dir
+        self._recorder = context.recorder(LOCAL_PROVISIONER)
+        self._classes = context.informers.informer(CLASSES)
+        self._claims = context.informers.informer(CLAIMS)
+        self._volumes = context.informers.informer(VOLUMES)
+        self._nodes = context.informers.informer("nodes")
+        self._claims.add_handler(on_change=self._claim_changed)
+        self._volumes.add_handler(on_change=self.enqueue)
+        if context.resumption is None:
+            self.queue.add(_CLASS_KEY)
+
+    def _claim_changed(self, claim: Object) -> None:
+        if (claim["metadata"].get("annotations") or {}).get(STORAGE_PROVISIONERS[0]) == LOCAL_PROVISIONER:
+            self.enqueue(claim)
+
+    async def reconcile(self, key: str) -> None:
+        if key == _CLASS_KEY:
+            with ignoring("AlreadyExists"):
+                await self._client.create(CLASSES, build_default_class())
+        elif split_key(key)[0]:
+            await self._provision(key)
+        else:
+            await self._reclaim(key)
+
+    async def _provision(self, key: str) -> None:
+        claim = self._claims.store.find(key)
+        if claim is None or is_deleting(claim):
+            return
+        if claim["spec"].get("volumeName"):
+            await self._expand(claim)
+            return
+        storage_class = self._classes.get(storage_class_of(claim))
+        if storage_class is None or _name_for(claim) in self._volumes.store:
+            return
+        if claim["spec"].get("volumeAttributesClassName"):
+            message = "volumeAttributesClassName needs a CSI driver, but this provisioner creates hostPath volumes"
+            self._recorder.event(claim, "Warning", "ProvisioningFailed", message)
+            return
+        volume = _build_volume(claim, storage_class, self._directory or _SIMULATED_DIR)
+        node = self._nodes.get((claim["metadata"].get("annotations") or {}).get(SELECTED_NODE) or "")
+        if node is not None and is_external_node(node):
+            _pin_to_node(volume, node)
+        elif self._directory is not None:
+            try:
+                _make_dir(volume)
+            except OSError as error:
+                message = f'failed to provision volume with StorageClass "{storage_class["metadata"]["name"]}": {error}'
+                self._recorder.event(claim, "Warning", "ProvisioningFailed", message)
+                self.reconcile_after(key, RETRY_S)
+                return
+        with ignoring("AlreadyExists"):
+            await self._client.create(VOLUMES, volume)
+            message = f"Successfully provisioned volume {volume['metadata']['name']}"
+            self._recorder.event(claim, "Normal", "ProvisioningSucceeded", message)
+
+    async def _expand(self, claim: Object) -> None:
+        """Expands a PV to the size that its PVC requests, and updates the PVC's status, as a CSI resizer does."""
+        volume = self._volumes.get(claim["spec"]["volumeName"])
+        if volume is None or not is_prebound_to(volume, claim) or not needs_expansion(claim):
+            return
+        capacity = volume["spec"]["capacity"]
+        with ignoring("NotFound"):
+            if size_of_volume(volume) < requested_size(claim):
+                capacity = {"storage": claim["spec"]["resources"]["requests"]["storage"]}
+                await self._client.patch(VOLUMES, volume["metadata"]["name"], {"spec": {"capacity": capacity}})
+            await patch_status(self._client, CLAIMS, claim, {"capacity": capacity})
+            self._recorder.event(claim, "Normal", "VolumeResizeSuccessful", "Resize volume succeeded")
+
+    async def _reclaim(self, name: str) -> None:
+        """Deletes a volume that the binder has released."""
+        volume = self._volumes.get(name)
+        if volume is None or (volume["metadata"].get("annotations") or {}).get(PROVISIONED_BY) != LOCAL_PROVISIONER:
+            return
+        if volume["status"].get("phase") == "Released" and volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete":
+            if self._directory is not None:
+                # Do not use spec.hostPath, because users could write any path there.
+                await self._remove_dir(str(self._directory / name))
+            await delete_object(self._client, VOLUMES, volume)
+
+
+def _name_for(claim: Object) -> str:
+    return f"pvc-{claim['metadata']['uid']}"
+
+
+def _build_volume(claim: Object, storage_class: Object, directory: Path) -> Object:
+    spec, name = claim["spec"], _name_for(claim)
+    reference = {field: claim["metadata"][field] for field in ("namespace", "name", "uid")}
+    return {
+        "metadata": {"name": name, "annotations": {PROVISIONED_BY: LOCAL_PROVISIONER}},
+        "spec": {
+            "capacity": {"storage": spec["resources"]["requests"]["storage"]},
+            "accessModes": spec["accessModes"],
+            "claimRef": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **reference},
+            "hostPath": {"path": str(directory / name), "type": "Directory"},
+            "persistentVolumeReclaimPolicy": storage_class["reclaimPolicy"],
+            "storageClassName": storage_class["metadata"]["name"],
+            "volumeMode": spec.get("volumeMode") or "Filesystem",
+        },
+    }
+
+
+def _pin_to_node(volume: Object, node: Object) -> None:
+    """Pins the volume to an external node, whose kubelet creates the directory."""
+    name = volume["metadata"]["name"]
+    host = (node["metadata"].get("labels") or {}).get(HOSTNAME, node["metadata"]["name"])
+    term = {"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [host]}]}
+    volume["spec"]["hostPath"] = {"path": str(_EXTERNAL_NODE_DIR / name), "type": "DirectoryOrCreate"}
+    volume["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": [term]}}
+
+
+def _make_dir(volume: Object) -> None:
+    """Creates a directory that every user may write to, in a private parent directory."""
+    path = Path(volume["spec"]["hostPath"]["path"])
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    path.mkdir(exist_ok=True)
+    path.chmod(0o777)

@@ -1,0 +1,113 @@
+"""The base class of controllers whose objects own pods: ReplicaSets, StatefulSets, DaemonSets and Jobs.
+
+It watches the owners and the pods. It reconciles an owner when one of its pods changes, once the owner's expectations
+are satisfied.
+
+Upstream: the pod event handlers in pkg/controller/replicaset, statefulset, daemon and job.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Callable
+
+from apiserver.client import Object, Objects, controller_of, is_deleting, key_of
+from apiserver.controllers.controller import Controller, ControllerContext
+from apiserver.controllers.workload.ownership import index_orphans, owner_of, selector_matches
+from apiserver.controllers.workload.pod_control import EXPIRY_S, Expectations, PodControl
+from apiserver.controllers.workload.pods import is_relevant_change, next_available_s
+
+
+class PodOwnerController(Controller):
+    """A controller of pod owners. Subclasses set `resource`, `kind`, and the `component` that records Events."""
+
+    resource: str
+    kind: str
+    component: str
+
+    def __init__(self, context: ControllerContext, **delays_s: float) -> None:
+        super().__init__(context, **delays_s)
+        self._owners = context.informers.informer(self.resource)
+        self._pods = context.informers.informer("pods")
+        self._expectations = Expectations(context.clock)
+        self._recorder = context.recorder(self.component)
+        self._control = PodControl(context.client, self._recorder, self._expectations)
+        index_orphans(self._pods)
+        self._owners.add_handler(on_add=self.enqueue, on_update=self._owner_updated, on_delete=self._owner_deleted)
+        self._pods.add_handler(on_add=self._pod_added, on_update=self._pod_updated, on_delete=self._pod_deleted)
+
+    @abstractmethod
+    def _delay_s(self, owner: Object) -> float:
+        """Returns the seconds for which pod changes are batched before the owner is reconciled."""
+
+    def matcher(self, owner: Object) -> Callable[[Object], bool]:
+        """Returns the predicate for the pods that the owner may control."""
+        return selector_matches(owner)
+
+    def _owner_updated(self, old: Object, owner: Object) -> None:
+        self.enqueue(owner)
+
+    def _owner_deleted(self, owner: Object) -> None:
+        self._expectations.forget(key_of(owner))
+        self.enqueue(owner)
+
+    def _pod_added(self, pod: Object) -> None:
+        if is_deleting(pod):
+            self._pod_deleted(pod)
+            return
+        owner = owner_of(pod, self.kind, self._owners)
+        if owner is None:
+            self._enqueue_adopters(pod)
+        else:
+            self._expectations.creation_seen(key_of(owner))
+            self._pods_changed(owner)
+
+    def _pod_updated(self, old: Object, pod: Object) -> None:
+        if not self._owners.store:
+            return
+        owner = former = owner_of(pod, self.kind, self._owners)
+        if old["metadata"].get("ownerReferences") != pod["metadata"].get("ownerReferences"):
+            former = owner_of(old, self.kind, self._owners)
+        if owner is not None and is_deleting(pod):
+            # A pod that is being deleted counts as gone: its replacement need not wait for the grace period.
+            self._expectations.deletion_seen(key_of(owner), pod["metadata"]["uid"])
+        if former is not None and former is not owner:
+            self.enqueue(former)
+        if owner is not None:
+            if former is not owner or self._is_relevant(old, pod):
+                self._pods_changed(owner)
+        elif any(old["metadata"].get(field) != pod["metadata"].get(field) for field in ("labels", "ownerReferences")):
+            self._enqueue_adopters(pod)
+
+    def _pod_deleted(self, pod: Object) -> None:
+        owner = owner_of(pod, self.kind, self._owners)
+        if owner is not None:
+            self._expectations.deletion_seen(key_of(owner), pod["metadata"]["uid"])
+            self._pods_changed(owner)
+
+    def _is_relevant(self, old: Object, pod: Object) -> bool:
+        return is_relevant_change(old, pod)
+
+    def _pods_changed(self, owner: Object) -> None:
+        if self._expectations.satisfied(key_of(owner)):
+            self.queue.add_after(key_of(owner), self._delay_s(owner))
+
+    def _enqueue_adopters(self, pod: Object) -> None:
+        """Enqueues the owners that may adopt a pod without a controller."""
+        if controller_of(pod) is None:
+            for owner in self._owners.list(pod["metadata"]["namespace"]):
+                if self.matcher(owner)(pod):
+                    self.enqueue(owner)
+
+    def _reconcile_when_available(self, key: str, owner: Object, pods: Objects, now_s: float) -> None:
+        """Requeues the owner when a pod reaches minReadySeconds or the expectations expire. Neither causes an event.
+
+        `now_s` must be the time at which this reconcile evaluated availability. With a later time, a pod that became
+        available in between would be missed.
+        """
+        available_s = next_available_s(pods, owner["spec"].get("minReadySeconds") or 0, now_s)
+        self.reconcile_after(key, available_s, self._expiry_s(key))
+
+    def _expiry_s(self, key: str) -> float | None:
+        """Returns the seconds until unsatisfied expectations expire, or None if they are satisfied."""
+        return None if self._expectations.satisfied(key) else EXPIRY_S

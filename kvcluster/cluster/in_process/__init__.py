@@ -1,0 +1,13 @@
+"""Clusters whose members run in the caller's process, on an in-memory network.
+
+aio               AsyncCluster, in the caller's event loop
+sync              Cluster, which runs an AsyncCluster in a background thread
+shortcuts         its methods that read and write strings
+members           the members: one driver each
+snapshots         saves and restores the state of all members
+faults            faults of members and of the network
+request_faults    faults of single requests
+request_log       the requests that clients have sent
+request_matching  selects requests, for faults and for queries of the log
+interceptor       passes each request through the log and the fault rules
+"""

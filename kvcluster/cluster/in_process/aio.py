@@ -1,0 +1,598 @@
+"""AsyncCluster: an in-process etcd cluster in the caller's event loop, with fault injection.
+
+    async with AsyncCluster(members=3) as cluster:
+        client = cluster.client()                # uses the leader; client(member=1) uses one member
+        url = await cluster.listen()             # a gRPC port of member 0, for etcdctl and other clients
+        await cluster.faults.lose_leader()       # faults.py: crashes, partitions, a full quota
+        await cluster.snapshots.reset()          # snapshots.py: back to an earlier state
+
+Members are numbered from 0. They exchange messages in memory, without encoding; otherwise they run the same code as a server.
+
+A stopped member keeps its log and vote, as a member with a disk would: `start_member` creates a new Member from them, which
+replays the log and catches up. Ports opened by `listen` are opened again with the member.
+
+An AsyncCluster belongs to the event loop that started it; elsewhere it and its clients raise WrongLoopError. `Cluster`
+(sync.py) can be used from every thread and event loop.
+
+A client that follows the leader moves its watches off a stopped member at once. It also moves them off a member that has had no
+leader for 3 election timeouts, as soon as another member has a leader (etcd closes such streams too: require-leader).
+
+Upstream: etcd's tests/framework/integration.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import weakref
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import TYPE_CHECKING
+
+from kvcluster import pb
+from kvcluster.cluster.in_process.faults import LocalFaults
+from kvcluster.cluster.in_process.members import LocalMember, LocalMembers
+from kvcluster.cluster.in_process.snapshots import Snapshots
+from kvcluster.cluster.replacement import promote
+from kvcluster.cluster.roles import MemberRef
+from kvcluster.cluster.status.members import MemberStatus, fill_in_lags, query_status
+from kvcluster.embedded import EmbeddedClient
+from kvcluster.errors import ConfigError, StoppedError
+from kvcluster.member import Applied, Member, MemberConfig, MemberRecord, member_id, ops
+from kvcluster.raft import MemoryStorage
+from kvcluster.server import Driver
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
+from kvcluster.support.timing.timers import LoopClock
+from kvcluster.support.timing.virtual_clock import Time, find_clock
+
+if TYPE_CHECKING:
+    from kvcluster.cluster.in_process.request_faults import RequestFaults
+    from kvcluster.cluster.in_process.request_log import RequestLog
+    from kvcluster.support.faults.rules import FaultRules
+
+MAX_MEMBERS = 9
+"""etcd recommends at most seven; two more leave room for replacements. A larger cluster is rejected."""
+READY_TIMEOUT_S = 10.0
+"""Several default election timeouts, even on a busy host. After it, the call fails instead of hanging."""
+LEADER_TIMEOUT_S = 30.0
+"""The default timeout of `wait_leader`: that of `kubectl wait`, which the waits of a fake Kubernetes cluster have too."""
+LEADERLESS_ELECTIONS = 3
+"""Election timeouts without a leader after which watchers move, as etcd's maxNoLeaderCnt.
+
+An ordinary election takes fewer.
+"""
+
+
+class AsyncCluster:
+    """An in-process etcd cluster in the caller's event loop. `async with` starts and stops it.
+
+    Use it in asyncio tests that want clients without sockets. It works only in the event loop that started it;
+    `Cluster` works from any thread. Methods take a member as its number (from 0), its name, such as "m0", or as
+    "leader" or "follower". A role that no member has at the moment raises ValueError; `wait_leader` waits for an election.
+
+    Example:
+
+        async with AsyncCluster(members=3) as cluster:
+            await cluster.client().put(b"k", b"v")
+            await cluster.faults.lose_leader()
+    """
+
+    @checked
+    def __init__(
+        self,
+        *,
+        members: int = 1,
+        time: Time = "real",
+        seed: int | None = None,
+        port: int | None = None,
+        tick_ms: int = 20,
+        election_ticks: int = 10,
+        request_timeout_s: float = 5.0,
+        watch_progress_notify_interval_s: float = 600.0,
+        snapshot_entries: int = 10_000,
+        tune_gc: bool = False,
+        intercept_requests: bool = False,
+    ) -> None:
+        """Configures the cluster without starting it.
+
+        Args:
+            members: The number of members, from 1 to 9.
+            time: "real", or "manual" so that leases expire only through `advance` and `expire`. AsyncCluster accepts
+                only "real" or the VirtualClock of its event loop.
+            seed: The seed for member IDs and elections. None means random.
+            port: The client port of the first member; 0 means any free port. The rest get free ports. With None,
+                AsyncCluster opens no ports until `listen`, and Cluster opens free ones.
+            tick_ms: The Raft tick interval in milliseconds. The defaults elect a leader within half a second, even on a
+                slow host, because all members slow down together.
+            election_ticks: The election timeout in ticks. The default is etcd's.
+            request_timeout_s: Seconds after which a write without a quorum times out. The default is etcd's, without
+                its allowance for elections.
+            watch_progress_notify_interval_s: Seconds between the progress notifications of a watch. The default is etcd's.
+            snapshot_entries: The number of entries after which the Raft log is compacted. The default is etcd's.
+            tune_gc: Tune the garbage collector of the whole process until the cluster stops, for large stores.
+                Long-lived objects, including the caller's, are frozen (gc.freeze), so their reference cycles are not
+                freed meanwhile.
+            intercept_requests: Whether requests to the client ports are logged, and can have faults. Only `Cluster` has
+                methods for these, and only there the default is True.
+
+        Raises:
+            ConfigError: A setting is out of range.
+            ValueError: `time` is invalid.
+        """
+        if not 1 <= members <= MAX_MEMBERS:
+            raise ConfigError(f"members must be from 1 to {MAX_MEMBERS}, not {members}")
+        rng = Random(seed)
+        token = f"{rng.getrandbits(64):x}"
+        names = [f"m{number}" for number in range(members)]
+        urls = [(_peer_url(name),) for name in names]
+        ids = [member_id(url, token) for url in urls]
+        records = tuple(MemberRecord(*row) for row in zip(ids, names, urls, strict=True))
+        clock = self.clock = find_clock(time)
+        self._port = port
+        self._timeout_s = request_timeout_s + 2 * election_ticks * tick_ms / 1000
+        self._progress_interval_s = watch_progress_notify_interval_s
+        self._members = LocalMembers(rng, clock, watch_progress_notify_interval_s, self._tick)
+        self._request_faults: RequestFaults | None = None
+        if intercept_requests:
+            from kvcluster.cluster.in_process.request_faults import RequestFaults  # noqa: PLC0415 - the API server's store needs none
+
+            self._request_faults = RequestFaults(self._members, clock or LoopClock(), seed or 0)
+        for id in ids:
+            try:
+                config = MemberConfig(
+                    id=id, members=records, tick_ms=tick_ms, election_ticks=election_ticks,
+                    request_timeout_ticks=round(request_timeout_s * 1000 / max(tick_ms, 1)),
+                    snapshot_entries=snapshot_entries,
+                )  # fmt: skip
+            except ValueError as cause:
+                raise ConfigError(str(cause)) from cause
+            # No snapshots are encoded while a member runs. The state for a restart is written when it is stopped.
+            self._members.add(config, MemoryStorage(voters=ids))
+        self._last_leader = self._members[0]
+        """The last known leader, which clients try first."""
+        self._clients: weakref.WeakSet[EmbeddedClient] = weakref.WeakSet()
+        self._ticked: asyncio.Future[None] | None = None
+        self._was_started = False
+        self._gc_tuner = GcTuner(max_young=MAX_YOUNG_EMBEDDED) if tune_gc else None
+        self.faults = LocalFaults(self, self._members)
+        self.snapshots = Snapshots(self, self._members, self._clients, self._gc_tuner, self._restoring)
+
+    async def __aenter__(self) -> AsyncCluster:
+        await self.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
+
+    # -- lifecycle -------------------------------------------------------------------------------------------------
+
+    async def start(self) -> None:
+        """Starts all members, and returns once they have a leader and have published their names.
+
+        Raises:
+            TimeoutError: The cluster did not become ready.
+            RuntimeError: It was started before. A cluster can be started only once.
+        """
+        if self._was_started:
+            raise RuntimeError("a cluster can be started only once; create another one")
+        self._was_started = True
+        try:
+            if self._gc_tuner is not None:
+                self._gc_tuner.start()
+            drivers = [self._members.start(member) for member in self._members]
+            drivers[0].member.campaign()  # skips the election timeout, because all members have started
+            async with asyncio.timeout(READY_TIMEOUT_S):
+                for driver in drivers:
+                    await driver.until(partial(_is_ready, driver.member))
+                await self.wait_leader()
+            await self.snapshots.set_baseline()
+            if self._port is not None:
+                for member in range(len(self)):
+                    await self.listen(member, 0 if member else self._port)
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def stop(self) -> None:
+        """Stops all members permanently. Calls in flight and watches fail with StoppedError. Idempotent."""
+        self._members.check_loop()
+        self._members.is_stopped = True
+        if self._request_faults is not None:
+            self._request_faults.reject_all()
+        for member in self._members.all:
+            if member.driver is not None:
+                await self._stop(member)
+            member.ports.release()
+        for client in list(self._clients):
+            client.fail_watches(StoppedError())
+        if self._gc_tuner is not None:
+            self._gc_tuner.stop()
+
+    @contextmanager
+    def _restoring(self) -> Iterator[None]:
+        if self.clock is not None:
+            self.clock.stop_advancing("the cluster was restored while the clock was being advanced")
+        with nullcontext() if self._request_faults is None else self._request_faults.restoring():
+            yield
+
+    async def stop_member(self, member: MemberRef) -> None:
+        """Stops one member and keeps its storage. Its pending calls fail with "server stopped".
+
+        Args:
+            member: The member's number or name.
+
+        Raises:
+            ValueError: The member is not running.
+        """
+        self._members.check_loop()
+        local_member = self._members[member]
+        local_member.running.member.finish_applying()
+        local_member.running.member.log.snapshot_now()
+        await self._stop(local_member)
+
+    async def _stop(self, member: LocalMember) -> None:
+        stopped = await self._members.stop(member)
+        for client in list(self._clients):
+            client.move_watches(stopped)
+        self._wake_waiters()
+
+    async def start_member(self, member: MemberRef) -> None:
+        """Starts a stopped member with its previous storage and ports.
+
+        Args:
+            member: The member's number or name.
+
+        Raises:
+            ValueError: The member is running, or the cluster was stopped.
+            ConfigError: Another process has taken its port.
+        """
+        self._members.check_loop()
+        (name,) = self._members.resolve(member, down_state="exited")
+        local_member = self._members[name]
+        if local_member.driver is not None:
+            raise ValueError(f"member {member} is running")
+        self._members.start(local_member)
+        await local_member.reopen_ports()
+        for client in list(self._clients):
+            client.resume_watches()
+
+    async def restart_member(self, member: MemberRef) -> None:
+        """Stops a member if it is running, and starts it again.
+
+        Args:
+            member: The member's number or name.
+        """
+        name = self._members[member].name
+        if self.is_running(name):
+            await self.stop_member(name)
+        await self.start_member(name)
+
+    def _tick(self, member: LocalMember) -> None:
+        """Runs at every tick of a member.
+
+        Moves its watchers if it has been leaderless for too long and a leader exists.
+        """
+        self._wake_waiters()
+        driver = member.driver
+        if driver is None or driver.member.leader:
+            member.leaderless_ticks = 0
+            return
+        member.leaderless_ticks += 1
+        if member.leaderless_ticks >= LEADERLESS_ELECTIONS * member.config.election_ticks and self.leader() is not None:
+            for client in list(self._clients):
+                client.move_watches(driver.member)
+
+    # -- state ------------------------------------------------------------------------------------------------------
+
+    def __len__(self) -> int:
+        """Returns the number of members, running or not."""
+        return len(self._members)
+
+    @property
+    def urls(self) -> list[str]:
+        """The first client URL of each member, by number. An entry is empty until `listen` opens a port."""
+        return [member.ports.opened[0][0] if member.ports.opened else "" for member in self._members.all]
+
+    @property
+    def request_faults(self) -> RequestFaults:
+        """The faults of single requests. Raises RuntimeError without `intercept_requests`."""
+        if self._request_faults is None:
+            raise RuntimeError("this cluster neither logs requests nor fails them; pass intercept_requests=True")
+        return self._request_faults
+
+    @property
+    def fault_rules(self) -> FaultRules | None:
+        """The rules of `request_faults`, or None."""
+        return None if self._request_faults is None else self._request_faults.rules
+
+    @property
+    def requests(self) -> RequestLog:
+        """The request log since the start or the last restore. Raises RuntimeError without `intercept_requests`."""
+        return self.request_faults.log
+
+    def is_running(self, member: MemberRef) -> bool:
+        """Returns whether a member is running, paused or not.
+
+        Args:
+            member: The member's number or name.
+        """
+        return self._members[member].driver is not None
+
+    def is_paused(self, member: MemberRef) -> bool:
+        """Returns whether a member is frozen by `faults.pause`.
+
+        Args:
+            member: The member's number or name.
+        """
+        driver = self._members[member].driver
+        return driver is not None and driver.is_paused
+
+    def member(self, member: MemberRef) -> Member:
+        """Returns the Member object, for inspection.
+
+        Args:
+            member: The member's number or name.
+
+        Raises:
+            ValueError: The member is not running.
+        """
+        return self._members[member].running.member
+
+    async def status(self) -> list[MemberStatus]:
+        """Returns the status of each member, as `kvcluster status` shows it."""
+        responses = []
+        for member in self._members:
+            driver = member.driver
+            state = "exited" if driver is None else "paused" if driver.is_paused else ""
+            url = member.ports.opened[0][0] if member.ports.opened else ""
+            row = MemberStatus(member.name, os.getpid(), url, driver is not None, state)
+            responses.append(
+                (row._replace(error=state), 0) if state else await query_status(self.client(member.name), row)
+            )
+        return fill_in_lags(responses)
+
+    def leader(self) -> int | None:
+        """Returns the number of the leader with the highest term, or None. A paused leader does not count."""
+        return self._members.leader()
+
+    @checked
+    async def wait_leader(self, *, other_than: MemberRef | None = None, timeout_s: float = LEADER_TIMEOUT_S) -> int:
+        """Waits until a quorum follows a leader.
+
+        Args:
+            other_than: The number or name of a former leader to ignore.
+            timeout_s: The timeout, in seconds of real time.
+
+        Returns:
+            The leader's number.
+
+        Raises:
+            StoppedError: No member is running.
+            TimeoutError: No such leader was elected. The message has the state of each member.
+        """
+        members = self._members
+        members.check_loop()
+        ignored = None if other_than is None else members.index_of(other_than, may_be_removed=True)
+        try:
+            async with asyncio.timeout(timeout_s):
+                while (number := members.followed_leader()) is None or number == ignored:
+                    if self._ticked is None or self._ticked.done():
+                        self._ticked = asyncio.get_running_loop().create_future()
+                    await asyncio.shield(self._ticked)
+        except TimeoutError:
+            wanted = "leader" if ignored is None else f"leader other than m{ignored}"
+            raise TimeoutError(f"no {wanted} with a quorum after {timeout_s:g} s ({members.describe()})") from None
+        self._last_leader = self._members[number]  # a partitioned old leader may still claim leadership
+        return number
+
+    def _wake_waiters(self) -> None:
+        """Wakes the callers of `wait_leader` after a member has ticked or stopped."""
+        if self._ticked is not None and not self._ticked.done():
+            self._ticked.set_result(None)
+
+    # -- clients ----------------------------------------------------------------------------------------------------
+
+    def client(self, member: MemberRef | None = None) -> EmbeddedClient:
+        """Returns an embedded client, which needs no sockets.
+
+        Args:
+            member: The number or name of a member to pin the client to. While that member is stopped, calls raise
+                StoppedError and watches wait. By default the client follows the leader, and works while any member
+                runs.
+        """
+        find = self._find_leader if member is None else partial(_find_running, self._members[member])
+        client = EmbeddedClient(find, timeout_s=self._timeout_s, progress_interval_s=self._progress_interval_s)
+        self._clients.add(client)
+        return client
+
+    def explaining_timeouts(self) -> AbstractContextManager[None]:
+        """Returns a block that explains the timeouts of requests for which there was no leader."""
+        return self._members.explaining_timeouts()
+
+    def _find_leader(self) -> Driver:
+        driver = self._last_leader.driver
+        if driver is not None and not driver.is_paused:  # the usual case; runs for every call
+            member = driver.member
+            if member.leader == member.id:
+                return driver
+        number = self.leader()
+        for local_member in self._members if number is None else [self._members[number]]:
+            if local_member.driver is not None and not local_member.driver.is_paused:
+                self._last_leader = local_member
+                return local_member.driver
+        raise StoppedError
+
+    @checked
+    async def listen(
+        self,
+        member: MemberRef = 0,
+        port: int = 0,
+        *,
+        host: str = "127.0.0.1",
+        path: str | Path = "",
+        tls: TlsFiles = TlsFiles(),
+    ) -> str:
+        """Opens a client port on a member, for gRPC and HTTP/1.1.
+
+        Args:
+            member: The member's number or name.
+            port: The TCP port. 0 means any free port.
+            host: The address to bind.
+            path: The path of a Unix socket to open instead. Only this user can connect to it.
+            tls: The certificates, to serve HTTPS.
+
+        Returns:
+            The client URL.
+
+        Raises:
+            ConfigError: The port or path is in use.
+            ValueError: The member is not running.
+        """
+        self._members.check_loop()
+        local_member = self._members[member]
+        address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        url = f"unix://{path}" if path else f"{'https' if tls.is_on else 'http'}://{address}"
+        url = await local_member.ports.open(local_member.running, local_member.start_services(), url, tls)
+        driver = self._advertise(local_member, url)
+        state = driver.member
+        with suppress(StoppedError):  # the URL is advertised when the member restarts
+            await driver.until(lambda: not state.leader or state.is_published)
+        return url
+
+    def _advertise(self, member: LocalMember, url: str) -> Driver:
+        """Adds the URL to the member's record in the cluster; without a leader this happens at the next election."""
+        own = member.config.record
+        urls = (*own.client_urls, url)
+        records = tuple(
+            record._replace(client_urls=urls) if record == own else record for record in member.config.members
+        )
+        driver = member.running
+        driver.member.config = member.config = replace(member.config, members=records)
+        payload = pb.Member(ID=own.id, name=own.name, clientURLs=urls).SerializeToString()
+        driver.member.propose(ops.MEMBER_ATTRIBUTES, payload, _ignore)
+        driver.wake()
+        return driver
+
+    # -- members ----------------------------------------------------------------------------------------------------
+
+    @checked
+    async def add_member(self, *, learner: bool = False) -> int:
+        """Adds a member as a learner, and promotes it once it has caught up.
+
+        If the other members listen for clients, the new one does too, on a free port.
+
+        Args:
+            learner: Leave the member a learner.
+
+        Returns:
+            The new member's number.
+
+        Raises:
+            TooManyLearnersError: The cluster has reached its limit of learners.
+            UnhealthyClusterError: The cluster is not healthy enough for the change.
+            TimeoutError: The member did not join in time.
+        """
+        first = self._members[await self.wait_leader()]
+        number = len(self._members.all)
+        name = f"m{number}"
+        id = (await self.client().member_add([_peer_url(name)], is_learner=True)).id
+        leading = self._find_leader().member
+        records = tuple(record._replace(name=name) if record.id == id else record for record in leading.members())
+        config = replace(first.config, id=id, members=records, joins_cluster_id=leading.cluster_id)
+        driver = self._members.start(self._members.add(config, MemoryStorage()))
+        async with asyncio.timeout(READY_TIMEOUT_S):
+            await driver.until(lambda: id in driver.member.membership.members)
+        if first.ports.opened:
+            await self.listen(number, tls=first.ports.opened[0][1])
+        if not learner:
+            await self.promote(number)
+        return number
+
+    async def promote(self, member: MemberRef) -> None:
+        """Promotes a learner to a voter once it has caught up.
+
+        Args:
+            member: The learner's number or name.
+
+        Raises:
+            TimeoutError: It did not catch up in time.
+        """
+        async with asyncio.timeout(READY_TIMEOUT_S):
+            await promote(self.client(), self._members[member].config.id)
+
+    async def remove_member(self, member: MemberRef) -> None:
+        """Removes a member from the cluster and stops it. A leader first transfers leadership.
+
+        Args:
+            member: The member's number or name.
+
+        Raises:
+            ValueError: It is the only member.
+            NotEnoughStartedMembersError: The removal would cause quorum loss.
+        """
+        local_member = self._members[member]
+        if len(self) == 1:
+            raise ValueError(f"member {member} is the only one")
+        if self._members[await self.wait_leader()] is local_member:
+            await self.move_leader()
+        await self.client().member_remove(local_member.config.id)
+        local_member.is_removed = True
+        if local_member.driver is not None:
+            await self._stop(local_member)
+        local_member.ports.release()
+
+    async def move_leader(self, member: MemberRef | None = None) -> int:
+        """Transfers leadership.
+
+        Args:
+            member: The new leader's number or name. By default, any other voter.
+
+        Returns:
+            The new leader's number.
+
+        Raises:
+            ValueError: No other member can lead.
+            BadLeaderTransfereeError: That member cannot lead.
+            RequestTimeoutError: The transfer timed out.
+        """
+        old_leader = self._members[await self.wait_leader()]
+        if member is None:
+            member = next(
+                (candidate.name for candidate in self._members if candidate is not old_leader and _can_lead(candidate)),
+                None,
+            )
+            if member is None:
+                raise ValueError("no other member can lead")
+        number = self._members.index_of(member)
+        await self.client(old_leader.name).move_leader(self._members[number].config.id)
+        return number
+
+
+def _can_lead(member: LocalMember) -> bool:
+    driver = member.driver
+    return driver is not None and not driver.is_paused and not driver.member.is_learner
+
+
+def _find_running(member: LocalMember) -> Driver:
+    if member.driver is None:
+        raise StoppedError
+    return member.driver
+
+
+def _is_ready(member: Member) -> bool:
+    return bool(member.leader) and all(record.name for record in member.members())
+
+
+def _peer_url(name: str) -> str:
+    """Returns the peer URL that identifies a member. Nothing listens there: messages are passed in memory."""
+    return f"http://{name}:2380"
+
+
+def _ignore(applied: Applied) -> None:
+    """Ignores a proposal's result: if the member's attributes are lost now, they are published after the next election."""

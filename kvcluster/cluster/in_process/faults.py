@@ -1,0 +1,69 @@
+"""Fault injection for the members of an AsyncCluster, and for their in-memory network."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Protocol
+
+from kvcluster.cluster.faults import ClusterFaults, HasLeader
+from kvcluster.cluster.in_process.members import LocalMembers
+from kvcluster.cluster.roles import MemberRef
+from kvcluster.embedded import EmbeddedClient
+from kvcluster.links import Links
+
+
+class HasMembers(HasLeader[int], Protocol):
+    """The subset of an AsyncCluster's interface that fault injection needs."""
+
+    async def stop_member(self, member: MemberRef) -> None: ...
+
+    def client(self) -> EmbeddedClient: ...
+
+
+class LocalFaults(ClusterFaults[int]):
+    _cluster: HasMembers
+
+    def __init__(self, cluster: HasMembers, members: LocalMembers) -> None:
+        super().__init__(cluster)
+        self._members = members
+
+    async def kill(self, member: MemberRef) -> None:
+        """Crashes a member, without a leadership transfer. It is the same as `stop_member`.
+
+        Args:
+            member: The member's number or name.
+        """
+        await self._cluster.stop_member(member)
+
+    async def pause(self, member: MemberRef) -> None:
+        """Freezes a member. Its connections stay open, but it does not respond until `resume`.
+
+        Args:
+            member: The member's number or name.
+        """
+        self._members[member].running.pause()
+
+    async def resume(self, member: MemberRef) -> None:
+        """Resumes a paused member, which then receives the queued messages.
+
+        Args:
+            member: The member's number or name.
+        """
+        (name,) = self._members.resolve(member, down_state="paused")
+        self._members[name].running.resume()
+
+    def _names(self) -> list[str]:
+        return [member.name for member in self._members]
+
+    async def _resolve(self, *members: MemberRef) -> list[str]:
+        return self._members.resolve(*members)
+
+    @asynccontextmanager
+    async def _edit_links(self) -> AsyncIterator[Links]:
+        yield self._members.network.links
+
+    @asynccontextmanager
+    async def _client(self) -> AsyncIterator[EmbeddedClient]:
+        with self._members.explaining_timeouts():
+            yield self._cluster.client()

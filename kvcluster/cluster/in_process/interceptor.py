@@ -1,0 +1,236 @@
+"""Passes the requests to a member's ports through the request log and the fault rules.
+
+    gRPC, gateway ─▶ method table ─▶ log ─▶ the rules that match, oldest first ─▶ service
+
+It wraps the entries of the method table, which both transports share. A request that no rule matches is served at once.
+Any other gets a task, in which each rule may hold it, fail it, or have its response lost.
+
+The messages of a stream keep their order: those that follow a held message wait for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any
+
+from kvcluster.cluster.in_process.request_log import MAX_ARRIVAL_BYTES, LoggedRequest, RequestLog
+from kvcluster.cluster.in_process.request_matching import REQUEST_TYPES, KeyRange, RequestMatcher
+from kvcluster.errors import StoppedError, TooManyRequestsError
+from kvcluster.rpc.status import status_of
+from kvcluster.server.driver import Driver, log_bug
+from kvcluster.server.queued_call import QueuedCall
+from kvcluster.support.faults.rules import RequestRule
+from kvcluster.support.process.tasks import Tasks
+from kvcluster.wire import UNARY, RpcMethod, ServerStreamHandler, ServiceCall, codes
+
+CONNECTION_LOST = "connection lost: injected fault"
+LEASE_METHODS = ("LeaseKeepAlive", "LeaseRevoke", "LeaseTimeToLive")
+"""The methods whose keys are those of a lease. They are looked up on arrival, because the lease may be gone later."""
+MAX_BACKLOG = 10_000
+"""The number of messages that may wait behind a held one, as many as the log keeps. One more closes the stream."""
+
+FaultAction = Callable[["StoreRule", "Exchange"], Awaitable[None]]
+StoreRule = RequestRule[RequestMatcher, FaultAction]
+
+
+def break_call(call: ServiceCall) -> None:
+    """Ends a call as a lost connection does.
+
+    The gateway has a connection for each call, which is closed. A gRPC call gets the status that client libraries report
+    for a lost connection, so the other calls on its connection are not affected.
+    """
+    if isinstance(call, QueuedCall) and call.is_active:
+        call.disconnect()
+    call.finish(codes.UNAVAILABLE, CONNECTION_LOST)
+
+
+class Exchange:
+    """A call, as a service sees it while a fault may apply. It passes everything on, unless the response is to be lost.
+
+    Attributes:
+        loses_response: Whether the next response breaks the call instead of being sent.
+    """
+
+    def __init__(self, call: ServiceCall, on_close: Callable[[], object] = lambda: None) -> None:
+        self._call = call
+        self._on_close = on_close
+        self.loses_response = False
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._call, name)
+
+    def reject(self, code: int, details: str) -> None:
+        """Fails the call without the service."""
+        self._call.finish(code, details)
+        self._on_close()
+
+    def lose(self) -> None:
+        break_call(self._call)
+        self._on_close()
+
+    def _reply(self, send: Callable[..., None], *arguments: object) -> None:
+        if self.loses_response:
+            self.lose()
+        else:
+            send(*arguments)
+
+    def respond(self, *chunks: bytes) -> None:
+        self._reply(self._call.respond, *chunks)
+
+    def send(self, *chunks: bytes) -> None:
+        self._reply(self._call.send, *chunks)
+
+    def finish(self, code: int = codes.OK, details: str = "") -> None:
+        self._reply(self._call.finish, code, details)
+
+    def fail(self, code: int, details: str) -> None:
+        self.finish(code, details)
+
+
+class Interceptor:
+    """The request log and the active request rules of a cluster, for the method tables of its members.
+
+    Attributes:
+        rules: The active rules, oldest first.
+        tasks: The requests to which rules are being applied.
+    """
+
+    def __init__(self) -> None:
+        self.log = RequestLog()
+        self.rules: tuple[StoreRule, ...] = ()
+        self.tasks = Tasks()
+
+    def wrap(self, member: str, driver: Driver, path: bytes, method: RpcMethod) -> RpcMethod:
+        """Returns the intercepted form of a method. gRPC's own services, such as health checks, are left alone."""
+        name = path.decode().rpartition("/")[2]
+        if path.startswith(b"/grpc.") or name not in REQUEST_TYPES:
+            return method
+        if method.kind != UNARY:
+            return RpcMethod(method.kind, partial(_Stream, self, member, driver, name, method.handler), method.is_bulk)
+        log, serve, record = self.log, method.handler, self.log.arrivals.append
+        max_bytes = -1 if name in LEASE_METHODS else MAX_ARRIVAL_BYTES
+
+        def handle(call: ServiceCall, payload: bytes) -> None:
+            if log.is_used or len(payload) > max_bytes:
+                self._handle_unary(self.log_request(member, driver, name, call, payload), driver, serve, payload)
+            else:
+                record((member, name, call, payload))
+                serve(call, payload)
+
+        return RpcMethod(UNARY, handle)
+
+    def log_request(self, member: str, driver: Driver, method: str, call: ServiceCall, payload: bytes) -> LoggedRequest:
+        entry = self.log.add(member, method, call, payload)
+        if method in LEASE_METHODS:
+            lease = driver.member.lessor.find(entry.message.ID)
+            entry.ranges = () if lease is None else tuple(map(KeyRange, lease.keys))
+        return entry
+
+    def find_rules(self, entry: LoggedRequest) -> list[StoreRule]:
+        return [rule for rule in self.rules if rule.matcher.covers_entry(entry)]
+
+    def _handle_unary(self, entry: LoggedRequest, driver: Driver, serve: Callable[..., None], payload: bytes) -> None:
+        if rules := self.find_rules(entry):
+            exchange = Exchange(entry.call)
+            task = self.tasks.start(_apply(rules, entry.faults, exchange, driver, partial(serve, exchange, payload)))
+            entry.call.add_cancel_callback(task.cancel)  # a request that its client has given up is never served
+        else:
+            serve(entry.call, payload)
+
+
+async def _apply(
+    rules: list[StoreRule], faults: list[str], exchange: Exchange, driver: Driver, serve: Callable[[], None]
+) -> None:
+    """Applies the rules that match a request, records them in `faults`, and serves it unless one has failed it."""
+    try:
+        for rule in rules:
+            if exchange.is_active and rule.is_open and rule.take():
+                faults.append(rule.title)
+                with rule.applying():
+                    await rule.action(rule, exchange)
+        if exchange.is_active:
+            serve()
+    except StoppedError as error:  # the cluster is restored or stopped while the request is held
+        exchange.reject(*status_of(error))
+    except Exception as error:  # a bug in the service, which the transports handle likewise
+        log_bug(error)
+        exchange.reject(codes.INTERNAL, f"internal error: {type(error).__name__}")
+    driver.wake()
+
+
+class _Stream:
+    """The handler of an intercepted stream (ServerStreamHandler), which passes its events on to that of the service."""
+
+    def __init__(
+        self,
+        interceptor: Interceptor,
+        member: str,
+        driver: Driver,
+        method: str,
+        start: Callable[[Any], ServerStreamHandler],
+        call: ServiceCall,
+    ) -> None:
+        self._interceptor = interceptor
+        self._log_request = partial(interceptor.log_request, member, driver, method, call)
+        self._driver = driver
+        self._is_watch = method == "Watch"
+        self._call = call
+        # The service may be in the middle of sending, so it learns of the end later.
+        self._exchange = Exchange(call, partial(driver.loop.call_soon, self.on_cancel))
+        # Events go straight to the client. A new watch has no effect that its lost response could hide.
+        self._handler = start(call if self._is_watch else self._exchange)
+        self._backlog: deque[Callable[[], Awaitable[None]]] = deque()
+        self._worker: asyncio.Task[None] | None = None
+        self._is_cancelled = False
+
+    def on_message(self, payload: bytes) -> None:
+        if self._is_watch and not _creates_watch(payload):
+            self._enqueue(partial(self._handler.on_message, payload))
+            return
+        entry = self._log_request(payload)
+        self._enqueue(partial(self._serve, entry, payload), entry)
+
+    def _serve(self, entry: LoggedRequest, payload: bytes) -> None:
+        if not self._exchange.loses_response:
+            entry.code = codes.OK
+        elif self._is_watch:
+            self._exchange.lose()
+            return
+        self._handler.on_message(payload)
+
+    def _enqueue(self, serve: Callable[[], None], entry: LoggedRequest | None = None) -> None:
+        rules, faults = ([], []) if entry is None else (self._interceptor.find_rules(entry), entry.faults)
+        if self._worker is None and not rules:
+            serve()
+        elif len(self._backlog) >= MAX_BACKLOG:
+            self._exchange.reject(*status_of(TooManyRequestsError()))
+        else:
+            self._backlog.append(partial(_apply, rules, faults, self._exchange, self._driver, serve))
+            self._worker = self._worker or self._interceptor.tasks.start(self._work())
+
+    async def _work(self) -> None:
+        while self._backlog:
+            await self._backlog.popleft()()
+        self._worker = None
+
+    def on_half_close(self) -> None:
+        self._enqueue(self._handler.on_half_close)
+
+    def on_drain(self) -> None:
+        self._handler.on_drain()
+
+    def on_cancel(self) -> None:
+        if not self._is_cancelled:
+            self._is_cancelled = True
+            if self._worker is not None:
+                self._worker.cancel()
+            self._handler.on_cancel()
+            self._driver.wake()
+
+
+def _creates_watch(payload: bytes) -> bool:
+    """Returns whether a WatchRequest has its field 1, create_request. Its fields are alternatives, so that one is first."""
+    return payload[:1] == b"\x0a"

@@ -1,0 +1,322 @@
+"""The in-process members of an AsyncCluster: one driver each, on one event loop and an in-memory network.
+
+stopped ──start──▶ running ──stop──▶ stopped        configuration, storage and ports outlive a stop
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from random import Random
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+from kvcluster.cluster.roles import ROLES, MemberRef, name_of, resolve_roles
+from kvcluster.cluster.status.members import MemberStatus, describe_state
+from kvcluster.errors import ConfigError, NoLeaderError, RequestTimeoutError, StoppedError, WrongLoopError
+from kvcluster.member import Member, MemberConfig
+from kvcluster.peer import MemoryNetwork
+from kvcluster.raft import MemoryStorage
+from kvcluster.server import Driver
+from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.security.tls import ReloadingTls
+from kvcluster.support.timing.virtual_clock import VirtualClock
+
+if TYPE_CHECKING:
+    from kvcluster.rpc import RpcServices
+    from kvcluster.server import ClientListener
+    from kvcluster.wire import RpcMethod
+
+ROUNDING_TICKS = 1e-6
+"""The tolerance for float error: a clock that was advanced to a tick may be slightly before it."""
+
+
+class ClientPorts:
+    """The client ports of one member, which survive a restart. `opened` holds the URL and certificates of each."""
+
+    def __init__(self) -> None:
+        self.opened: list[tuple[str, TlsFiles]] = []
+        self._listeners: list[ClientListener] = []
+        self._held: list[socket.socket] = []
+
+    async def open(self, driver: Driver, services: RpcServices | None, url: str, tls: TlsFiles) -> str:
+        """Opens another port, and returns its URL. Raises ConfigError if it is taken."""
+        url = await self._listen(driver, services, url, tls)
+        self.opened.append((url, tls))
+        return url
+
+    async def reopen(self, driver: Driver, services: RpcServices | None) -> None:
+        """Opens all ports again, after `close`. One that was released, and has been taken since, is replaced.
+
+        Raises ConfigError if another process has taken a port in spite of its reservation.
+        """
+        was_released = not self._held
+        self.release()
+        for index, (url, tls) in enumerate(self.opened):
+            try:
+                await self._listen(driver, services, url, tls)
+            except ConfigError:
+                if not was_released or not urlsplit(url).hostname:
+                    raise
+                self.opened[index] = await self._listen(driver, services, f"{url.rpartition(':')[0]}:0", tls), tls
+
+    async def _listen(self, driver: Driver, services: RpcServices | None, url: str, tls: TlsFiles) -> str:
+        from kvcluster.server import ClientListener  # noqa: PLC0415 - HTTP/2 is slow to load, and most members have no port
+
+        listener = ClientListener(driver, services, tls=ReloadingTls(tls) if tls.is_on else None)
+        url = await listener.start(url)
+        self._listeners.append(listener)
+        return url
+
+    async def close(self) -> None:
+        """Closes the ports, and reserves them until `reopen` or `release`. Meanwhile they refuse connections."""
+        listeners, self._listeners = self._listeners, []
+        for listener in listeners:
+            await listener.stop()
+        for url, _ in self.opened:
+            address = urlsplit(url)
+            if address.hostname:  # not a unix socket
+                placeholder = socket.socket(socket.AF_INET6 if ":" in address.hostname else socket.AF_INET)
+                self._held.append(placeholder)
+                placeholder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                with suppress(OSError):  # another process bound it first
+                    placeholder.bind((address.hostname, address.port))
+
+    def release(self) -> None:
+        while self._held:
+            self._held.pop().close()
+
+
+class LeaseTicker:
+    """Advances a member's lease time with the VirtualClock (as its Follower), while Raft uses real time."""
+
+    def __init__(self, clock: VirtualClock, driver: Driver) -> None:
+        self._clock = clock
+        self._driver = driver
+        self._tick_s = driver.tick_s
+        self._began_s = clock.monotonic_s()
+        self._passed_ticks = 0
+        driver.lease_ticks = self._take_ticks
+
+    def _now_ticks(self) -> int:
+        return int((self._clock.monotonic_s() - self._began_s) / self._tick_s + ROUNDING_TICKS)
+
+    def _take_ticks(self) -> int:
+        """Returns the number of ticks since the last call."""
+        before, self._passed_ticks = self._passed_ticks, self._now_ticks()
+        return self._passed_ticks - before
+
+    def next_due_s(self) -> float | None:
+        ticks = self._driver.member.lessor.next_due_ticks()
+        if ticks is None or not self._driver.is_running:
+            return None
+        return self._began_s + (self._passed_ticks + ticks) * self._tick_s - self._clock.monotonic_s()
+
+    def catch_up(self) -> None:
+        if self._driver.is_running:
+            self._driver.member.advance_lease_clock(self._take_ticks())
+            self._driver.wake()
+
+
+class LocalMember:
+    """One in-process member. `driver` is None while it is stopped, and `services` until it has a port."""
+
+    def __init__(self, config: MemberConfig, storage: MemoryStorage) -> None:
+        self.config = config
+        self.name = config.record.name
+        self.storage = storage
+        self.ports = ClientPorts()
+        self.is_removed = False
+        self.driver: Driver | None = None
+        self.newest: Member | None = None
+        """The Member of the last start, even if it has stopped since."""
+        self.services: RpcServices | None = None
+        self.service_options: dict[str, Any] = {}
+        self.lease_ticker: LeaseTicker | None = None
+        self.starts = 0
+        self.leaderless_ticks = 0
+        """The number of ticks for which the member has had no leader."""
+
+    @property
+    def running(self) -> Driver:
+        """The driver. Raises ValueError if the member is stopped."""
+        if self.driver is None:
+            raise ValueError(f"member {self.name} is not running")
+        return self.driver
+
+    def describe_role(self) -> MemberStatus:
+        """Returns a status that has only the member's name, state and term."""
+        driver = self.driver
+        if driver is None or driver.is_paused:
+            return MemberStatus(self.name, 0, "", driver is not None, "exited" if driver is None else "paused")
+        member = driver.member
+        state = describe_state(member.id, member.leader, is_learner=member.is_learner)
+        return MemberStatus(self.name, 0, "", True, state, term=member.term)
+
+    async def reopen_ports(self) -> None:
+        """Reopens the member's client ports after a restart. Raises ConfigError if another process has taken a port."""
+        driver = self.running
+        await self.ports.reopen(driver, self.start_services() if self.ports.opened else None)
+
+    def start_services(self) -> RpcServices:
+        """Returns the services of the running member for its ports. The first call since its start creates them."""
+        from kvcluster.rpc import RpcServices  # noqa: PLC0415 - the services are slow to load, and most members have no port
+
+        if self.services is None:
+            self.services = RpcServices(self.running.member, **self.service_options)
+            self.running.on_tick.append(self.services.tick)
+        return self.services
+
+
+class LocalMembers:
+    """Finds, starts and stops the members. Iteration skips removed members.
+
+    Args:
+        rng: The source of seeds for elections.
+        clock: The clock for leases. None means real time.
+        on_tick: Called with a member after each of its ticks.
+    """
+
+    def __init__(
+        self,
+        rng: Random,
+        clock: VirtualClock | None,
+        progress_interval_s: float,
+        on_tick: Callable[[LocalMember], object],
+    ) -> None:
+        self.all: list[LocalMember] = []
+        """All members, by number. The numbers and names of removed members are not reused."""
+        self.network = MemoryNetwork()
+        self.is_stopped = False
+        """Whether the cluster was stopped permanently."""
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._rng = rng
+        self._clock = clock
+        self._progress_interval_s = progress_interval_s
+        self._on_tick = on_tick
+        self.intercept: Callable[[str, Driver, bytes, RpcMethod], RpcMethod] | None = None
+        """Wraps each method of the members that start from now on (interceptor.py)."""
+        self._histories: dict[int, tuple[LocalMember, ...]] = {}
+        """By the ID of each member that ever was added: `all` at that moment, which a restore may need again."""
+
+    def __iter__(self) -> Iterator[LocalMember]:
+        return iter([member for member in self.all if not member.is_removed])
+
+    def __len__(self) -> int:
+        return sum(not member.is_removed for member in self.all)
+
+    def __getitem__(self, member: MemberRef) -> LocalMember:
+        """Returns a member by number, name or role. Raises ValueError if there is none."""
+        return self.all[self.index_of(member)]
+
+    def index_of(self, member: MemberRef, *, may_be_removed: bool = False) -> int:
+        """Returns a member's number. Raises TypeError, or ValueError if there is no such member."""
+        name = name_of(member)
+        if name in ROLES:
+            (name,) = self.resolve(name)
+        for number, local_member in enumerate(self.all):
+            if local_member.name == name and (may_be_removed or not local_member.is_removed):
+                return number
+        names = ", ".join(local_member.name for local_member in self)
+        raise ValueError(f"there is no member {member}; there are: {names}, numbered from 0")
+
+    def resolve(self, *members: MemberRef, down_state: str = "") -> list[str]:
+        """Returns the names of members. See `resolve_roles` for roles and `down_state`. Raises ValueError."""
+        names = [name if (name := name_of(member)) in ROLES else self[member].name for member in members]
+        return resolve_roles(names, [member.describe_role() for member in self], down_state=down_state)
+
+    def leader(self) -> int | None:
+        """Returns the number of the leader with the highest term, or None. A paused leader does not count."""
+        leading = [
+            (member.driver.member.term, number)
+            for number, member in enumerate(self.all)
+            if member.driver is not None and member.driver.member.is_leader and not member.driver.is_paused
+        ]
+        return max(leading)[1] if leading else None
+
+    def followed_leader(self) -> int | None:
+        """Returns the number of the leader if a quorum follows it. Raises StoppedError if no member is running."""
+        running = [member.driver.member for member in self if member.driver is not None]
+        if not running:
+            raise StoppedError("no member is running")
+        number = self.leader()
+        if number is None:
+            return None
+        id = self[number].config.id
+        return number if sum(member.leader == id for member in running) > len(self) // 2 else None
+
+    @contextmanager
+    def explaining_timeouts(self) -> Iterator[None]:
+        """Adds the state of the members to the error of a request that has failed for lack of a leader."""
+        before = self.leader()
+        try:
+            yield
+        except (TimeoutError, RequestTimeoutError, NoLeaderError) as error:
+            leader = self.followed_leader()
+            if leader is not None and leader == before:
+                raise
+            lack = "the cluster has no leader with a quorum" if leader is None else "the leader has changed meanwhile"
+            raise type(error)(f"{str(error) or 'the request timed out'}: {lack} ({self.describe()})") from None
+
+    def describe(self) -> str:
+        """Says what each member is doing, and how the network is broken."""
+        links = self.network.links
+        faults = {"is partitioned": links.groups, "loses messages": links.losses, "delays messages": links.delays_s}
+        states = [f"{row.name}: {row.state}" for row in (member.describe_role() for member in self)]
+        return "; ".join([", ".join(states), *(f"the network {fault}" for fault, where in faults.items() if where)])
+
+    def check_loop(self) -> None:
+        """Raises WrongLoopError if it is called outside the members' event loop, where a call would hang."""
+        if self._loop is not None and asyncio.get_running_loop() is not self._loop:
+            raise WrongLoopError
+
+    def add(self, config: MemberConfig, storage: MemoryStorage) -> LocalMember:
+        """Adds a member without starting it."""
+        member = LocalMember(config, storage)
+        self.all.append(member)
+        self._histories[config.id] = tuple(self.all)
+        return member
+
+    def find_history(self, ids: Collection[int]) -> list[LocalMember]:
+        """Returns `all` as it was when the last of these members was added. Raises ValueError for an unknown ID."""
+        if any(id not in self._histories for id in ids):
+            raise ValueError("the snapshot is from a cluster with other members")
+        longest = max((self._histories[id] for id in ids), key=len)
+        return list(longest)
+
+    def start(self, member: LocalMember) -> Driver:
+        """Starts a member from its storage. Raises ValueError if the cluster was stopped."""
+        if self.is_stopped:
+            raise ValueError("the cluster was stopped; create another one")
+        member.starts += 1
+        config = member.config = replace(member.config, incarnation=member.starts, seed=self._rng.getrandbits(32))
+        driver = Driver(Member(config, member.storage), member.storage, tick_s=config.tick_ms / 1000)
+        driver.peers = self.network.register(config.id, driver.deliver, member.name)
+        intercept = None if self.intercept is None else partial(self.intercept, member.name, driver)
+        member.services = None
+        member.service_options = {"progress_interval_s": self._progress_interval_s, "intercept": intercept}
+        driver.on_tick.append(partial(self._on_tick, member))
+        if self._clock is not None:
+            member.lease_ticker = LeaseTicker(self._clock, driver)
+            self._clock.add_follower(member.lease_ticker)
+        member.driver, member.newest = driver, driver.member
+        member.leaderless_ticks = 0
+        self._loop = driver.loop
+        driver.start()
+        driver.events.on_started()
+        return driver
+
+    async def stop(self, member: LocalMember) -> Member:
+        """Stops a running member and closes its ports. Returns the stopped Member."""
+        driver, member.driver = member.running, None
+        if self._clock is not None and member.lease_ticker is not None:
+            self._clock.remove_follower(member.lease_ticker)
+            member.lease_ticker = None
+        self.network.unregister(member.config.id)
+        driver.stop()
+        await member.ports.close()
+        return driver.member

@@ -1,0 +1,211 @@
+"""Fault injection for the requests to an in-process store: errors, latency, hangs, lost responses and broken watches.
+
+The faults apply to every client of the members' ports, over gRPC and the JSON gateway, but not to embedded clients.
+request_matching.py describes how they select requests, interceptor.py how they reach them, and
+kvcluster/support/faults/rules.py how long a rule lasts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Unpack
+
+from kvcluster.cluster.in_process.interceptor import Exchange, FaultAction, Interceptor, StoreRule, break_call
+from kvcluster.cluster.in_process.members import LocalMembers
+from kvcluster.cluster.in_process.request_matching import FaultMatch, KeyRange, RequestMatcher, WatchMatch
+from kvcluster.errors import EtcdError, StoppedError
+from kvcluster.rpc.status import status_of
+from kvcluster.rpc.watch import ServerWatchStream
+from kvcluster.server.queued_call import QueuedCall
+from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
+from kvcluster.support.timing.timers import TimerClock
+from kvcluster.wire import codes
+
+INJECTED = "injected fault"
+SPARED = "Faults apply only to clients of the ports, not to put, get and keys of the cluster itself."
+
+
+class RequestFaults:
+    """Injects faults into the requests that clients send to the ports of a cluster.
+
+    If several faults match a request, the oldest applies first.
+    """
+
+    def __init__(self, members: LocalMembers, clock: TimerClock, seed: int) -> None:
+        self._interceptor = Interceptor()
+        members.intercept = self._interceptor.wrap
+        self.log = self._interceptor.log
+        self.rules = FaultRules(self.log.buffer, seed, SPARED)
+        self._members = members
+        self._clock = clock
+
+    def _add(self, title: str, action: FaultAction, requests: FaultMatch) -> FaultRule[RequestMatcher]:
+        frequency, match = split_frequency(requests)
+        self.log.use()
+        rule = RequestRule(self.rules, title, RequestMatcher(**match), self._remove, action, **frequency)
+        self._interceptor.rules = (*self._interceptor.rules, rule)
+        return rule
+
+    def _remove(self, rule: StoreRule) -> None:
+        self._interceptor.rules = tuple(other for other in self._interceptor.rules if other is not rule)
+
+    def fail(
+        self, status: str | int | type[EtcdError] = "Unavailable", *, message: str = "", **requests: Unpack[FaultMatch]
+    ) -> FaultRule[RequestMatcher]:
+        """Makes matching requests fail without serving them. If the request is part of a stream, the stream fails.
+
+        Use it to test retries and error handling.
+
+        Args:
+            status: A gRPC status, as a name such as "Unavailable" or as its number. Or a class of `kvcluster.errors`,
+                such as `NoLeaderError`, for the status and the message that etcd sends.
+            message: The message of the status.
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        code, default_message = _find_status(status)
+
+        async def action(rule: StoreRule, exchange: Exchange) -> None:
+            exchange.reject(code, message or default_message)
+
+        return self._add(f"fail {codes.NAMES[code]}", action, requests)
+
+    def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
+        """Delays matching requests before they are served, at most until the rule ends.
+
+        Use it to test a client against a slow server. `delay_member` slows down the messages between members instead.
+
+        Args:
+            seconds: The delay, in seconds of the cluster's clock.
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        check_delay(seconds)
+
+        async def action(rule: StoreRule, exchange: Exchange) -> None:
+            await rule.hold(self._clock, seconds)
+
+        return self._add(f"delay {seconds:g}", action, requests)
+
+    def hang(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
+        """Blocks matching requests until the rule ends, and then serves those whose clients still wait.
+
+        Use it to test client timeouts, or a client whose renewals do not arrive. On a stream, later messages wait too.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+
+        async def action(rule: StoreRule, exchange: Exchange) -> None:
+            await rule.hold(self._clock)
+
+        return self._add("hang", action, requests)
+
+    def lose_response(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
+        """Serves matching requests, but tells the client only that the connection was lost.
+
+        Use it to test that retries are idempotent: a write takes effect, but the client does not learn that. A gRPC call
+        fails with Unavailable, and the gateway closes the connection.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+
+        async def action(rule: StoreRule, exchange: Exchange) -> None:
+            exchange.loses_response = True
+
+        return self._add("lose_response", action, requests)
+
+    def drop_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
+        """Breaks the streams of the matching watches that are open now, with all other watches on these streams.
+
+        Use it to test that a client resumes its watch, and misses no event.
+
+        Args:
+            **watches: The `WatchMatch` fields, which select the watches.
+
+        Returns:
+            The rule, which has already ended. Its `hits` is the number of matching watches.
+
+        Raises:
+            UnusedFaultError: No such watch is open, and the fault is not optional. `requests.wait` waits for one.
+        """
+        options, match = split_frequency(watches)
+        matcher = RequestMatcher(method="Watch", **match)
+        logged = self.log.use().find(matcher)
+        rule = FaultRule(self.rules, "drop_watches", matcher, lambda _: None, miss="matched no open watch", **options)
+        for stream in self._list_watch_streams():
+            if hits := sum(matcher.covers_keys([KeyRange(*keys)]) for keys in stream.ranges):
+                rule.hit(hits)
+                for entry in logged:
+                    if entry.call is stream.call:
+                        entry.faults.append(rule.title)
+                break_call(stream.call)
+                stream.on_cancel()
+        rule.end()
+        return rule
+
+    def _list_watch_streams(self) -> list[ServerWatchStream]:
+        services = [member.services for member in self._members if member.services is not None]
+        return [stream for service in services for stream in service.watch.streams]
+
+    def clear(self) -> None:
+        """Ends all faults of requests. Delayed and hanging requests are then served. `heal` ends those of the network.
+
+        Raises:
+            UnusedFaultError: A fault has had no effect, and is not optional.
+        """
+        self.rules.stop_all()
+        self.rules.check()
+
+    def reject_all(self) -> None:
+        """Ends all rules without a check, and fails the requests that they hold, because the members are about to stop."""
+        self.rules.reject_all(StoppedError)
+        for stream in self._list_watch_streams():
+            if isinstance(stream.call, QueuedCall):  # the gateway would wait a second for a watch to finish
+                stream.call.disconnect()
+
+    @contextmanager
+    def restoring(self) -> Iterator[None]:
+        """Encloses a restore: ends the rules before it, and afterwards clears the log and reports unused faults."""
+        with self.rules.checking():
+            self.reject_all()
+            yield
+            self.log.clear()
+
+
+def _find_status(status: str | int | type[EtcdError]) -> tuple[int, str]:
+    """Returns the gRPC code and the default message. Raises ValueError."""
+    if isinstance(status, type):
+        try:
+            return status_of(status())
+        except TypeError:
+            raise ValueError(f"status {status.__name__}: its message needs arguments; pass a gRPC status") from None
+    wanted = str(status).replace("_", "").lower().replace("cancelled", "canceled")  # as Python and Go spell them
+    for code, name in enumerate(codes.NAMES):
+        if code != codes.OK and wanted in (str(code), name.lower()):
+            return code, INJECTED
+    raise ValueError(f"status {status!r}: it must be one of {', '.join(codes.NAMES[1:])}, or its number")

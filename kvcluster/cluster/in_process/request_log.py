@@ -1,0 +1,217 @@
+"""The request log of an in-process store: what clients have sent to its ports, over gRPC or the JSON gateway.
+
+A request is logged when it arrives. On a stream, each renewal of a lease and each creation of a watch is a request.
+
+The log must be complete when a test reads it at its end, but most tests never do. So until it is first used, a request
+only leaves a tuple in `arrivals`; entries are built from these on demand.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from typing import Any, Unpack
+
+from google.protobuf.message import DecodeError
+
+from kvcluster.cluster.in_process.request_matching import (
+    REQUEST_TYPES,
+    KeyRange,
+    Match,
+    RequestMatcher,
+    describe_keys,
+    find_ranges,
+)
+from kvcluster.support.faults.request_log import BODY_DROPPED, MAX_CONTENT_BYTES, MAX_REQUESTS, RequestBuffer
+from kvcluster.wire import ServiceCall, codes
+
+MAX_ARRIVAL_BYTES = MAX_CONTENT_BYTES // MAX_REQUESTS
+"""The size of the largest request in `arrivals`. A larger one gets its entry at once, which counts its bytes."""
+
+
+class LoggedRequest:
+    """An entry in the request log of the store. `filter` and `wait` of `etcd.requests` return these.
+
+    Attributes:
+        number: The sequence number, in order of arrival.
+        member: The name of the member that received the request.
+        method: The name of the gRPC method, such as "Put".
+        faults: The faults that were injected, such as "lose_response".
+
+    Example:
+
+        for request in etcd.requests.filter(method="Put"):
+            print(request.keys, request.message.value, request.status)
+    """
+
+    __slots__ = ("number", "member", "method", "faults", "call", "code", "_payload", "_ranges")
+
+    def __init__(self, number: int, member: str, method: str, call: ServiceCall, payload: bytes) -> None:
+        self.number = number
+        self.member = member
+        self.method = method
+        self.faults: list[str] = []
+        self.call = call
+        self.code: int | None = None
+        """The status of a message on a stream that the server has accepted; otherwise that of `call` counts."""
+        self._payload: bytes | None = payload
+        self._ranges: Sequence[KeyRange] | None = None
+
+    @property
+    def status(self) -> str:
+        """The gRPC status that the client got, such as "OK" or "Unavailable"; "none" while there is no response."""
+        if self.code is not None:
+            return codes.NAMES[self.code]
+        return "none" if self.call.is_active else codes.NAMES[self.call.code]
+
+    @property
+    def keys(self) -> list[str]:
+        """The keys that the request names, or that its lease had. A prefix is shown as "a/*", another range as "a…c"."""
+        return [str(keys) for keys in self.ranges]
+
+    @property
+    def message(self) -> Any:
+        """The request as a protobuf message, with the fields of etcd's API. It is empty if the request was malformed.
+
+        Raises:
+            LookupError: The body was dropped to save memory.
+        """
+        if self._payload is None:
+            raise LookupError(BODY_DROPPED)
+        try:
+            return REQUEST_TYPES[self.method].FromString(self._payload)
+        except DecodeError:
+            return REQUEST_TYPES[self.method]()
+
+    @property
+    def ranges(self) -> Sequence[KeyRange]:
+        if self._ranges is None:
+            self._ranges = tuple(dict.fromkeys(find_ranges(self.message)))
+        return self._ranges
+
+    @ranges.setter
+    def ranges(self, ranges: Sequence[KeyRange]) -> None:
+        self._ranges = ranges
+
+    @property
+    def summary(self) -> str:
+        return f"{self.method} {describe_keys(self.ranges)}".rstrip()
+
+    @property
+    def cells(self) -> tuple[str, ...]:
+        return self.member, self.method, describe_keys(self.ranges), self.status, ", ".join(self.faults)
+
+    @property
+    def kept_bytes(self) -> int:
+        return len(self._payload or b"")
+
+    def drop_bodies(self) -> None:
+        self._ranges, self._payload = self.ranges, None
+
+    def __repr__(self) -> str:
+        return f"<{self.summary} to {self.member}: {', '.join([self.status, *self.faults])}>"
+
+
+class RequestLog:
+    """The requests that clients have sent to the ports of a cluster. Embedded clients and shortcuts are not logged."""
+
+    def __init__(self) -> None:
+        self.arrivals: deque[tuple[str, str, ServiceCall, bytes]] = deque(maxlen=MAX_REQUESTS)
+        self.is_used = False
+        """Whether a query or a fault needs an entry as soon as a request arrives."""
+        self.buffer: RequestBuffer[LoggedRequest] = RequestBuffer(("MEMBER", "METHOD", "KEYS", "STATUS", "FAULT"))
+
+    def add(self, member: str, method: str, call: ServiceCall, payload: bytes) -> LoggedRequest:
+        self._take_arrivals()
+        return self._add(member, method, call, payload)
+
+    def _add(self, member: str, method: str, call: ServiceCall, payload: bytes) -> LoggedRequest:
+        entry = LoggedRequest(self.buffer.next_number, member, method, call, payload)
+        self.buffer.next_number += 1
+        self.buffer.add(entry)
+        return entry
+
+    def _take_arrivals(self) -> None:
+        while self.arrivals:
+            self._add(*self.arrivals.popleft())
+
+    def use(self) -> RequestBuffer[LoggedRequest]:
+        """Returns all entries, and keeps them up to date from now on."""
+        self.is_used = True
+        self._take_arrivals()
+        return self.buffer
+
+    def __iter__(self) -> Iterator[LoggedRequest]:
+        """Iterates over the requests, oldest first."""
+        return iter(list(self.use().of_clients))
+
+    def __len__(self) -> int:
+        return len(self.use().of_clients)
+
+    def __str__(self) -> str:
+        return self.tail()
+
+    def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
+        """Finds logged requests.
+
+        Args:
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            The matching requests, oldest first.
+
+        Raises:
+            ValueError: The method is unknown.
+        """
+        return self.use().find(RequestMatcher(**match))
+
+    def count(self, **match: Unpack[Match]) -> int:
+        """Counts logged requests.
+
+        Args:
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            The number of matching requests.
+
+        Raises:
+            ValueError: The method is unknown.
+        """
+        return len(self.filter(**match))
+
+    def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
+        """Formats the most recent requests as a table, for debugging. It shows no values.
+
+        Args:
+            count: The maximum number of rows.
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            The table.
+
+        Raises:
+            ValueError: The method is unknown.
+        """
+        return self.use().tail(count, RequestMatcher(**match))
+
+    async def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
+        """Waits until enough requests have arrived; they need not be completed. Requests from before the call count too.
+
+        Args:
+            count: The number of requests to wait for.
+            timeout_s: The timeout, in seconds of real time.
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            All matching requests, oldest first.
+
+        Raises:
+            TimeoutError: Too few requests arrived. The message lists the most recent requests.
+            ValueError: The method is unknown.
+        """
+        return await self.use().wait(count, timeout_s, RequestMatcher(**match), lambda: self.tail(5))
+
+    def clear(self) -> None:
+        """Removes all requests from the log."""
+        self.arrivals.clear()
+        self.buffer.clear()

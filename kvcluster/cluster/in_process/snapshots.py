@@ -1,0 +1,135 @@
+"""Snapshot and restore for an AsyncCluster, so that a test can roll back its state in milliseconds."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection
+from contextlib import AbstractContextManager
+
+from kvcluster.cluster.faults import HasLeader
+from kvcluster.cluster.in_process.members import LocalMember, LocalMembers
+from kvcluster.embedded import EmbeddedClient
+from kvcluster.errors import CompactedError
+from kvcluster.member import Keyspace, read_keyspace, replace_keyspace
+from kvcluster.raft import MemoryStorage, Snapshot, chunks_of
+from kvcluster.support.process.gc_tuning import GcTuner
+
+MAX_FROZEN_BYTES = 64 << 20
+"""Garbage that `restore` may leave behind. It spreads one full collection over up to 128 restores."""
+MEMBER_BYTES = 512 << 10
+"""The estimated size of a member without its data.
+
+Each `restore` replaces the members, whose objects may be exempt from garbage collection (gc.freeze; see GcTuner). These
+objects are collected when the replaced members add up to about MAX_FROZEN_BYTES.
+"""
+
+
+class Snapshots:
+    """Saves and restores the state of a cluster.
+
+    Args:
+        clients: The embedded clients, whose watches fail on `restore`.
+        gc_tuner: The GC tuner, or None if no objects are frozen.
+        restoring: Encloses each restore, to end what belongs to the state before it.
+    """
+
+    def __init__(
+        self,
+        cluster: HasLeader[int],
+        members: LocalMembers,
+        clients: Collection[EmbeddedClient],
+        gc_tuner: GcTuner | None,
+        restoring: Callable[[], AbstractContextManager[None]],
+    ) -> None:
+        self._cluster = cluster
+        self._members = members
+        self._clients = clients
+        self._gc_tuner = gc_tuner
+        self._restoring = restoring
+        self._lock = asyncio.Lock()
+        self._frozen_bytes = 0
+        self._baseline: Snapshot | None = None
+
+    async def create(self) -> Snapshot:
+        """Takes a snapshot of the whole state for `restore`: keys, history, revision, leases and users."""
+        leader = self._members[await self._cluster.wait_leader()]
+        leader.running.member.finish_applying()
+        leader.running.member.log.snapshot_now()
+        return leader.storage.snapshot()
+
+    async def restore(self, snapshot: Snapshot) -> None:
+        """Restores a snapshot on all members, starts stopped members, ends all faults, and clears the request log.
+
+        Watches of embedded clients fail with CompactedError. Other clients lose their connection. They must open new
+        watches, because the old ones would resume at a future revision. An `advance` in progress is aborted.
+
+        Args:
+            snapshot: An earlier snapshot of this cluster.
+
+        Raises:
+            WrongLoopError: It was called from another event loop.
+            ValueError: The cluster was stopped, or the snapshot is from another one.
+            UnusedFaultError: A fault has had no effect, and is not optional. The snapshot is restored nevertheless.
+        """
+        self._members.check_loop()
+        member_ids = {*snapshot.conf_state.voters, *snapshot.conf_state.learners}
+        history = self._members.find_history(member_ids)
+        async with self._lock:
+            with self._restoring():
+                await self._restore(snapshot, history, member_ids)
+
+    async def _restore(self, snapshot: Snapshot, history: list[LocalMember], member_ids: Collection[int]) -> None:
+        for member in self._members.all:
+            if member.driver is not None:
+                await self._members.stop(member)
+        self._members.network.links.heal()
+        for client in list(self._clients):
+            client.fail_watches(CompactedError())
+        for member in (*self._members.all, *history):
+            member.is_removed = member.config.id not in member_ids
+            if member.is_removed:
+                member.storage, member.services, member.newest = MemoryStorage(), None, None
+                member.ports.release()
+        self._members.all = history  # the next new member gets the number that it would have got then
+        for member in self._members:
+            member.storage = MemoryStorage.from_snapshot(snapshot)
+            self._members.start(member)
+        self._frozen_bytes += len(self._members) * (MEMBER_BYTES + snapshot.size_bytes)
+        if self._gc_tuner is not None and self._frozen_bytes > MAX_FROZEN_BYTES:
+            self._frozen_bytes = 0
+            self._gc_tuner.collect_frozen()
+        next(iter(self._members)).running.member.campaign()
+        await self._cluster.wait_leader()
+        for member in self._members:
+            await member.reopen_ports()
+
+    async def load(self, backup: bytes) -> None:
+        """Restores a backup in etcd's format on all members. Read the file with kvcluster.server.extract_database.
+
+        Raises CorruptSnapshotError, without changing anything.
+        """
+        leader = self._members[await self._cluster.wait_leader()].running.member
+        from kvcluster.member import convert_backup  # noqa: PLC0415 - most clusters need no bbolt
+
+        data = convert_backup(backup, tuple(leader.members()))
+        await self.restore((await self.create())._replace(data=data))
+
+    async def read_keyspace(self) -> Keyspace:
+        """Returns the live keys and the leases for `restore_keyspace`. It copies no value, and needs no quorum."""
+        members = [member.newest for member in self._members.all if member.newest is not None]
+        return read_keyspace(max(members, key=lambda member: member.store.revision))
+
+    async def restore_keyspace(self, keyspace: Keyspace) -> None:
+        """Restores the baseline with these keys, as `restore` does, but so that no revision goes back."""
+        assert self._baseline is not None, "the cluster is not started"
+        data = replace_keyspace(chunks_of(self._baseline.data), keyspace, await self.read_keyspace())
+        await self.restore(self._baseline._replace(data=data))
+
+    async def reset(self) -> None:
+        """Restores the baseline: by default, the empty store after the start."""
+        assert self._baseline is not None, "the cluster is not started"
+        await self.restore(self._baseline)
+
+    async def set_baseline(self) -> None:
+        """Makes the current state the one that `reset` restores."""
+        self._baseline = await self.create()

@@ -1,0 +1,597 @@
+"""ProcessCluster: an etcd cluster of local processes, which also implements `kvcluster up` and related commands.
+
+    start: check ports --> lock the state directory --> start members --> wait until they have a leader and all respond
+           any failure --> terminate the members, release the directory, report the tail of the failed member's log
+    stop:  SIGTERM --> GRACE_S --> SIGKILL --> empty the directory
+
+The state directory (state.py) belongs to one cluster at a time: while any of its processes runs, another `start` is
+rejected. It lists the members, so several processes can manage one cluster through `ProcessCluster.attach`.
+
+With a data directory, members restart with their data and identity. Without one, a member that exits loses its log and
+its vote, and its peers reject its old identity. `start_member` then replaces it with a new member.
+
+Upstream: etcd's tests/framework/e2e.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Sequence
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Self
+
+from kvcluster.client import RemoteClient
+from kvcluster.cluster.processes.children import Children
+from kvcluster.cluster.processes.connections import connect_as_admin, find_learners, is_responsive
+from kvcluster.cluster.processes.data_dir import MemberSpec, lock_data_dir
+from kvcluster.cluster.processes.faults import ProcessFaults, check_running
+from kvcluster.cluster.processes.layout import Layout
+from kvcluster.cluster.processes.links import edit_links, wait_applied
+from kvcluster.cluster.processes.member_specs import MemberPlanner, split_flags
+from kvcluster.cluster.processes.readiness import PortInUseError, build_process_error, wait_for_known_leader, wait_ready
+from kvcluster.cluster.processes.signals import POLL_S, is_running, kill_processes, terminate_processes
+from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir, default_state_dir
+from kvcluster.cluster.replacement import add_learner, find_member, promote, remove_member_at
+from kvcluster.cluster.roles import MemberRef, find_roles, name_of, resolve_roles
+from kvcluster.cluster.status.members import MemberStatus, cluster_status, etcdctl_environment
+from kvcluster.errors import ConfigError
+from kvcluster.links import Links
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.process.private_dir import write_private_file
+
+READY_S = 20.0
+"""The default timeout of a start. It covers imports and several elections on a busy host; a large WAL may need more."""
+PORT_ATTEMPTS = 3
+"""Another process can take a free port before a member binds it. That is rare, so the third failure is raised."""
+
+
+class ProcessCluster:
+    """An etcd cluster whose members are local processes, named m0, m1, …
+
+    Use it for real crashes, signals and data on disk. `async with` starts and stops it, and the members exit even if
+    this process is killed. After a plain `start` they outlive this process, as with `kvcluster up`. Methods take a
+    member as its name or number, and raise ClusterError if there is no such member, or if they time out.
+    Coroutines also accept "leader" and "follower": see `resolve`.
+
+    Args:
+        members: The number of members, from 1 to 5. A new cluster has 3 by default.
+        base_port: The client port of the first member, by default 2379. 0 means any free ports.
+        host: The address that the members listen on, by default 127.0.0.1.
+        state_dir: The directory for PIDs and logs. Default: $XDG_STATE_HOME/kvcluster.
+        data_dir: The data directory; None keeps the data in memory. If it already holds a cluster, or members from
+            `kvcluster snapshot restore`, those are started, and `start` rejects `members`, `base_port` or `host` if
+            they differ. Members whose directories are now empty are replaced, and a minority with corrupt files does
+            not prevent the start.
+        snapshot: A snapshot of etcd or kvcluster to restore. The data directory must be empty; without one, `stop`
+            removes the data.
+        serve_args: Additional flags for every member. See `kvcluster serve --help`.
+        client_urls: The client URLs of each member, instead of ports derived from `base_port`. Port 0 means any free
+            port. The first URL is used for health checks.
+        faults: Route peer traffic through a proxy, so that `faults` can partition, delay and drop it.
+        ready_s: The timeout in seconds for the start and for membership changes.
+        credentials: The name and password of a user with the root role. With authentication enabled, they are needed
+            to change the membership, to replace a member and to transfer leadership.
+
+    Raises:
+        ConfigError: An argument is invalid.
+
+    Example:
+
+        async with ProcessCluster(members=1, base_port=0, state_dir="state") as cluster:
+            print(cluster.client_urls)
+    """
+
+    @checked
+    def __init__(
+        self,
+        *,
+        members: int | None = None,
+        base_port: int | None = None,
+        host: str | None = None,
+        state_dir: str | Path | None = None,
+        data_dir: str | Path | None = None,
+        snapshot: str | Path | None = None,
+        serve_args: Sequence[str] = (),
+        client_urls: Sequence[Sequence[str]] = (),
+        faults: bool = False,
+        ready_s: float = READY_S,
+        credentials: tuple[str, str] = ("", ""),
+    ) -> None:
+        layout = Layout(members, base_port, host, client_urls)
+        self._directory = StateDir(Path(state_dir or default_state_dir()))
+        self._snapshot = None if snapshot is None else Path(snapshot)
+        if snapshot is not None and data_dir is None:
+            data_dir = self._directory.restored_dir
+        self._planner = MemberPlanner(
+            self._directory, Path(data_dir).absolute() if data_dir else None, layout, split_flags(serve_args)
+        )
+        self._children = Children()
+        self._has_proxy = faults
+        self._ready_s = ready_s
+        self._credentials = credentials
+        self._owns_state_dir = False
+        """Whether `stop` may terminate the processes in the state directory."""
+        self.faults = ProcessFaults(self, self._directory, self._connect)
+        if faults and self._planner.peer_scheme == "https":
+            raise ConfigError("link fault injection requires peer connections without TLS")
+
+    @classmethod
+    def attach(
+        cls, state_dir: str | Path | None = None, *, ready_s: float = READY_S, credentials: tuple[str, str] = ("", "")
+    ) -> ProcessCluster:
+        """Attaches to a cluster that another process started.
+
+        Args:
+            state_dir: The cluster's state directory.
+            ready_s: The timeout of operations, in seconds.
+            credentials: As for the constructor.
+
+        Raises:
+            ClusterError: No cluster is running there.
+        """
+        cluster = cls(state_dir=state_dir, ready_s=ready_s, credentials=credentials)
+        first = cluster._directory.require_members()[0]
+        cluster._owns_state_dir = True
+        cluster._has_proxy = cluster._directory.proxy() is not None
+        cluster._planner = MemberPlanner.from_member(cluster._directory, first)
+        return cluster
+
+    async def __aenter__(self) -> Self:
+        await self.start(exit_with_parent=True)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
+
+    @property
+    def members(self) -> list[MemberProcess]:
+        """The processes of all members, including exited ones. Empty before `start` and after `stop`."""
+        return self._directory.members() if self._owns_state_dir else []
+
+    def is_running(self, name: MemberRef) -> bool:
+        """Returns whether the process of the member `name` is running."""
+        return is_running(self.member(name))
+
+    @property
+    def client_urls(self) -> list[str]:
+        """The client URL of each member."""
+        return [member.client_url for member in self.members]
+
+    @property
+    def log_files(self) -> dict[str, Path]:
+        """The log file of each member by name, including those of removed members."""
+        return self._directory.member_logs() if self._owns_state_dir else {}
+
+    @property
+    def peer_secret_file(self) -> Path:
+        """The file that a joining member needs for `kvcluster serve --peer-secret-file`."""
+        return self._directory.secret_file
+
+    def member(self, name: MemberRef) -> MemberProcess:
+        """Returns the process of the member `name`."""
+        for member in self.members:
+            if member.name == name_of(name):
+                return member
+        raise ClusterError(f"there is no member {name}; there are: {', '.join(member.name for member in self.members)}")
+
+    async def resolve(self, *members: MemberRef, down_state: str = "") -> list[str]:
+        """Replaces "leader" and "follower" by names of members. During an election it waits for the new leader.
+
+        Args:
+            *members: Names, numbers and roles. Each "follower" is a different member, which is not among the names.
+            down_state: "exited" or "paused": both roles then stand for members in that state.
+
+        Raises:
+            ClusterError: No member matches.
+        """
+        names = [name_of(member) for member in members]
+        if find_roles(names, [member.name for member in self.members]):
+            if not down_state:
+                await self.wait_leader()
+            try:
+                names = resolve_roles(names, await self.status(), down_state=down_state)
+            except ValueError as error:
+                raise ClusterError(str(error)) from None
+        return [self.member(name).name for name in names]
+
+    # -- lifecycle ---------------------------------------------------------------------------------------------------
+
+    async def start(self, *, exit_with_parent: bool = False) -> None:
+        """Starts the members, and returns once they have a leader and all respond.
+
+        Args:
+            exit_with_parent: Make the members exit with this process, even if it is killed.
+
+        Raises:
+            ClusterError: The start failed. No process is left running.
+        """
+        stale_proxy = self._directory.claim()
+        self._owns_state_dir = True
+        self._children.exit_with_parent = exit_with_parent
+        try:
+            if stale_proxy is not None:
+                await kill_processes([stale_proxy])
+            self._directory.write_secret()
+            with nullcontext() if self.data_dir is None else lock_data_dir(self.data_dir):
+                await self._try_start()
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def _try_start(self) -> None:
+        if self._snapshot is not None:
+            self._planner.restore(self._snapshot)
+        specs = self._planner.load()
+        await self._planner.wait_for_free_ports(specs)
+        for attempt in range(PORT_ATTEMPTS):
+            try:
+                await self._start_members(specs or self._planner.new())
+                return
+            except PortInUseError:
+                if specs or self._planner.layout.base_port != 0 or attempt == PORT_ATTEMPTS - 1:
+                    raise
+                await self._terminate_all()
+
+    async def stop(self) -> None:
+        """Terminates all members, including those added later, and releases the state directory. Idempotent."""
+        if self._owns_state_dir:
+            await self._terminate_all()
+            self._directory.clear()
+            self._owns_state_dir = False
+
+    @property
+    def data_dir(self) -> Path | None:
+        """The data directory, or None if the data is in memory."""
+        return self._planner.data_dir
+
+    async def _terminate_all(self) -> None:
+        await terminate_processes(self.members)
+        proxy = self._directory.proxy()
+        if proxy is not None:  # after the members: leadership transfer goes through the proxy
+            await kill_processes([proxy])
+        self._children.reap_all()
+
+    async def _start_members(self, specs: Sequence[MemberSpec]) -> None:
+        self._directory.remove_old_logs()
+        self._planner.save(specs)  # all at once, so that an interrupted start loses no member
+        listening = {spec.name: spec.peer_url for spec in specs}
+        if self._has_proxy:
+            listening = dict(zip(listening, self._planner.free_peer_urls(len(specs)), strict=True))
+            links = Links({spec.name: (spec.peer_url, listening[spec.name]) for spec in specs})
+            write_private_file(self._directory.wanted_links_file, links.to_json())
+            proxy = MemberProcess("proxy", 0, "", "", "", str(self._directory.path / "proxy.log"))
+            proxy = self._children.run(proxy, "kvcluster.peer.proxy", str(self._directory.path))
+            self._directory.write([], proxy)
+        cluster = ",".join(f"{spec.name}={spec.peer_url}" for spec in specs)
+        planned = [self._planner.plan(spec, listening[spec.name], cluster, "new") for spec in specs]
+        lost = self._planner.find_lost(specs)
+        for member in planned:
+            if member.name not in lost:
+                self._spawn(member)
+        if self._has_proxy:
+            await wait_applied(self._directory, proxy)
+        await self._wait_started(allow_exited=any(spec.has_data for spec in specs))
+        for member in planned:
+            if member.name in lost:
+                await self._replace(member, is_learner=member.name in await find_learners(self.members))
+        self._planner.save_members(self.members)
+
+    async def _wait_started(self, *, allow_exited: bool) -> None:
+        """Waits until the members are ready. With `allow_exited`, a quorum is enough if the rest have exited."""
+        try:
+            await wait_ready(self.members, self._ready_s, self.wait_exited)
+        except PortInUseError:
+            raise
+        except ClusterError:
+            running = [member for member in self.members if is_running(member)]
+            if not allow_exited or not len(self.members) > len(running) > len(self.members) // 2:
+                raise
+            await wait_ready(running, self._ready_s, self.wait_exited)
+
+    def _spawn(self, member: MemberProcess) -> MemberProcess:
+        """Starts a member's process, and records it in the state directory."""
+        flags = [f"--{name}={value}" for name, value in member.flags.items()]
+        started = self._children.run(member, "kvcluster", "serve", *flags)
+        self._directory.save(started)
+        return started
+
+    # -- one member ---------------------------------------------------------------------------------------------------
+
+    async def stop_member(self, name: MemberRef) -> None:
+        """Stops a member gracefully with SIGTERM. A leader first transfers leadership.
+
+        Args:
+            name: The member's name or number.
+        """
+        (name,) = await self.resolve(name)
+        await terminate_processes([check_running(self.member(name))])
+
+    async def start_member(self, name: MemberRef) -> bool:
+        """Starts a member that has exited.
+
+        With its data on disk, or as the only member, it keeps its identity. Otherwise a new member with the same name
+        and addresses replaces it, and catches up from its peers.
+
+        Args:
+            name: The member's name or number.
+
+        Returns:
+            Whether the member was replaced.
+        """
+        (name,) = await self.resolve(name, down_state="exited")
+        member = self.member(name)
+        if is_running(member):
+            raise ClusterError(f"member {name} is running")
+        if self._must_replace(name):
+            learners = await find_learners(self.members)
+            self._check_replaceable(member, learners)
+            await self._replace(member, is_learner=name in learners)
+            return True
+        started = self._spawn(member)
+        if sum(map(is_running, self.members)) > len(self.members) // 2:  # otherwise there is no leader yet
+            await wait_ready([started], self._ready_s, self.wait_exited)
+        return False
+
+    @checked
+    async def start_exited(self, *, exclude: Collection[MemberRef] = ()) -> dict[str, bool]:
+        """Starts all members that have exited.
+
+        Args:
+            exclude: The members to skip.
+
+        Returns:
+            For each started member, by name, whether it was replaced.
+        """
+        skipped = [name_of(member) for member in exclude]
+        exited = [member.name for member in self.members if not is_running(member) and member.name not in skipped]
+        return {name: await self.start_member(name) for name in exited}
+
+    def _must_replace(self, name: str) -> bool:
+        """Whether an exited member must be replaced: its data is lost, and its peers still have its old identity."""
+        return len(self.members) > 1 and not self._planner.has_data(name)
+
+    async def _connect(self, *, exclude: str = "") -> RemoteClient:
+        return await connect_as_admin([member for member in self.members if member.name != exclude], self._credentials)
+
+    def _count_votes(self, learners: Collection[str], *, exclude: str = "") -> tuple[int, int]:
+        """Returns the number of voters that are running and not paused, and the number of all voters."""
+        voters = [member for member in self.members if member.name not in learners]
+        return sum(member.name != exclude and is_responsive(member) for member in voters), len(voters)
+
+    def _check_replaceable(self, member: MemberProcess, learners: Collection[str]) -> None:
+        """Raises ClusterError if too few other members run to replace this one, or if there are too many learners."""
+        peers, voters = self._count_votes(learners, exclude=member.name)
+        if peers <= voters // 2:
+            lost = "would lose" if is_running(member) else "has lost"
+            raise ClusterError(
+                f"member {member.name} {lost} its data{'' if self.data_dir else ', which is only in memory'}, and {peers} of "
+                f"{voters} members are too few to replace it. For a new cluster: kvcluster down, kvcluster up"
+            )
+        other_learners = sorted(set(learners) - {member.name})
+        if len(other_learners) >= int(self._planner.flags.get("max-learners", 1)):
+            names = " ".join(other_learners)
+            raise ClusterError(
+                f"member {member.name} cannot be replaced now: its replacement must join as a learner, and the cluster "
+                f"accepts no more of them. First run: kvcluster promote {names} (or: kvcluster remove {names})"
+            )
+
+    async def _replace(self, member: MemberProcess, *, is_learner: bool) -> None:
+        try:
+            async with asyncio.timeout(self._ready_s), await self._connect(exclude=member.name) as client:
+                await remove_member_at(client, member.peer_url)
+                await self._join(client, member, is_learner=is_learner)
+        except TimeoutError:
+            raise build_process_error(member, f"was not replaced within {self._ready_s:g} s") from None
+
+    async def _join(self, client: RemoteClient, member: MemberProcess, *, is_learner: bool) -> None:
+        """Adds a member to the cluster and starts it. Returns when it is a voter or, as a learner, has a leader.
+
+        If that fails, the member is removed again, because the cluster accepts only a few learners.
+        """
+        is_new = all(other.name != member.name for other in self.members)
+        try:
+            await self._try_join(client, member, is_learner=is_learner)
+        except BaseException:
+            await self._remove_and_terminate(member)
+            if is_new:
+                await self._unregister(member.name)
+            raise
+
+    async def _try_join(self, client: RemoteClient, member: MemberProcess, *, is_learner: bool) -> None:
+        id = await add_learner(client, member.peer_url)
+        infos = await client.members()
+        cluster = ",".join(
+            f"{member.name if info.id == id else info.name or f'{info.id:x}'}={url}"
+            for info in infos
+            for url in info.peer_urls
+        )
+        started = self._spawn(
+            member._replace(flags={**member.flags, "initial-cluster": cluster, "initial-cluster-state": "existing"})
+        )
+        self._planner.save_members(self.members)
+        if is_learner:
+            await wait_for_known_leader(started)
+        else:
+            await promote(client, id)
+
+    async def restart_member(self, name: MemberRef) -> bool:
+        """Stops a member if it is running, and starts it again. A member that could not rejoin is not stopped.
+
+        Args:
+            name: The member's name or number.
+
+        Returns:
+            Whether the member was replaced, as for `start_member`.
+        """
+        (name,) = await self.resolve(name)
+        member = self.member(name)
+        if self._must_replace(name):
+            self._check_replaceable(member, await find_learners(self.members))
+            await (await self._connect(exclude=name)).close()  # fails without the permission to replace it
+        if is_running(member):
+            await self.stop_member(name)
+        return await self.start_member(name)
+
+    async def wait_exited(self, name: MemberRef) -> int:
+        """Waits until a member that this process started has exited.
+
+        Args:
+            name: The member's name or number.
+
+        Returns:
+            The exit code, or the negative signal number.
+        """
+        return await self._children.wait_exited(self.member(name).name)
+
+    # -- the cluster --------------------------------------------------------------------------------------------------
+
+    async def status(self) -> list[MemberStatus]:
+        """Returns the status of each member, as `kvcluster status` shows it."""
+        return await cluster_status(self._directory)
+
+    def environment(self, name: MemberRef = "") -> dict[str, str]:
+        """Returns the environment variables that point etcdctl at this cluster.
+
+        Args:
+            name: A single member to connect to. By default, all members.
+        """
+        return etcdctl_environment(self.members if name == "" else [self.member(name)])
+
+    async def wait_leader(self, *, other_than: MemberRef | None = None) -> str:
+        """Waits until a quorum follows a leader.
+
+        Args:
+            other_than: The name or number of a former leader to ignore.
+
+        Returns:
+            The leader's name.
+
+        Raises:
+            ClusterError: No leader was elected in time, or too few members are running for a quorum.
+        """
+        ignored = [] if other_than is None else [name_of(other_than)]
+        if ignored and ignored[0] not in self.log_files:  # those include removed members
+            ignored = await self.resolve(*ignored)
+        try:
+            async with asyncio.timeout(self._ready_s):
+                while True:
+                    learners = await find_learners(self.members)
+                    running, voters = self._count_votes(learners)
+                    needed = voters // 2 + 1
+                    if running < needed:
+                        raise ClusterError(
+                            f"{running} of {voters} members can vote, and a leader needs {needed}: kvcluster start, or resume"
+                        )
+                    rows = [row for row in await self.status() if row.name not in learners]
+                    for row in rows:
+                        followers = sum(other.leader == row.id for other in rows)
+                        if row.is_leader and row.name not in ignored and followers >= needed:
+                            return row.name
+                    await asyncio.sleep(POLL_S)
+        except TimeoutError:
+            raise ClusterError(f"no leader with a quorum after {self._ready_s:g} s: see kvcluster status") from None
+
+    async def move_leader(self, name: MemberRef = "") -> str:
+        """Transfers leadership.
+
+        Args:
+            name: The new leader. By default, the follower with the most recent log.
+
+        Returns:
+            The new leader's name.
+        """
+        if name != "":
+            (name,) = await self.resolve(name)
+        leader = await self.wait_leader()
+        if leader == name:
+            return name
+        candidates = [row for row in await self.status() if row.state == "follower" and name in ("", row.name)]
+        if not candidates:
+            raise ClusterError(f"{f'member {name}' if name else 'no other member'} cannot lead: see kvcluster status")
+        target = max(candidates, key=lambda row: row.index)
+        async with await connect_as_admin([self.member(leader)], self._credentials) as client:
+            await client.move_leader(target.id)
+        return target.name
+
+    @checked
+    async def add_member(self, *, learner: bool = False) -> str:
+        """Adds a member on free ports as a learner, and promotes it once it has caught up.
+
+        Args:
+            learner: Leave the member a learner.
+
+        Returns:
+            The new member's name.
+
+        Raises:
+            TooManyLearnersError: The cluster has reached its limit of learners.
+        """
+        await self.wait_leader()
+        spec, listening = self._planner.plan_additional(
+            [member.name for member in self.members], has_proxy=self._has_proxy
+        )
+        if self._has_proxy:
+            async with edit_links(self._directory) as links:
+                links.routes[spec.name] = (spec.peer_url, listening)
+        member = self._planner.plan(spec, listening, "", "existing")
+        try:
+            async with asyncio.timeout(self._ready_s), await self._connect() as client:
+                await self._join(client, member, is_learner=learner)
+        except TimeoutError:
+            raise build_process_error(member, f"did not join within {self._ready_s:g} s") from None
+        return spec.name
+
+    async def promote(self, name: MemberRef) -> None:
+        """Promotes a learner to a voter once it has caught up.
+
+        Args:
+            name: The learner's name or number.
+        """
+        (name,) = await self.resolve(name)
+        member = self.member(name)
+        await self.wait_leader()
+        try:
+            async with asyncio.timeout(self._ready_s), await self._connect() as client:
+                membership = await find_member(client, member.peer_url)
+                if membership is None or not membership.is_learner:
+                    raise ClusterError(
+                        f"member {name} is {'not a learner' if membership else 'no longer in the cluster'}"
+                    )
+                await promote(client, membership.id)
+        except TimeoutError:
+            raise build_process_error(member, f"did not catch up within {self._ready_s:g} s") from None
+
+    async def remove_member(self, name: MemberRef) -> None:
+        """Removes a member from the cluster and terminates its process. A leader first transfers leadership.
+
+        Args:
+            name: The member's name or number.
+        """
+        (name,) = await self.resolve(name)
+        member = self.member(name)
+        if len(self.members) == 1:
+            raise ClusterError(f"member {name} is the only one")
+        if await self.wait_leader() == name:
+            await self.move_leader()
+        await self._remove_and_terminate(member)
+        await self._unregister(name)
+
+    async def _remove_and_terminate(self, member: MemberProcess) -> None:
+        """Removes a member from the cluster, and terminates its process."""
+        try:
+            async with asyncio.timeout(self._ready_s), await self._connect(exclude=member.name) as client:
+                await remove_member_at(client, member.peer_url)
+        except TimeoutError:
+            raise ClusterError(
+                f"member {member.name} was not removed within {self._ready_s:g} s; this requires a quorum"
+            ) from None
+        await terminate_processes([other for other in self.members if other.name == member.name])
+
+    async def _unregister(self, name: str) -> None:
+        """Removes an exited member from the member lists of the state directory and the data directory."""
+        self._directory.remove(name)
+        self._planner.save_members(self.members)
+        if self._has_proxy:
+            async with edit_links(self._directory) as links:
+                links.remove(name)

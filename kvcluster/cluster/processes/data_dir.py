@@ -1,0 +1,99 @@
+"""The layout of a cluster's data directory: a subdirectory per member, and members.json with their URLs.
+
+    data/members.json   data/m0/   data/m1/   data/m2/
+
+`kvcluster snapshot restore` and `kvcluster serve` create member directories without members.json, and the data
+directory may itself be such a member directory. Both layouts are detected too.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from kvcluster.cluster.processes.state import ClusterError, locked
+from kvcluster.config import MEMBER_FILE
+from kvcluster.support.process.private_dir import open_private_file
+
+MEMBERS = "members.json"
+
+
+class MemberSpec(NamedTuple):
+    """The name and addresses that a member keeps across restarts and replacement.
+
+    Attributes:
+        peer_url: The advertised peer URL.
+        has_data: Whether its directory had data. If it is empty now, the member has lost its vote and its log.
+    """
+
+    name: str
+    client_urls: list[str]
+    peer_url: str
+    has_data: bool = False
+
+
+@contextmanager
+def lock_data_dir(data_dir: Path) -> Iterator[None]:
+    """Creates and locks the data directory, so that no other process starts a cluster in it. Raises ClusterError."""
+    data_dir.mkdir(parents=True, exist_ok=True)
+    with ExitStack() as held:
+        try:
+            held.enter_context(locked(data_dir, waits=False))
+        except BlockingIOError:
+            raise ClusterError(f"another command is starting the cluster in {data_dir}") from None
+        yield
+
+
+def read_member_specs(data_dir: Path) -> list[MemberSpec]:
+    """Reads the members from members.json, or none if it is missing. Raises ClusterError for a corrupt file."""
+    file = data_dir / MEMBERS
+    try:
+        return [MemberSpec(**row) for row in json.loads(file.read_text())]
+    except FileNotFoundError:
+        return []
+    except (OSError, ValueError, TypeError) as cause:
+        raise ClusterError(f"{file} cannot be read: {cause}") from cause
+
+
+def write_member_specs(data_dir: Path, specs: Sequence[MemberSpec]) -> None:
+    """Writes and syncs members.json. Without it, a cluster with data could not be restarted."""
+    with open_private_file(data_dir / MEMBERS) as file:
+        file.write(json.dumps([spec._asdict() for spec in specs]).encode() + b"\n")
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def find_members(data_dir: Path) -> dict[str, str]:
+    """Returns the advertised peer URL of each member that has a directory, by name.
+
+    Raises ClusterError for the data of etcd, which an empty cluster beside it would seem to have lost.
+    """
+    from kvcluster.server import find_peer_url  # noqa: PLC0415 - --help needs no server
+
+    if databases := [*data_dir.glob("member/snap/db"), *data_dir.glob("*/member/snap/db")]:
+        raise ClusterError(
+            f"{data_dir} contains etcd data: use --from-snapshot with a snapshot of it and another directory, or "
+            f"restore one member with `kvcluster snapshot restore --skip-hash-check {databases[0]}`"
+        )
+    names = ["m0", *sorted(path.name for path in data_dir.iterdir() if path.is_dir())]
+    return {name: url for name in names if (url := find_peer_url(member_data_dir(data_dir, name)))}
+
+
+def member_data_dir(data_dir: Path, name: str) -> Path:
+    """Returns a member's directory. A member that uses the data directory itself is called m0."""
+    return data_dir if name == "m0" and (data_dir / MEMBER_FILE).exists() else data_dir / name
+
+
+def has_data(data_dir: Path, name: str) -> bool:
+    """Whether the member's directory contains anything. The member itself checks whether the data is complete."""
+    directory = member_data_dir(data_dir, name)
+    return directory.exists() and any(directory.iterdir())
+
+
+def cluster_data_dir(member_dir: Path) -> Path:
+    """Returns the data directory of the cluster whose first member has the directory `member_dir`."""
+    return member_dir if (member_dir / MEMBERS).exists() else member_dir.parent

@@ -1,0 +1,82 @@
+"""Fault injection for a ProcessCluster: signals to its members, and changes of the peer proxy's links."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import Protocol
+
+from kvcluster.client import RemoteClient
+from kvcluster.cluster.faults import ClusterFaults, HasLeader
+from kvcluster.cluster.processes.links import edit_links
+from kvcluster.cluster.processes.signals import is_running, kill_processes, send
+from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir
+from kvcluster.cluster.roles import MemberRef
+from kvcluster.links import Links
+
+
+class HasProcesses(HasLeader[str], Protocol):
+    """The subset of a ProcessCluster's interface that fault injection needs."""
+
+    @property
+    def members(self) -> list[MemberProcess]: ...
+
+    def member(self, name: MemberRef) -> MemberProcess: ...
+
+    async def resolve(self, *members: MemberRef, down_state: str = "") -> list[str]: ...
+
+
+class ProcessFaults(ClusterFaults[str]):
+    """Fault injection for a ProcessCluster. Network faults raise ClusterError unless it was started with `faults`."""
+
+    _cluster: HasProcesses
+
+    def __init__(
+        self, cluster: HasProcesses, directory: StateDir, connect: Callable[[], Awaitable[RemoteClient]]
+    ) -> None:
+        super().__init__(cluster)
+        self._directory = directory
+        self._connect = connect
+
+    @property
+    def links(self) -> Links | None:
+        """The current network faults: partitions, delays and losses. None if there is no peer proxy."""
+        return None if self._directory.proxy() is None else Links.from_json(self._directory.links_file.read_text())
+
+    async def kill(self, member: MemberRef) -> None:
+        """Kills a member with SIGKILL."""
+        await kill_processes([await self._find_running(member)])
+
+    async def pause(self, member: MemberRef) -> None:
+        """Freezes a member with SIGSTOP. It keeps its connections but does not respond."""
+        send(await self._find_running(member), signal.SIGSTOP)
+
+    async def resume(self, member: MemberRef) -> None:
+        """Resumes a paused member with SIGCONT."""
+        send(await self._find_running(member, down_state="paused"), signal.SIGCONT)
+
+    async def _find_running(self, member: MemberRef, down_state: str = "") -> MemberProcess:
+        (name,) = await self._cluster.resolve(member, down_state=down_state)
+        return check_running(self._cluster.member(name))
+
+    def _names(self) -> list[str]:
+        return [member.name for member in self._cluster.members]
+
+    async def _resolve(self, *members: MemberRef) -> list[str]:
+        return await self._cluster.resolve(*members)
+
+    def _edit_links(self) -> AbstractAsyncContextManager[Links]:
+        return edit_links(self._directory)
+
+    @asynccontextmanager
+    async def _client(self) -> AsyncIterator[RemoteClient]:
+        async with await self._connect() as client:
+            yield client
+
+
+def check_running(member: MemberProcess) -> MemberProcess:
+    """Returns the member. Raises ClusterError if it has exited."""
+    if not is_running(member):
+        raise ClusterError(f"member {member.name} is not running")
+    return member

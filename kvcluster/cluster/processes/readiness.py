@@ -1,0 +1,125 @@
+"""Readiness checks for member processes, with the reason when one fails to start."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from kvcluster.client import connect
+from kvcluster.cluster.processes.signals import POLL_S, is_running
+from kvcluster.cluster.processes.state import ClusterError, MemberProcess
+from kvcluster.cluster.status.members import AUTH_ERRORS, QUERY_TIMEOUT_S, client_tls, query_members
+from kvcluster.config import find_socket_path
+from kvcluster.errors import KvClusterError, NoLeaderError
+from kvcluster.support.process.tasks import cancel_tasks
+
+PROBE_INTERVAL_S = 0.01
+"""The poll interval for a member that is starting. Every start takes up to this much longer."""
+
+
+class PortInUseError(ClusterError):
+    """Another process took a port after it was checked and before the member opened it."""
+
+
+def build_process_error(process: MemberProcess, problem: str) -> ClusterError:
+    """Builds the error for a failed member or proxy, with the tail of its log."""
+    try:
+        lines = Path(process.log).read_text(errors="replace").splitlines()[-5:]
+    except OSError:
+        lines = []
+    details = "".join(f"\n  {line}" for line in lines)
+    cls = PortInUseError if any("in use" in line for line in lines) else ClusterError
+    name = "the proxy between the members" if process.name == "proxy" else f"member {process.name}"
+    return cls(f"{name} {problem}{':' if details else ''}{details}")
+
+
+async def wait_ready(
+    members: Sequence[MemberProcess], timeout_s: float, wait_exited: Callable[[str], Awaitable[int]]
+) -> None:
+    """Waits until all members are healthy. Polls them in parallel, and checks that their processes are running.
+
+    `wait_exited(name)` returns a member's exit code. Raises ClusterError with the tail of the log if a member exits or
+    times out, and PortInUseError if its port was in use.
+    """
+    last_errors: dict[str, str] = {}
+    probes = {asyncio.ensure_future(_until_ready(member, last_errors)): member for member in members}
+    try:
+        async with asyncio.timeout(timeout_s):
+            while waiting := [task for task in probes if not task.done()]:
+                for member in members:
+                    if not is_running(member):
+                        raise build_process_error(member, f"exited with code {await wait_exited(member.name)}")
+                await asyncio.wait(waiting, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED)
+    except TimeoutError:
+        late = [member for task, member in probes.items() if not task.done()]
+        names = ", ".join(member.name for member in late)
+        details = last_errors.get(late[0].name, "no connection")
+        if late[0].flags.get("trusted-ca-file"):
+            details += "; with --trusted-ca-file the certificate in --cert-file must be valid for clients, too"
+        raise build_process_error(
+            late[0], f"not ready within {timeout_s:g} s (waiting for {names}; {details})"
+        ) from None
+    finally:
+        await cancel_tasks(probes)
+
+
+async def _until_ready(member: MemberProcess, last_errors: dict[str, str]) -> None:
+    """Waits until the member serves a linearizable read, like `etcdctl endpoint health`.
+
+    Learners reject such reads, and only need a leader. The last error is stored in `last_errors` under the member's name.
+    """
+    while True:
+        await _until_serving(member)
+        try:
+            await _check_ready(member)
+            return
+        except (OSError, KvClusterError) as error:
+            last_errors[member.name] = str(error) or type(error).__name__
+            await asyncio.sleep(PROBE_INTERVAL_S)
+
+
+async def _check_ready(member: MemberProcess) -> None:
+    """Raises OSError or KvClusterError unless the member is ready."""
+    tls = client_tls(member.flags)
+    try:
+        async with await connect(member.client_url, timeout_s=QUERY_TIMEOUT_S, tls=tls) as client:
+            status = await client.status()
+            if not status.is_learner:
+                await client.get(b"health")
+            elif not status.leader:
+                raise NoLeaderError
+    except AUTH_ERRORS:
+        from kvcluster.cluster.status.monitoring import check_linearizable_read, read_published_status  # noqa: PLC0415 - aiohttp is slow to load
+
+        published = await read_published_status(member.client_url, tls)
+        if not published.is_learner:
+            await check_linearizable_read(member.client_url, tls)
+        elif not published.leader:
+            raise NoLeaderError from None
+
+
+async def wait_for_known_leader(member: MemberProcess) -> None:
+    """Waits until the member has a leader. This is the check for learners, which serve no linearizable reads."""
+    await _until_serving(member)
+    while True:
+        (row,) = await query_members([member])
+        if row.leader:
+            return
+        await asyncio.sleep(POLL_S)
+
+
+async def _until_serving(member: MemberProcess) -> None:
+    """Waits until the member accepts connections. Polls quickly, whereas `connect` would back off."""
+    path, address = find_socket_path(member.client_url), urlsplit(member.client_url)
+    while True:
+        try:
+            if path is None:
+                _, writer = await asyncio.open_connection(address.hostname, address.port)
+            else:
+                _, writer = await asyncio.open_unix_connection(path)
+            writer.close()
+            return
+        except OSError:
+            await asyncio.sleep(PROBE_INTERVAL_S)

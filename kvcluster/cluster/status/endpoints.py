@@ -1,0 +1,122 @@
+"""Member status of a store that is known only by its client endpoints, such as the external etcd of an API server.
+
+    each endpoint ─► member list ─► linearizable read      a read that succeeds proves a quorum
+                         └─► each member: status           the first list is used
+
+All requests run concurrently on new connections, so a frozen member delays no other. The query ends after
+QUORUM_TIMEOUT_S if no quorum has responded. Otherwise a slow member gets the usual QUERY_TIMEOUT_S.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+
+from kvcluster.client import MemberInfo, TlsConfig
+from kvcluster.client.endpoints import parse_endpoints
+from kvcluster.client.pool import build_pool
+from kvcluster.client.remote import RemoteClient
+from kvcluster.cluster.status.members import (
+    AUTH_ERRORS,
+    QUERY_TIMEOUT_S,
+    MemberStatus,
+    describe_lost_quorum,
+    fill_in_lags,
+    query_published,
+    query_status,
+)
+from kvcluster.errors import KvClusterError
+from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing.timeouts import response_timeout
+
+QUORUM_TIMEOUT_S = 0.8
+"""Short enough that a command reports a lost quorum within two seconds of its start."""
+
+
+async def endpoint_status(endpoints: Sequence[str], tls: TlsConfig = TlsConfig()) -> list[MemberStatus]:
+    """Queries the status of each member at its advertised URLs. The PIDs are 0.
+
+    If no endpoint sends the member list, there is a row for each endpoint instead, named by its address.
+    """
+    survey = _Survey(endpoints, tls)
+    try:
+        return await survey.run()
+    finally:
+        await cancel_tasks(survey.tasks)
+
+
+class _Survey:
+    """One query of all members. Its tasks fill in the rows as the responses arrive."""
+
+    def __init__(self, endpoints: Sequence[str], tls: TlsConfig) -> None:
+        self._tls = tls
+        self._endpoints = [
+            MemberStatus(endpoint.path or endpoint.authority, 0, str(endpoint), True, "no response")
+            for endpoint in parse_endpoints(endpoints, is_tls=any(tls))
+        ]
+        self._members: list[tuple[MemberStatus, int]] = []
+        self._has_quorum = False
+        self.tasks = [asyncio.create_task(self._query_endpoint(index)) for index in range(len(self._endpoints))]
+
+    async def run(self) -> list[MemberStatus]:
+        with suppress(TimeoutError):
+            async with response_timeout(QUORUM_TIMEOUT_S):
+                while not self._has_quorum and (pending := [task for task in self.tasks if not task.done()]):
+                    await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+        if not self._members:
+            return self._endpoints
+        if self._has_quorum or not describe_lost_quorum([row for row, _ in self._members]):
+            await asyncio.wait(self.tasks[len(self._endpoints) :])
+        rows = fill_in_lags(self._members)
+        if self._has_quorum and describe_lost_quorum(rows):  # the advertised URLs may not be reachable from this host
+            return [row if row.id else row._replace(state="unknown") for row in rows]
+        return rows
+
+    async def _query_endpoint(self, index: int) -> None:
+        try:
+            async with _connect_once(self._endpoints[index].url, self._tls) as client:
+                self._query_members(await client.members())
+                with suppress(*AUTH_ERRORS):
+                    await client.get(b"health")
+                self._has_quorum = True
+        except AUTH_ERRORS as error:
+            self._endpoints[index] = self._endpoints[index]._replace(state="unknown", error=str(error))
+        except (OSError, KvClusterError) as error:
+            self._endpoints[index] = _describe_failure(self._endpoints[index], error)
+
+    def _query_members(self, members: Sequence[MemberInfo]) -> None:
+        """Starts a query of each member, unless another endpoint has sent its list first."""
+        if self._members:
+            return
+        for index, member in enumerate(sorted(members, key=lambda member: member.name)):
+            self._members.append((MemberStatus(member.name, 0, ",".join(member.client_urls), True, "no response"), 0))
+            self.tasks.append(asyncio.create_task(self._query_member(index, member.client_urls)))
+
+    async def _query_member(self, index: int, urls: Sequence[str]) -> None:
+        base, _ = self._members[index]
+        for url in urls:
+            try:
+                async with _connect_once(url, self._tls) as client:
+                    self._members[index] = await query_status(client, base)
+                return
+            except AUTH_ERRORS:
+                self._members[index] = base._replace(state="unknown"), 0
+                self._members[index] = await query_published(url, self._tls, base)
+                return
+            except (OSError, KvClusterError) as error:
+                self._members[index] = _describe_failure(base, error), 0
+
+
+@asynccontextmanager
+async def _connect_once(url: str, tls: TlsConfig) -> AsyncIterator[RemoteClient]:
+    """Like `connect`, but a refused connection is not retried."""
+    pool = build_pool([url], tls)
+    async with RemoteClient(pool, timeout_s=QUERY_TIMEOUT_S) as client:
+        await pool.acquire()
+        yield client
+
+
+def _describe_failure(base: MemberStatus, error: Exception) -> MemberStatus:
+    is_closed = isinstance(error.__cause__, ConnectionRefusedError | FileNotFoundError)
+    return base._replace(state="unreachable" if is_closed else "no response", error=str(error) or "no response")

@@ -5,7 +5,8 @@
     a member ──▶ the proxy, at the peer's advertised URL ──▶ the peer's listen URL
 
 DIR/links.wanted.json has the settings (links.py). After changing it, send SIGHUP: the proxy renames it to links.json once
-the settings apply. The proxy identifies the dialer from the handshake (protocol.py), so members must use a secret and no TLS.
+the settings apply. If it cannot apply them, it logs the reason and removes the file.
+The proxy identifies the dialer from the handshake (protocol.py), so members must use a secret and no TLS.
 
 A cut link loses all messages, but stays connected, as when a cable is pulled; new connections are closed.
 
@@ -53,6 +54,10 @@ class Proxy:
             self._servers[name] = await asyncio.start_server(partial(self._serve, name), host, port, backlog=BACKLOG)
         self._links = links
         self._wanted.rename(self._applied)
+
+    def reject(self) -> None:
+        """Discards the settings in links.wanted.json. The previous settings stay in links.json."""
+        self._wanted.unlink(missing_ok=True)
 
     async def _serve(self, target: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serves a connection to `target` until either side closes it."""
@@ -112,10 +117,16 @@ async def main(directory: Path) -> None:
     proxy = Proxy(directory)
     changed = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, changed.set)
+    await proxy.apply()
     while True:
-        await proxy.apply()
         await changed.wait()
         changed.clear()
+        try:
+            await proxy.apply()
+        except OSError as error:
+            # The port of a new member is in use. Exiting would cut the links between all other members.
+            print(error, file=sys.stderr, flush=True)
+            proxy.reject()
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Self
 
@@ -29,7 +29,13 @@ from kvcluster.cluster.processes.faults import ProcessFaults, check_running
 from kvcluster.cluster.processes.layout import Layout
 from kvcluster.cluster.processes.links import edit_links, wait_applied
 from kvcluster.cluster.processes.member_specs import MemberPlanner, split_flags
-from kvcluster.cluster.processes.readiness import PortInUseError, build_process_error, wait_for_known_leader, wait_ready
+from kvcluster.cluster.processes.readiness import (
+    PortInUseError,
+    build_process_error,
+    wait_for_known_leader,
+    wait_ready,
+    wait_unless_exited,
+)
 from kvcluster.cluster.processes.signals import POLL_S, is_running, kill_processes, terminate_processes
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir, default_state_dir
 from kvcluster.cluster.replacement import add_learner, find_member, promote, remove_member_at
@@ -410,10 +416,8 @@ class ProcessCluster:
             member._replace(flags={**member.flags, "initial-cluster": cluster, "initial-cluster-state": "existing"})
         )
         self._planner.save_members(self.members)
-        if is_learner:
-            await wait_for_known_leader(started)
-        else:
-            await promote(client, id)
+        joining = wait_for_known_leader(started) if is_learner else promote(client, id)
+        await wait_unless_exited([asyncio.ensure_future(joining)], [started], self.wait_exited)
 
     async def restart_member(self, name: MemberRef) -> bool:
         """Stops a member if it is running, and starts it again. A member that could not rejoin is not stopped.
@@ -528,6 +532,13 @@ class ProcessCluster:
             TooManyLearnersError: The cluster has reached its limit of learners.
         """
         await self.wait_leader()
+        for _ in range(PORT_ATTEMPTS - 1):
+            with suppress(PortInUseError):
+                return await self._try_add_member(is_learner=learner)
+        return await self._try_add_member(is_learner=learner)
+
+    async def _try_add_member(self, *, is_learner: bool) -> str:
+        """Adds a member on ports that are free now. Raises PortInUseError if another process takes one of them first."""
         spec, listening = self._planner.plan_additional(
             [member.name for member in self.members], has_proxy=self._has_proxy
         )
@@ -537,9 +548,13 @@ class ProcessCluster:
         member = self._planner.plan(spec, listening, "", "existing")
         try:
             async with asyncio.timeout(self._ready_s), await self._connect() as client:
-                await self._join(client, member, is_learner=learner)
+                await self._join(client, member, is_learner=is_learner)
         except TimeoutError:
             raise build_process_error(member, f"did not join within {self._ready_s:g} s") from None
+        except PortInUseError:
+            # The member had no data before this attempt. If its new files stayed, the next attempt would skip its name.
+            self._planner.remove_data(spec.name)
+            raise
         return spec.name
 
     async def promote(self, name: MemberRef) -> None:

@@ -38,7 +38,10 @@ async def wait_applied(directory: StateDir, proxy: MemberProcess) -> None:
 
 @asynccontextmanager
 async def edit_links(directory: StateDir) -> AsyncIterator[Links]:
-    """Yields the links for editing, then waits until the proxy has applied them. Raises ClusterError without a proxy."""
+    """Yields the links for editing, then waits until the proxy has applied them.
+
+    Raises ClusterError without a proxy, and PortInUseError if the proxy cannot listen for a new member.
+    """
     proxy = directory.proxy()
     if proxy is None:
         raise ClusterError(
@@ -50,3 +53,7 @@ async def edit_links(directory: StateDir) -> AsyncIterator[Links]:
     write_private_file(directory.wanted_links_file, links.to_json())
     send(proxy, signal.SIGHUP)
     await wait_applied(directory, proxy)
+    applied = Links.from_json(directory.links_file.read_text())
+    for name in links.routes:
+        if name not in applied.routes:
+            raise build_process_error(proxy, f"cannot listen for member {name}")

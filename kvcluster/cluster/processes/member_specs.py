@@ -122,7 +122,7 @@ class MemberPlanner:
             self.save([spec._replace(has_data=True) for spec in specs])
         except BaseException:
             for spec in specs:
-                shutil.rmtree(member_data_dir(self.data_dir, spec.name), ignore_errors=True)
+                self.remove_data(spec.name)
             raise
 
     def load(self) -> list[MemberSpec]:
@@ -190,6 +190,10 @@ class MemberPlanner:
 
     def has_data(self, name: str) -> bool:
         return self.data_dir is not None and has_data(self.data_dir, name)
+
+    def remove_data(self, name: str) -> None:
+        if self.data_dir is not None:
+            shutil.rmtree(member_data_dir(self.data_dir, name), ignore_errors=True)
 
     def save(self, specs: Sequence[MemberSpec]) -> None:
         if self.data_dir is not None:

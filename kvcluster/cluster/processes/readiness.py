@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -47,13 +47,9 @@ async def wait_ready(
     probes = {asyncio.ensure_future(_until_ready(member, last_errors)): member for member in members}
     try:
         async with asyncio.timeout(timeout_s):
-            while waiting := [task for task in probes if not task.done()]:
-                for member in members:
-                    if not is_running(member):
-                        raise build_process_error(member, f"exited with code {await wait_exited(member.name)}")
-                await asyncio.wait(waiting, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED)
+            await wait_unless_exited(probes, members, wait_exited)
     except TimeoutError:
-        late = [member for task, member in probes.items() if not task.done()]
+        late = [member for probe, member in probes.items() if probe.cancelled()] or members
         names = ", ".join(member.name for member in late)
         details = last_errors.get(late[0].name, "no connection")
         if late[0].flags.get("trusted-ca-file"):
@@ -61,8 +57,27 @@ async def wait_ready(
         raise build_process_error(
             late[0], f"not ready within {timeout_s:g} s (waiting for {names}; {details})"
         ) from None
+
+
+async def wait_unless_exited(
+    tasks: Collection[asyncio.Task[None]],
+    members: Sequence[MemberProcess],
+    wait_exited: Callable[[str], Awaitable[int]],
+) -> None:
+    """Waits for tasks that can only finish while these members run. No task is left running afterwards.
+
+    Raises the error of a task, or ClusterError with the tail of the log as soon as a member has exited.
+    """
+    try:
+        while waiting := [task for task in tasks if not task.done()]:
+            for member in members:
+                if not is_running(member):
+                    raise build_process_error(member, f"exited with code {await wait_exited(member.name)}")
+            await asyncio.wait(waiting, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED)
+        for task in tasks:
+            task.result()
     finally:
-        await cancel_tasks(probes)
+        await cancel_tasks(tasks)
 
 
 async def _until_ready(member: MemberProcess, last_errors: dict[str, str]) -> None:

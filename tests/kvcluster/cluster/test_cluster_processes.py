@@ -10,7 +10,7 @@ import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, ExitStack
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -25,11 +25,12 @@ from kvcluster.cluster import (
     cluster_status,
     default_state_dir,
     is_alive,
-    state,
     terminate_cluster,
 )
+from kvcluster.cluster.processes import state
 from kvcluster.cluster.processes.children import Children
 from kvcluster.cluster.processes.links import wait_applied
+from kvcluster.cluster.processes.member_specs import MemberPlanner
 from kvcluster.cluster.processes.readiness import PortInUseError
 from kvcluster.cluster.processes.signals import kill_processes
 from kvcluster.errors import ConfigError, KvClusterError
@@ -37,6 +38,7 @@ from kvcluster.links import Links
 from kvcluster.peer import fetch_membership, read_secret
 from kvcluster.support.process.private_dir import TEMP_SUFFIX
 from tests.ports import free_ports
+from tests.waiting import WAIT_S
 
 PREFIX = b"writes/"
 
@@ -461,6 +463,38 @@ async def test_a_port_that_the_proxy_finds_taken_is_reported_as_such(tmp_path: P
         proxy = Children().run(proxy, "kvcluster.peer.proxy", str(tmp_path))
         with pytest.raises(PortInUseError, match="in use"):
             await wait_applied(directory, proxy)
+
+
+@pytest.mark.process
+async def test_a_new_member_gets_other_ports_if_another_process_takes_them_first(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    """The proxy loses its port in the first attempt, and the member in the second."""
+    plan_additional = MemberPlanner.plan_additional
+    taken: list[socket.socket] = []
+
+    def plan_and_take_a_port(planner: MemberPlanner, names: list[str], *, has_proxy: bool):
+        spec, listen_peer_url = plan_additional(planner, names, has_proxy=has_proxy)
+        if len(taken) < 2:
+            url = listen_peer_url if taken else spec.peer_url
+            taken.append(sockets.enter_context(socket.create_server(("127.0.0.1", urlsplit(url).port))))
+        return spec, listen_peer_url
+
+    monkeypatch.setattr(MemberPlanner, "plan_additional", plan_and_take_a_port)
+    with ExitStack() as sockets:
+        async with ProcessCluster(
+            members=1,
+            base_port=0,
+            state_dir=tmp_path / "state",
+            data_dir=tmp_path / "data",
+            faults=True,
+            ready_s=WAIT_S,
+        ) as cluster:
+            assert await cluster.add_member() == "m1"
+            assert len(taken) == 2
+            async with await connect(cluster.client_urls[1]) as client:
+                await client.put(b"a", b"1")
+                assert sorted(member.name for member in await client.members()) == ["m0", "m1"]
 
 
 def test_only_one_process_at_a_time_claims_a_state_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

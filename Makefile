@@ -9,14 +9,20 @@ INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check -c c
 EXPLAIN = { echo 'If a package could not be built: it has no build for this version of Python yet. Remove $(VENV), and choose another one: make PYTHON=python3.13'; exit 1; }
 BINARIES := $(wildcard tools/binaries/*)
 TOOLS := build/packaging/bin
+# Each target installs only what it needs, and records that in one of these files.
+PROJECT_STAMP := $(VENV)/.installed-project
 RUN_STAMP := $(VENV)/.installed
-QUICK_STAMP := $(VENV)/.installed-quick
 TEST_STAMP := $(VENV)/.installed-test
+INTEGRATION_STAMP := $(VENV)/.installed-integration
+LINT_STAMP := $(VENV)/.installed-lint
 
 # Python keeps its bytecode, whatever the shell says: tests start hundreds of Python processes.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up demo quick test fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-knee bench-large bench-ordinary bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
+# Two runs of pip must not change one environment at the same time.
+.NOTPARALLEL:
+
+.PHONY: help up demo test integration fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-knee bench-large bench-ordinary bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -26,27 +32,33 @@ $(BIN)/pip:
 	@$(PYTHON) -c 'import sys; sys.exit("kvcluster needs Python 3.11 or newer: make PYTHON=python3.11" if sys.version_info < (3, 11) else 0)'
 	$(PYTHON) -m venv $(VENV)
 
-$(RUN_STAMP): pyproject.toml constraints.txt $(BINARIES) | $(BIN)/pip
+$(PROJECT_STAMP): pyproject.toml constraints.txt | $(BIN)/pip
 	@echo 'Installing this project into $(VENV). This happens once, and takes about a minute.'
 	@$(INSTALL) -e . || $(EXPLAIN)
+	@touch $@
+
+$(RUN_STAMP): $(PROJECT_STAMP) $(BINARIES)
 	@$(BIN)/python tools/binaries kubectl etcdctl || true  # the cluster works without them
 	@touch $@
 
-$(QUICK_STAMP): pyproject.toml constraints.txt | $(BIN)/pip
-	@echo 'Installing this project and pytest into $(VENV). This happens once, and takes about a minute.'
-	@$(INSTALL) -e . || $(EXPLAIN)
-	@$(BIN)/python tools/install_libraries.py quick
-	@touch $@
-
-$(TEST_STAMP): pyproject.toml constraints.txt $(BINARIES) | $(BIN)/pip
-	@echo 'Installing this project and its test tools into $(VENV). This happens once, and takes some minutes.'
-	@$(INSTALL) -e . || $(EXPLAIN)
+$(TEST_STAMP): $(PROJECT_STAMP) $(BINARIES)
+	@echo 'Installing pytest, and the clients of etcd and Kubernetes, into $(VENV). This happens once.'
 	@$(BIN)/python tools/install_libraries.py test
 	@$(BIN)/python tools/binaries kubectl etcdctl etcdutl etcd
+	@$(BIN)/python -m compileall -q apiserver kvcluster  # once, instead of in each of the first processes
+	@touch $@ $(RUN_STAMP)
+
+$(INTEGRATION_STAMP): $(TEST_STAMP)
+	@echo 'Installing Node, Playwright, Dask and other tools of the integration tests into $(VENV). This happens once.'
+	@$(BIN)/python tools/install_libraries.py integration
 	@PATH="$(CURDIR)/$(BIN):$$PATH" npm install --silent --no-fund --no-audit --fetch-retries=1 --fetch-retry-mintimeout=1000 --fetch-timeout=30000 --prefix $(VENV)/node $(NODE_CLIENT) \
 	  || echo 'no $(NODE_CLIENT): its tests will be skipped'
-	@$(BIN)/python -m compileall -q apiserver kvcluster  # once, instead of in each of the first processes
-	@touch $@ $(RUN_STAMP) $(QUICK_STAMP)
+	@touch $@
+
+$(LINT_STAMP): $(PROJECT_STAMP)
+	@echo 'Installing ruff, mypy and mkdocs into $(VENV). This happens once.'
+	@$(INSTALL) -e '.[lint]' || $(EXPLAIN)
+	@touch $@
 
 up: $(RUN_STAMP)  ## Start a cluster in one process, deploy examples/web.yaml, stay up until Ctrl-C
 	@exec $(BIN)/apiserver up --nodes 3 --apply examples/web.yaml
@@ -54,11 +66,11 @@ up: $(RUN_STAMP)  ## Start a cluster in one process, deploy examples/web.yaml, s
 demo: $(RUN_STAMP)  ## Run a shop on real nodes: a new version under load, a lost node (RUNTIME=cri: in containers)
 	@exec $(BIN)/python examples/shop/demo.py $(or $(RUNTIME),process)
 
-quick: $(QUICK_STAMP)  ## Run the tests that start no process; needs no binaries (ARGS='tests/kvcluster/raft' for a part)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m 'not slow and not process' -n auto --dist worksteal $(ARGS)
+test: $(TEST_STAMP)  ## Test the core, and each application once, on all cores (ARGS='tests/kvcluster/raft' for a part)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -p tests.without_integration -n auto --dist worksteal $(ARGS)
 
-test: $(TEST_STAMP)  ## Run all but the slow tests, on all cores (ARGS='tests/kvcluster/raft' for a part)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -n auto --dist worksteal $(ARGS)
+integration: $(INTEGRATION_STAMP)  ## Run the tests that `make test` leaves out, except the slow ones (ARGS='tests/docs' for a part)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m 'integration and not slow' -n auto --dist worksteal $(ARGS)
 
 # The compiled packages are installed there; the source stays as it is, so that an edit always counts in all other targets.
 fast:  ## Compile the packages with most of the work, and install all in build/fast (docs/fast.md)
@@ -69,25 +81,25 @@ fast:  ## Compile the packages with most of the work, and install all in build/f
 	build/fast/bin/kvcluster --version
 
 # The compiled packages come before those of the checkout, in all processes that tests start, too.
-test-fast: fast $(TEST_STAMP)  ## Run the tests on the compiled packages (ARGS='tests/kvcluster' for a part)
+test-fast: fast $(INTEGRATION_STAMP)  ## Run the tests on the compiled packages (ARGS='tests/kvcluster' for a part)
 	PATH="$(CURDIR)/$(BIN):$$PATH" PYTHONSAFEPATH=1 PYTHONPATH="$$(echo $(CURDIR)/build/fast/lib/python3*/site-packages):$(CURDIR)" \
 	  $(BIN)/python -m pytest -n auto --dist worksteal $(or $(ARGS),tests/kvcluster tests/apiserver)
 
-slow: $(TEST_STAMP) $(if $(ARGS),,test-fast)  ## Run what `make test` leaves out: more seeds, kubectl on every store, the compiled build
+slow: $(INTEGRATION_STAMP) $(if $(ARGS),,test-fast)  ## Run the slow tests: more seeds, kubectl on every store, the compiled build
 	@$(BIN)/python tools/binaries kubeadm kubelet kube-proxy kube-apiserver kube-controller-manager kube-scheduler || test -z "$$STRICT_INSTALL"  # or tests skip
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m slow $(or $(ARGS),-n auto --dist worksteal)
 
 repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and replay each bug ten times
 	cd examples && $(CURDIR)/$(BIN)/python -m pytest faulty_operators website_operator -m repeated $(or $(ARGS),-n auto)
 
-lint: $(TEST_STAMP) docs  ## Check style, types, layers, the public API and the documentation
+lint: $(LINT_STAMP) docs  ## Check style, types, layers, the public API and the documentation
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-cache
 	$(BIN)/python tools/check_api.py
 
-proto: $(TEST_STAMP)  ## Rebuild kvcluster/pb from proto/*.proto
+proto: $(INTEGRATION_STAMP)  ## Rebuild kvcluster/pb from proto/*.proto
 	$(BIN)/python proto/build.py
 
 # The packages of one platform, so that every machine writes the same.
@@ -155,14 +167,14 @@ conformance: $(TEST_STAMP)  ## Run the published suites of etcd clients on ours 
 compatibility: $(TEST_STAMP)  ## Ask the API server for everything Kubernetes has; writes docs/compatibility.md
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.compatibility.page
 
-pictures: $(TEST_STAMP)  ## Make pictures of the page in build/dashboard: light, dark, on a projector and a phone; and docs/dashboard.gif
+pictures: $(INTEGRATION_STAMP)  ## Make pictures of the page in build/dashboard: light, dark, on a projector and a phone; and docs/dashboard.gif
 	$(BIN)/python -m tools.dashboard_pictures build/dashboard
 	cp build/dashboard/dashboard.gif docs/dashboard.gif
 
-docs: $(TEST_STAMP)  ## Build the documentation site in build/site; a broken link is an error
+docs: $(LINT_STAMP)  ## Build the documentation site in build/site; a broken link is an error
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
 
-fuzz: $(TEST_STAMP)  ## Attack both servers while another client works, then ten minutes of schemathesis (FOR=600)
+fuzz: $(INTEGRATION_STAMP)  ## Attack both servers while another client works, then ten minutes of schemathesis (FOR=600)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.fuzz.attacks
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.fuzz.run --seconds $(or $(FOR),600)
 

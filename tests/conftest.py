@@ -17,10 +17,7 @@ from hypothesis import strategies as st
 
 from kvcluster.support.process.listening import raise_open_files_limit
 from kvcluster.version import build_version
-from tests import (
-    process_marker,
-    waiting,  # noqa: F401 - a bad KVCLUSTER_TEST_WAIT_S stops the run here, with one message
-)
+from tests import waiting  # noqa: F401 - a bad KVCLUSTER_TEST_WAIT_S stops the run here, with one message
 from tests.hypothesis_constants import ignore_local_constants
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -48,13 +45,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--rewrite", action="store_true", help="update Raft's transcripts and the known CRD differences")
 
 
-def pytest_configure(config: pytest.Config) -> None:
-    config.pluginmanager.register(process_marker)
-
-
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """One for each core, and one more if tests of real processes run, which often wait for them."""
-    return (os.cpu_count() or 1) + ("not process" not in config.getoption("markexpr"))
+    """One worker for each core. Integration tests often wait for other processes, so they get one more."""
+    cores = os.cpu_count() or 1
+    if config.pluginmanager.has_plugin("tests.without_integration"):
+        return cores
+    return cores + 1
 
 
 @pytest.hookimpl(wrapper=True)

@@ -15,8 +15,6 @@ from tools import install_libraries
 MODULES = {
     "etcd-sdk-python": "pyetcd",
     "grpcio-tools": "grpc_tools",
-    "import-linter": "importlinter",
-    "mkdocstrings-python": "griffe",
     "pykube-ng": "pykube",
 }
 """The modules that are not named after their library."""

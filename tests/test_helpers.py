@@ -1,7 +1,8 @@
-"""The helpers that all tests share: ports, the timeout and the marker `process`."""
+"""The helpers that all tests share: ports, the timeout and the marker `integration`."""
 
 from __future__ import annotations
 
+import re
 import runpy
 import subprocess
 import sys
@@ -14,7 +15,6 @@ from tests.ports import free_ports
 from tests.processes import RUN_PYTEST
 
 
-@pytest.mark.process
 def test_no_other_process_gets_a_port_on_which_nobody_listens_yet():
     (port,) = free_ports(1)
     code = f"from tests.ports import reserve; print(reserve({port}))"
@@ -33,16 +33,24 @@ def test_a_bad_timeout_is_rejected(monkeypatch, setting):
         runpy.run_path(waiting.__file__)
 
 
-@pytest.mark.process
-def test_a_test_that_starts_a_process_needs_the_marker(tmp_path: Path):
-    (tmp_path / "test_it.py").write_text(
-        "import os, pytest, subprocess\n"
-        "def test_unmarked(): subprocess.run(['true'])\n"
-        "def test_fork(): os.waitpid(os.fork() or os._exit(0), 0)\n"
-        "@pytest.mark.process\n"
-        "def test_marked(): subprocess.run(['true'])\n"
-        "def test_in_process(): pass\n"
+def test_make_test_and_make_integration_divide_the_tests_between_them(tmp_path: Path):
+    (tmp_path / "test_mixed.py").write_text(
+        "import pytest\n"
+        "from tests.repetitions import integration_after\n"
+        "@pytest.mark.parametrize('seed', integration_after(1, range(2)))\n"
+        "def test_seed(seed): pass\n"
     )
-    command = [*RUN_PYTEST, "--disable-plugin-autoload", "-p", "tests.process_marker"]
-    report = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stdout
-    assert "2 failed, 2 passed" in report and "needs @pytest.mark.process, because it starts ['true']" in report, report
+    (tmp_path / "test_whole.py").write_text(
+        "import pathlib, pytest\n"
+        "pytestmark = pytest.mark.integration\n"
+        "pathlib.Path('imported').touch()\n"
+        "def test_browser(): pass\n"
+    )
+
+    def collect(*options: str) -> list[str]:
+        command = [*RUN_PYTEST, "--disable-plugin-autoload", "--collect-only", *options]
+        return re.findall(r"\.py::(\S+)", subprocess.check_output(command, cwd=tmp_path, text=True))
+
+    assert collect("-p", "tests.without_integration") == ["test_seed[0]"]
+    assert not (tmp_path / "imported").exists()
+    assert collect("-m", "integration") == ["test_seed[1]", "test_browser"]

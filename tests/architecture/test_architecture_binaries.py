@@ -9,9 +9,6 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.process
-
-
 SCRIPT = Path(__file__).resolve().parents[2] / "tools" / "binaries"
 
 

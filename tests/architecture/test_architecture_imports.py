@@ -42,7 +42,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("package", ["kvcluster", "apiserver"])
 def test_importing_a_package_does_not_load_its_modules(package: str):
     found = list_modules(f"import {package}, sys; print(*sys.modules)")
@@ -51,7 +50,6 @@ def test_importing_a_package_does_not_load_its_modules(package: str):
     assert "asyncio" not in found
 
 
-@pytest.mark.process
 def test_the_command_line_does_not_load_the_commands():
     """A cluster runs each of its parts as a process with one command, which must not load the modules of the other commands."""
     found = list_modules("import apiserver.cli.app, sys; print(*sys.modules)")
@@ -60,13 +58,11 @@ def test_the_command_line_does_not_load_the_commands():
     assert not ((RARELY_NEEDED | {"importlib.metadata"}) - {"click"}) & found
 
 
-@pytest.mark.process
 def test_a_cluster_loads_its_parts_when_it_starts():
     found = list_modules("from apiserver import LocalCluster; import sys; print(*sys.modules)")
     assert not {"apiserver.controllers.manager", "apiserver.objects.kinds.builtin", "kvcluster.raft"} & found
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("client", ["nodes.kubelet", "scheduler.scheduler"])
 def test_clients_do_not_load_the_rules_of_kinds(client: str):
     found = list_modules(f"import apiserver.{client}, sys; print(*sys.modules)")
@@ -74,7 +70,6 @@ def test_clients_do_not_load_the_rules_of_kinds(client: str):
     assert not {name for name in found if name.startswith("apiserver.objects.kinds.")}
 
 
-@pytest.mark.process
 def test_a_cluster_does_not_load_rarely_needed_modules():
     found = list_modules(START_A_CLUSTER)
     assert "apiserver.server" in found
@@ -113,14 +108,12 @@ SETTINGS_AND_INITIAL_OBJECTS = {
 }  # fmt: skip
 
 
-@pytest.mark.process
 def test_a_test_of_a_config_map_loads_no_component_and_no_diagnosis():
     loaded = list_modules(APPLY_A_CONFIG_MAP)
     ours = {name.removeprefix("apiserver.") for name in loaded if name.startswith(COMPONENTS)}
     assert ours == SETTINGS_AND_INITIAL_OBJECTS
 
 
-@pytest.mark.process
 def test_the_process_that_starts_containers_loads_few_modules():
     """Each node has one, and forks it for each container, so every module that it loads costs memory and time."""
     found = list_modules("from apiserver.nodes.runtimes.sandbox import node_init; import sys; print(*sys.modules)")

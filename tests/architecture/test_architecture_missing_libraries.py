@@ -12,7 +12,7 @@ from tools import install_libraries
 
 
 def test_all_libraries_with_a_wheel_are_installed():
-    requirements = install_libraries.list_requirements("test")
+    requirements = install_libraries.list_requirements("integration")
     without_wheel = [line for line in requirements if line.startswith(("cel-expr-python", "playwright"))]
     installed: list[str] = []
 

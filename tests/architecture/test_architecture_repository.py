@@ -22,7 +22,7 @@ from apiserver.features import RELEASES
 ROOT = Path(__file__).resolve().parents[2]
 
 
-@pytest.mark.process
+@pytest.mark.integration
 def test_generated_protobuf_code_is_up_to_date():
     """kvcluster/pb is generated from proto/*.proto."""
     run = subprocess.run(
@@ -31,7 +31,6 @@ def test_generated_protobuf_code_is_up_to_date():
     assert run.returncode == 0, run.stdout + run.stderr
 
 
-@pytest.mark.process
 def test_tables_about_kubernetes_are_up_to_date():
     """They are made from the packages in tools/kinds.txt, and the server names the same version."""
     command = [sys.executable, ROOT / "tools/build_kinds.py", "--check"]
@@ -67,7 +66,7 @@ def test_packages_have_a_docstring_and_all_their_exports(name: str):
         assert hasattr(module, public), f"{name}.__all__ contains {public}, which does not exist"
 
 
-@pytest.mark.process
+@pytest.mark.integration
 def test_the_distributions_contain_both_packages_and_their_data_but_no_findings(tmp_path: Path):
     command = [sys.executable, "-m", "build", "--sdist", "--wheel", "--no-isolation", "--outdir", tmp_path, ROOT]
     subprocess.run(command, check=True, capture_output=True)
@@ -90,7 +89,8 @@ def test_dependencies_have_upper_bounds_and_tested_versions():
         if line and not line.startswith("#")
     }
     optional = project["optional-dependencies"]
-    for requirement in {*project["dependencies"], *optional["quick"], *optional["test"]} - {"kvcluster[quick]"}:
+    requirements = {*project["dependencies"], *optional["test"], *optional["integration"], *optional["lint"]}
+    for requirement in requirements - {"kvcluster[test]"}:
         spec = requirement.split(";")[0]
         name = re.split(r"[=<>]", spec)[0].strip().lower()
         assert "<" in spec or "==" in spec, f"{spec} has no upper bound"
@@ -102,7 +102,6 @@ def _tracked_files() -> list[str]:
     return listed.stdout.splitlines()
 
 
-@pytest.mark.process
 def test_no_file_contains_paths_of_one_machine():
     forbidden = re.compile(r"/(?:work|root|tmp/venv)/")
     for name in _tracked_files():

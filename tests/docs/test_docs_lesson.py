@@ -17,6 +17,8 @@ from tests.ports import free_ports
 from tests.processes import find_binary
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 MISSING = [*missing_packages("cri"), *(name for name in ("buildah", "curl") if not shutil.which(name))]
 CHROMIUM = shutil.which("chromium")
 VARIANTS = ("Real nodes", "Simulated nodes")

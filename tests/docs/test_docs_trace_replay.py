@@ -10,6 +10,8 @@ import pytest
 
 from apiserver.scheduler import ProfileConfig, SchedulerConfig
 
+pytestmark = pytest.mark.integration
+
 ROOT = Path(__file__).resolve().parents[2]
 EXAMPLE = ROOT / "examples/trace_replay"
 PAGE = (ROOT / "docs/trace-replay.md").read_text()

@@ -96,14 +96,12 @@ def serve(url: str, data_dir: Path) -> Iterator[subprocess.Popen[bytes]]:
         yield server
 
 
-@pytest.mark.process
 def test_fixtures_and_embedded_clusters_work(tmp_path: Path):
     (tmp_path / "test_user.py").write_text(USER_TESTS)
     result = run([*RUN_PYTEST, "test_user.py"], tmp_path)
     assert "6 passed" in result.stdout, result.stdout + result.stderr
 
 
-@pytest.mark.process
 def test_serve_locks_its_data_dir_survives_a_crash_and_stops_on_a_signal(tmp_path: Path):
     url, other_url = (f"http://127.0.0.1:{port}" for port in free_ports(2))
     data_dir = tmp_path / "data"
@@ -119,7 +117,6 @@ def test_serve_locks_its_data_dir_survives_a_crash_and_stops_on_a_signal(tmp_pat
         assert server.wait(WAIT_S) == 0
 
 
-@pytest.mark.process
 def test_serve_rejects_unix_sockets(tmp_path: Path):
     result = run(serve_command("unix://store.sock"), tmp_path)
     assert "--listen-client-urls: this system has no unix sockets" in result.stderr

@@ -18,7 +18,6 @@ from tests.torture.load import Compactor, Observer
 from tests.waiting import WAIT_S
 
 
-@pytest.mark.process
 @pytest.mark.timeout(600)
 async def test_members_without_disks_are_replaced_without_a_violation():
     """The faults of this seed begin with a killed leader and a slow snapshot."""
@@ -26,7 +25,6 @@ async def test_members_without_disks_are_replaced_without_a_violation():
     assert report.acknowledged > 20 and report.events > report.revisions and report.snapshots, report
 
 
-@pytest.mark.process
 @pytest.mark.timeout(600)
 async def test_no_fault_causes_a_violation_on_members_with_disks():
     report = await torture(len(DISK_FAULTS), seed=20, disks=True)
@@ -35,7 +33,6 @@ async def test_no_fault_causes_a_violation_on_members_with_disks():
 
 
 @pytest.mark.slow
-@pytest.mark.process
 async def test_a_run_that_does_not_reach_the_cold_tier_fails(monkeypatch):
     monkeypatch.setattr("tests.torture.load.NEW_KEY_SHARE", 0)
     monkeypatch.setattr("tests.torture.run.HOLDERS_PER_MEMBER", 0)

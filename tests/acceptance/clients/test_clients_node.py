@@ -14,7 +14,7 @@ from tests.acceptance.clients.conftest import SHIRT
 from tests.processes import find_binary
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 TESTS = Path(__file__).parent / "client_node.test.mjs"

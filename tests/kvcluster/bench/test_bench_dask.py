@@ -6,6 +6,8 @@ import pytest
 
 from kvcluster.bench import LoadError, Plan, run_on_dask
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.process
 async def test_too_few_threads_are_reported():

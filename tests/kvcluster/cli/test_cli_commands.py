@@ -64,7 +64,6 @@ def serving(environment: dict[str, str], *arguments: str) -> Iterator[tuple[subp
 # -- up, status, down -----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.process
 def test_up_status_down(kvcluster: Command, tmp_path: Path):
     up = kvcluster("up", "--base-port", "0")
     assert up.code == 0, up.err
@@ -107,7 +106,6 @@ def test_up_status_down(kvcluster: Command, tmp_path: Path):
     assert kvcluster("down").code == 1
 
 
-@pytest.mark.process
 def test_status_says_what_fails_without_a_quorum(kvcluster: Command):
     up = kvcluster("up", "--base-port", "0")
     try:
@@ -122,7 +120,6 @@ def test_status_says_what_fails_without_a_quorum(kvcluster: Command):
         assert kvcluster("down").code == 0
 
 
-@pytest.mark.process
 def test_a_member_that_is_named_twice_is_killed_and_started_once(kvcluster: Command):
     try:
         assert kvcluster("up", "--members", "1", "--base-port", "0").code == 0
@@ -132,7 +129,6 @@ def test_a_member_that_is_named_twice_is_killed_and_started_once(kvcluster: Comm
         kvcluster("down")
 
 
-@pytest.mark.process
 def test_status_watch_succeeds_when_the_cluster_is_stopped(kvcluster: Command, environment: dict[str, str]):
     command = [sys.executable, "-m", "kvcluster", "status", "--watch"]
     try:
@@ -146,7 +142,6 @@ def test_status_watch_succeeds_when_the_cluster_is_stopped(kvcluster: Command, e
         kvcluster("down")
 
 
-@pytest.mark.process
 def test_a_cluster_of_one_member_in_another_state_directory(kvcluster: Command, tmp_path: Path):
     directory = str(tmp_path / "here")
     up = kvcluster("up", "--replicas", "1", "--port", "0", "--state-dir", directory, "--json")
@@ -159,7 +154,6 @@ def test_a_cluster_of_one_member_in_another_state_directory(kvcluster: Command, 
     assert os.listdir(directory) == ["m0.log"]
 
 
-@pytest.mark.process
 def test_an_interrupted_up_leaves_no_process_and_no_file(environment: dict[str, str], tmp_path: Path):
     command = [sys.executable, "-m", "kvcluster", "up", "--base-port", "0", "--faults"]
     state = tmp_path / "state/kvcluster/cluster.json"
@@ -197,7 +191,6 @@ def test_invalid_arguments_are_reported(run_invalid: RunInvalid, arguments: list
     assert error in run_invalid(*arguments)
 
 
-@pytest.mark.process
 def test_invalid_arguments_give_exit_code_2_and_no_traceback(kvcluster: Command):
     output = kvcluster("up", "--members", "0")
     assert output.code == 2 and "--members" in output.err and "Traceback" not in output.err
@@ -229,7 +222,6 @@ def test_invalid_flags_of_serve_are_reported(run_invalid: RunInvalid, arguments:
     assert error in run_invalid("serve", *arguments)
 
 
-@pytest.mark.process
 def test_a_used_port_is_reported(kvcluster: Command, environment: dict[str, str]):
     with serving(environment) as (_, url):
         output = kvcluster("serve", "--listen-client-urls", url)
@@ -244,14 +236,12 @@ def test_a_configuration_file_overrides_the_flags_of_serve(run_invalid: RunInval
     assert "--force-new-cluster: needs --data-dir" in error
 
 
-@pytest.mark.process
 def test_serve_logs_the_line_that_tools_wait_for(environment: dict[str, str]):
     with serving(environment) as (process, _):
         assert process.stderr is not None
         assert any("ready to serve client requests" in line for line in process.stderr)
 
 
-@pytest.mark.process
 def test_json_logs_have_no_other_lines(environment: dict[str, str]):
     arguments = ("serve", "--log-format=json", "--log-outputs=stdout", "--listen-client-urls=http://127.0.0.1:0")
     command = [sys.executable, "-m", "kvcluster", *arguments, "--listen-peer-urls=http://127.0.0.1:0"]
@@ -259,7 +249,6 @@ def test_json_logs_have_no_other_lines(environment: dict[str, str]):
         assert "serving on http://127.0.0.1:" in json.loads(process.stdout.readline())["msg"]
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_signals_stop_serve(environment: dict[str, str], number: signal.Signals):
     with serving(environment) as (process, url):
@@ -270,7 +259,6 @@ def test_signals_stop_serve(environment: dict[str, str], number: signal.Signals)
         assert process.returncode == 0 and "Traceback" not in err
 
 
-@pytest.mark.process
 def test_serve_may_open_as_many_files_as_the_system_allows(environment: dict[str, str]):
     usual, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (256, most))  # each client needs one, and a shell allows few
@@ -282,7 +270,6 @@ def test_serve_may_open_as_many_files_as_the_system_allows(environment: dict[str
     assert limit is not None and float(limit[1]) == most
 
 
-@pytest.mark.process
 def test_signals_stop_serve_while_clients_are_connected(environment: dict[str, str]):
     script = """
 import asyncio, sys
@@ -304,7 +291,6 @@ asyncio.run(main())
         assert process.returncode == 0 and "Traceback" not in err
 
 
-@pytest.mark.process
 def test_flags_without_a_meaning_here_are_ignored_with_a_log_line(environment: dict[str, str]):
     """envtest and kind start etcd with such flags."""
     with serving(environment, "--unsafe-no-fsync=true", "--logger", "zap") as (process, _):
@@ -313,7 +299,6 @@ def test_flags_without_a_meaning_here_are_ignored_with_a_log_line(environment: d
     assert "--logger is accepted and ignored" in err
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("transport", ["native", "grpcio"])
 async def test_both_transports_work(environment: dict[str, str], transport: str):
     from kvcluster import connect
@@ -328,7 +313,6 @@ async def test_both_transports_work(environment: dict[str, str], transport: str)
             assert batch.revision == put.revision
 
 
-@pytest.mark.process
 async def test_old_revisions_are_compacted_automatically(environment: dict[str, str]):
     from kvcluster import connect, errors
 

@@ -27,7 +27,6 @@ with fast_exit():
 """
 
 
-@pytest.mark.process
 @pytest.mark.parametrize(
     ("end", "code", "error"),
     [
@@ -46,7 +45,6 @@ def test_a_fast_exit_keeps_exit_code_output_and_atexit_functions(end: str, code:
     assert error in run.stderr if error else not run.stderr
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("lines", [1, 100_000])
 def test_a_command_with_a_closed_stdout_exits_without_a_message(lines: int):
     script = f"""
@@ -69,7 +67,6 @@ sys.exit(run_command(command, OSError))
         assert run.wait(WAIT_S) == 128 + signal.SIGPIPE
 
 
-@pytest.mark.process
 def test_an_error_is_reported_although_stdout_is_closed():
     """An example is a server that was started with `| head -1`, and whose disk fails later."""
     script = """

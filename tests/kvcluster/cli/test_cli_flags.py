@@ -97,7 +97,6 @@ ADDED_BY_ETCD_3_6 = [
 ]  # fmt: skip
 
 
-@pytest.mark.process
 def test_every_flag_of_etcd_is_known() -> None:
     etcd = find_bundled("etcd")
     assert etcd, "etcd is not installed; `make test` installs it"

@@ -5,13 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
-import pytest
-
 from tests.processes import list_modules
 from tests.waiting import WAIT_S
-
-pytestmark = pytest.mark.process
-
 
 LARGE_MODULES = {
     "aiohttp", "argparse", "click", "google.protobuf.json_format", "grpc", "hdrh",

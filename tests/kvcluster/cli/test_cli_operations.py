@@ -15,9 +15,6 @@ from kvcluster.client.sync import connect
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
-
-
 Command = Callable[..., str]
 
 

@@ -33,7 +33,7 @@ async def remote(etcd_url: str) -> AsyncIterator[Client]:
         yield client
 
 
-@pytest.fixture(params=[pytest.param("etcd", marks=pytest.mark.process), "served", "embedded"])
+@pytest.fixture(params=["etcd", "served", "embedded"])
 async def client(request: pytest.FixtureRequest) -> AsyncIterator[Client]:
     if request.param == "etcd":
         async with await connect(request.getfixturevalue("etcd_url")) as remote:

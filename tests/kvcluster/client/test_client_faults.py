@@ -38,7 +38,6 @@ async def take_values(watcher: Watcher, count: int) -> list[int]:
 # -- lost connections -----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.process
 async def test_watch_loses_no_event_when_connections_are_cut(remote: Client, proxy: Proxy, key: Key):
     async with await connect(proxy.url) as client:
         watcher = await client.watch(key(""), prefix_end(key("")))
@@ -57,7 +56,6 @@ async def test_watch_loses_no_event_when_connections_are_cut(remote: Client, pro
     assert proxy.connections >= 8
 
 
-@pytest.mark.process
 async def test_resumed_watch_starts_where_it_was_created(remote: Client, proxy: Proxy, key: Key):
     """This holds even if the connection was lost before the first event."""
     async with await connect(proxy.url) as client:
@@ -70,7 +68,6 @@ async def test_resumed_watch_starts_where_it_was_created(remote: Client, proxy: 
         assert await take_values(watcher, 1) == [1]
 
 
-@pytest.mark.process
 async def test_reads_are_retried_after_a_lost_connection(proxy: Proxy, key: Key):
     async with await connect(proxy.url) as client:
         await client.put(key("a"), b"1")
@@ -82,7 +79,6 @@ async def test_reads_are_retried_after_a_lost_connection(proxy: Proxy, key: Key)
             assert found.kv is not None and found.kv.value == b"1"
 
 
-@pytest.mark.process
 async def test_write_that_may_have_happened_is_not_retried(proxy: Proxy, key: Key):
     async with await connect(proxy.url) as client:
         await client.put(key("a"), b"1")
@@ -98,7 +94,6 @@ async def test_write_that_may_have_happened_is_not_retried(proxy: Proxy, key: Ke
         assert found.kv is not None and found.kv.version == 1
 
 
-@pytest.mark.process
 async def test_calls_to_a_silent_server_time_out(proxy: Proxy, key: Key):
     async with await connect(proxy.url) as client:
         client.timeout_s = 0.1
@@ -111,7 +106,6 @@ async def test_calls_to_a_silent_server_time_out(proxy: Proxy, key: Key):
             await client.watch(key("a"))
 
 
-@pytest.mark.process
 async def test_watch_leaves_a_connection_whose_pings_time_out(
     proxy: Proxy, remote: Client, key: Key, monkeypatch: pytest.MonkeyPatch
 ):
@@ -128,7 +122,6 @@ async def test_watch_leaves_a_connection_whose_pings_time_out(
         assert await take_values(watcher, 1) == [1]
 
 
-@pytest.mark.process
 async def test_idle_watch_keeps_a_connection_whose_pings_are_acked(
     proxy: Proxy, remote: Client, key: Key, monkeypatch: pytest.MonkeyPatch
 ):
@@ -174,14 +167,12 @@ async def test_connect_to_an_http1_server_names_the_reason():
             await connect(f"127.0.0.1:{server.sockets[0].getsockname()[1]}", timeout_s=1)
 
 
-@pytest.mark.process
 async def test_endpoint_without_a_server_is_skipped(etcd_url: str, key: Key):
     async with await connect(["http://127.0.0.1:1", etcd_url]) as client:
         await client.put(key("a"), b"1")
         assert (await client.get(key("a"))).kv is not None
 
 
-@pytest.mark.process
 async def test_read_fails_over_from_a_silent_endpoint(proxy: Proxy, etcd_url: str, key: Key):
     async with await connect([proxy.url, etcd_url], timeout_s=4) as client:
         await client.put(key("a"), b"1")
@@ -190,7 +181,6 @@ async def test_read_fails_over_from_a_silent_endpoint(proxy: Proxy, etcd_url: st
         assert found.kv is not None and found.kv.value == b"1"
 
 
-@pytest.mark.process
 async def test_connect_waits_for_a_server_that_starts_later(etcd_url: str, key: Key):
     (port,) = free_ports(1)
     connecting = asyncio.ensure_future(connect(f"http://127.0.0.1:{port}", timeout_s=WAIT_S))

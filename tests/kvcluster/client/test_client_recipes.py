@@ -422,7 +422,6 @@ async def test_embedded_client_needs_no_login(guarded: Any):
     await client.revoke(lease.id)
 
 
-@pytest.mark.process
 async def test_password_is_ignored_if_authentication_is_disabled(etcd_url: str):
     async with await connect(etcd_url, user="nobody", password="x") as client:
         await client.get(b"a")
@@ -431,7 +430,6 @@ async def test_password_is_ignored_if_authentication_is_disabled(etcd_url: str):
 # ---- without an event loop ----
 
 
-@pytest.mark.process
 def test_blocking_client(etcd_url: str, key: Key):
     with connect_sync(etcd_url) as client:
         client.put(key("a"), b"1")

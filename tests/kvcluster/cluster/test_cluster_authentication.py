@@ -13,9 +13,6 @@ from kvcluster.cluster import ClusterError
 from kvcluster.errors import AuthFailedError, CompactedError
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
-
-
 ROOT = ("root", "secret")
 FLAGS = ("--bcrypt-cost", "4")
 

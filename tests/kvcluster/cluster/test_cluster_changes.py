@@ -15,9 +15,6 @@ from kvcluster.cluster import ClusterError, is_alive
 from kvcluster.errors import TooManyLearnersError
 from kvcluster.support.security.pki import issue_serving, make_ca, write_pair
 
-pytestmark = pytest.mark.process
-
-
 FAST = ("--heartbeat-interval", "50", "--election-timeout", "500")
 
 

@@ -18,8 +18,6 @@ from kvcluster.support.process.private_dir import open_private_file
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
-
 
 @pytest.mark.parametrize("faults", [False, True])
 async def test_a_cluster_whose_members_were_all_killed_starts_again(tmp_path: Path, faults: bool):

@@ -11,7 +11,7 @@ from kvcluster import AsyncCluster, ProcessCluster, connect
 from kvcluster.errors import CompactedError, LeaseNotFoundError, NoSpaceError
 
 
-@pytest.fixture(params=[AsyncCluster, pytest.param(ProcessCluster, marks=pytest.mark.process)])
+@pytest.fixture(params=[AsyncCluster, ProcessCluster])
 async def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[AsyncCluster | ProcessCluster]:
     """Three members, whose links can be cut."""
     fast = ["--heartbeat-interval", "50", "--election-timeout", "500"]

@@ -90,7 +90,6 @@ def urls_beginning_with(cluster: ProcessCluster, name: str) -> list[str]:
     return [member.client_url for member in sorted(cluster.members, key=lambda member: member.name != name)]
 
 
-@pytest.mark.process
 async def test_killing_the_leader_loses_no_acknowledged_write(tmp_path: Path):
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         killed = await cluster.wait_leader()
@@ -122,7 +121,6 @@ async def test_killing_the_leader_loses_no_acknowledged_write(tmp_path: Path):
         await check_old_identity_is_rejected(cluster, killed)
 
 
-@pytest.mark.process
 async def test_killing_all_members_with_disks_loses_no_acknowledged_write(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
     async with (
@@ -145,7 +143,6 @@ async def test_killing_all_members_with_disks_loses_no_acknowledged_write(tmp_pa
             assert writer.acknowledged.items() <= stored.items()
 
 
-@pytest.mark.process
 def test_an_exited_process_is_never_reported_alive():
     """This holds even while its parent reaps it."""
     with ThreadPoolExecutor(1) as executor:
@@ -174,7 +171,6 @@ async def check_old_identity_is_rejected(cluster: ProcessCluster, killed: str) -
         await client.put(b"after", b"1")
 
 
-@pytest.mark.process
 async def test_killing_followers_during_writes_affects_no_other_member(tmp_path: Path):
     async with (
         ProcessCluster(members=5, base_port=0, state_dir=tmp_path / "state") as cluster,
@@ -196,7 +192,6 @@ async def test_killing_followers_during_writes_affects_no_other_member(tmp_path:
         assert [row.name for row in await cluster.status() if not row.alive] == followers[:2]
 
 
-@pytest.mark.process
 async def test_reads_continue_while_the_leader_is_paused(tmp_path: Path):
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         paused = await cluster.wait_leader()
@@ -208,7 +203,6 @@ async def test_reads_continue_while_the_leader_is_paused(tmp_path: Path):
             await cluster.faults.resume(paused)
 
 
-@pytest.mark.process
 async def test_a_leader_transfers_leadership_before_it_stops(tmp_path: Path):
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         leader = await cluster.move_leader(0)
@@ -223,7 +217,6 @@ async def test_a_leader_transfers_leadership_before_it_stops(tmp_path: Path):
         )
 
 
-@pytest.mark.process
 async def test_a_leader_stops_even_if_no_member_can_take_over(tmp_path: Path):
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         leader = await cluster.wait_leader()
@@ -234,7 +227,6 @@ async def test_a_leader_stops_even_if_no_member_can_take_over(tmp_path: Path):
         assert await cluster.wait_exited(leader) == 0
 
 
-@pytest.mark.process
 async def test_members_require_the_secret_in_the_state_directory(tmp_path: Path):
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state") as cluster:
         assert cluster.peer_secret_file.stat().st_mode & 0o777 == 0o600
@@ -246,7 +238,6 @@ async def test_members_require_the_secret_in_the_state_directory(tmp_path: Path)
     assert not cluster.peer_secret_file.exists()
 
 
-@pytest.mark.process
 async def test_a_killed_member_is_replaced_by_one_with_all_data(tmp_path: Path):
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         lost = await cluster.wait_leader()
@@ -263,7 +254,6 @@ async def test_a_killed_member_is_replaced_by_one_with_all_data(tmp_path: Path):
             assert [member.is_learner for member in await client.members()] == [False] * 3
 
 
-@pytest.mark.process
 async def test_status_shows_exited_members(tmp_path: Path):
     directory = StateDir(tmp_path / "state")
     async with ProcessCluster(members=3, base_port=0, state_dir=directory.path) as cluster:
@@ -276,7 +266,6 @@ async def test_status_shows_exited_members(tmp_path: Path):
         assert (ended.alive, ended.id, ended.error) == (False, 0, "the process has exited")
 
 
-@pytest.mark.process
 async def test_no_process_or_file_is_left_after_the_end(tmp_path: Path):
     directory = tmp_path / "state"
     async with ProcessCluster(members=1, base_port=0, state_dir=directory) as cluster:
@@ -328,7 +317,6 @@ async def wait_until_exited(pid: int) -> None:
         os.close(descriptor)
 
 
-@pytest.mark.process
 @pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="only Linux can wait for a process that is not a child")
 async def test_members_exit_when_their_parent_is_killed(tmp_path: Path):
     directory = StateDir(tmp_path / "state")
@@ -347,7 +335,6 @@ async def test_members_exit_when_their_parent_is_killed(tmp_path: Path):
             await terminate_cluster(directory)
 
 
-@pytest.mark.process
 async def test_a_second_cluster_in_the_same_directory_is_rejected(tmp_path: Path):
     directory = tmp_path / "state"
     async with ProcessCluster(members=1, base_port=0, state_dir=directory) as cluster:
@@ -358,7 +345,6 @@ async def test_a_second_cluster_in_the_same_directory_is_rejected(tmp_path: Path
         assert [row.alive for row in await cluster.status()] == [True], "the first cluster was affected"
 
 
-@pytest.mark.process
 async def test_a_cluster_can_start_after_one_that_was_killed(tmp_path: Path):
     directory = tmp_path / "state"
     first = ProcessCluster(members=1, base_port=0, state_dir=directory)
@@ -387,7 +373,6 @@ async def test_a_used_port_is_reported_before_anything_is_started(tmp_path: Path
     assert not (tmp_path / "state").exists()
 
 
-@pytest.mark.process
 async def test_outgoing_connections_do_not_take_the_ports_of_members(tmp_path: Path):
     """A member that has exited needs its port again. Systems give outgoing connections ports from 32768 on."""
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path) as cluster:
@@ -395,7 +380,6 @@ async def test_outgoing_connections_do_not_take_the_ports_of_members(tmp_path: P
         assert all(urlsplit(flags[name]).port < 32768 for name in ("listen-client-urls", "listen-peer-urls"))
 
 
-@pytest.mark.process
 async def test_port_0_in_a_client_url_means_any_free_port(tmp_path: Path):
     urls = [f"unix://{tmp_path}/m0.sock", "http://127.0.0.1:0"]
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state", client_urls=[urls]) as cluster:
@@ -405,7 +389,6 @@ async def test_port_0_in_a_client_url_means_any_free_port(tmp_path: Path):
             await client.put(b"k", b"v")
 
 
-@pytest.mark.process
 async def test_the_error_of_a_member_that_fails_to_start_is_reported(tmp_path: Path):
     cluster = ProcessCluster(
         members=1, base_port=0, state_dir=tmp_path / "state", serve_args=["--heartbeat-interval", "0"]
@@ -429,7 +412,6 @@ def test_the_default_state_directory_follows_xdg_state_home(monkeypatch: pytest.
     assert default_state_dir() == Path.home() / ".local/state/kvcluster"
 
 
-@pytest.mark.process
 async def test_the_exit_of_a_member_is_detected_on_systems_without_proc(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
@@ -438,7 +420,6 @@ async def test_the_exit_of_a_member_is_detected_on_systems_without_proc(
     await kill_processes([Children().run(process, "this")])
 
 
-@pytest.mark.process
 def test_restarts_of_a_member_need_no_more_files(tmp_path: Path):
     """Each process has a pipe, which makes it exit with its parent."""
     children = Children()
@@ -452,7 +433,6 @@ def test_restarts_of_a_member_need_no_more_files(tmp_path: Path):
     children.reap_all()
 
 
-@pytest.mark.process
 async def test_a_port_that_the_proxy_finds_taken_is_reported_as_such(tmp_path: Path):
     """`start` then tries other ports."""
     directory = StateDir(tmp_path)

@@ -108,7 +108,6 @@ def test_a_stopped_thread_rejects_calls_without_warnings(recwarn: pytest.Warning
     assert not recwarn.list
 
 
-@pytest.mark.process
 def test_a_forked_process_cannot_use_the_cluster():
     with Cluster() as etcd:
         fork = multiprocessing.get_context("fork")
@@ -120,7 +119,6 @@ def test_a_forked_process_cannot_use_the_cluster():
         etcd.put("a", "1")
 
 
-@pytest.mark.process
 def test_a_process_can_exit_without_stopping_its_cluster():
     script = "from kvcluster import Cluster; etcd = Cluster(members=3); etcd.start(); etcd.put('a', '1'); print('end')"
     ended = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=WAIT_S)

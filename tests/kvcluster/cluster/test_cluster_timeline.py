@@ -99,7 +99,6 @@ async def test_slow_applies_are_logged(caplog: pytest.LogCaptureFixture):
     assert "apply request took too long" in caplog.text
 
 
-@pytest.mark.process
 def test_an_embedded_cluster_prints_nothing():
     script = """
 from kvcluster import Cluster

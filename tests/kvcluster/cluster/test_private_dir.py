@@ -40,7 +40,6 @@ def ordinary_user() -> Iterator[None]:
 CREATE_DIR = "from kvcluster.support.process.private_dir import *; f = PrivateDir(); print(f.name, flush=True); input()"
 
 
-@pytest.mark.process
 @pytest.mark.skipif(sys.platform == "win32", reason="directories cannot be locked there")
 def test_only_directories_of_exited_processes_are_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
@@ -99,7 +98,6 @@ print("removed", not pathlib.Path(directory.name).exists())
 """
 
 
-@pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="needs namespaces")
 def test_the_contents_of_mounts_stay(tmp_path: Path):
     """An example is the volumes of pods, if a cluster was killed while it started them."""

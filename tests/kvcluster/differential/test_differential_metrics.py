@@ -33,7 +33,6 @@ async def names(port: int) -> set[str]:
         return set(re.findall(r"^# TYPE (\S+)", await response.text(), re.MULTILINE))
 
 
-@pytest.mark.process
 async def test_metrics_are_missing_only_on_purpose(tmp_path: Path):
     async with serving("etcd", tmp_path) as etcd, serving("native", tmp_path) as ours:
         theirs, own = await asyncio.gather(names(etcd), names(ours))

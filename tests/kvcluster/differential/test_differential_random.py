@@ -20,7 +20,6 @@ FIRST_SEED = int(os.environ.get("DIFFERENTIAL_SEED", "1"))
 pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")
 
 
-@pytest.mark.process
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     ("transport", "operations"),

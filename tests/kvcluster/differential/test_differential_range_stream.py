@@ -13,7 +13,6 @@ from tests.processes import find_binary
 pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("transport", ["native", "grpcio"])
 async def test_errors_and_chunks_equal_those_of_etcd(tmp_path: Path, transport: str):
     async with serving(transport, tmp_path) as port:

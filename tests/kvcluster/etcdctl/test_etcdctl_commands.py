@@ -9,8 +9,6 @@ from itertools import takewhile
 
 import pytest
 
-pytestmark = pytest.mark.process
-
 
 def b64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()

@@ -42,7 +42,6 @@ def mirroring(binary: str, source: Side, destination: Side, *flags: str) -> Iter
         assert process.poll() is None, "make-mirror ended by itself"
 
 
-@pytest.mark.process
 @pytest.mark.parametrize(
     "label", [pytest.param(label, marks=pytest.mark.slow if label == "system" else ()) for label in BINARIES]
 )

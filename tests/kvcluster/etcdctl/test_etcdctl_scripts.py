@@ -56,7 +56,6 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[], Se
         yield start
 
 
-@pytest.mark.process
 @pytest.mark.parametrize(("script", "label"), list(cases()))
 def test_output_and_exit_codes_equal_those_of_etcd(
     script: Script, label: str, shared: Callable[[], Sequence[Side]], tmp_path: Path

@@ -108,7 +108,6 @@ async def check_users(client: RemoteClient, url: str) -> None:
             await alice.put(b"b", b"1")
 
 
-@pytest.mark.process
 @needs_etcd
 async def test_a_real_etcd_continues_with_our_snapshot(tmp_path: Path):
     async with running() as server, await connect(server.client_url) as client:
@@ -130,7 +129,6 @@ async def test_a_real_etcd_continues_with_our_snapshot(tmp_path: Path):
             await check_users(client, client_url)
 
 
-@pytest.mark.process
 @needs_etcd
 async def test_our_server_continues_with_a_snapshot_of_etcd(tmp_path: Path):
     with serving("etcd", 1, tmp_path) as side:
@@ -196,7 +194,6 @@ def test_a_corrupt_snapshot_is_rejected(tmp_path: Path):
     assert not (tmp_path / "data").exists()
 
 
-@pytest.mark.process
 @needs_etcd
 async def test_a_snapshot_of_an_empty_store_can_be_read_by_etcdutl(tmp_path: Path):
     async with running() as server:

@@ -5,8 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 
-import pytest
-
 from kvcluster import pb
 
 PRINT_ENCODED_REQUEST = (
@@ -31,7 +29,6 @@ def test_all_messages_and_services_are_exported():
     assert {"KV", "Watch", "Lease", "Cluster", "Maintenance", "Auth"} <= services
 
 
-@pytest.mark.process
 def test_protobufs_python_implementation_encodes_the_same_bytes():
     code = f"from kvcluster import pb; {PRINT_ENCODED_REQUEST}"
     outputs = [

@@ -21,9 +21,6 @@ from tests.kvcluster.server.conftest import Stubs, build_config, grpc_channel
 from tests.processes import run_etcd
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
-
-
 SEED = 20240611
 
 RPCS = {

@@ -13,7 +13,7 @@ import pytest_asyncio
 from tests.fuzz.measuring import Target, withstand
 from tests.fuzz.store_attacks import STORE, STORE_WITH_USERS
 
-pytestmark = [pytest.mark.process, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

@@ -20,8 +20,6 @@ from tests.ports import free_ports
 
 from .conftest import StartServer
 
-pytestmark = pytest.mark.process
-
 VALUE = bytes(30_000)
 
 

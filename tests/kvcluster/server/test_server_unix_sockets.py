@@ -26,7 +26,6 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "store.sock"
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("loop_factory", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
 def test_clients_connect_to_a_unix_socket(path: Path, loop_factory: Callable[[], asyncio.AbstractEventLoop]):
     async def serve() -> None:

@@ -8,6 +8,8 @@ import pytest
 
 from apiserver.objects.meta.cel import DYN, Budget, CompileError, EvaluationError, compile_expression
 
+pytestmark = pytest.mark.integration
+
 cel = pytest.importorskip("cel_expr_python.cel")
 
 DATA = {"i": 7, "d": 2.5, "s": "hello world", "l": [3, 1, 2], "m": {"a": 1, "b": {"c": "x"}}, "n": None}

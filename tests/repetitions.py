@@ -1,0 +1,17 @@
+"""Divides the repetitions of a test, such as its seeds or stores, between `make test` and `make integration`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import pytest
+
+
+def integration_after(count: int, values: Iterable[Any]) -> list[Any]:
+    """Returns parameters of which `make test` runs the first `count`, and `make integration` the others.
+
+    Each value is one argument of the test: `@pytest.mark.parametrize("seed", integration_after(2, range(20)))`.
+    """
+    values = list(values)
+    return values[:count] + [pytest.param(value, marks=pytest.mark.integration) for value in values[count:]]

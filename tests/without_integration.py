@@ -1,0 +1,34 @@
+"""The pytest plugin with which `make test` leaves out the tests that have the marker `integration`.
+
+`make integration` runs exactly these, so each test that is not slow belongs to one of the two targets.
+
+A file whose `pytestmark` contains the marker is not even imported. Such a file may therefore import libraries that only
+`make integration` installs, such as Playwright, and it costs `make test` no time.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+MARKS_WHOLE_FILE = re.compile(r"^pytestmark = (\[\s*)?pytest\.mark\.integration\b", re.MULTILINE)
+"""In a list of several markers, `integration` must be the first. Otherwise the file is imported, and then deselected."""
+
+
+def pytest_ignore_collect(collection_path: Path) -> bool | None:
+    if collection_path.match("test_*.py") and MARKS_WHOLE_FILE.search(collection_path.read_text(encoding="utf-8")):
+        return True
+    return None  # pytest's own rules decide
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    selected, deselected = [], []
+    for item in items:
+        if item.get_closest_marker("integration"):
+            deselected.append(item)
+        else:
+            selected.append(item)
+    config.hook.pytest_deselected(items=deselected)
+    items[:] = selected

@@ -36,7 +36,7 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
         Run,
         Step,
     )
-    from apiserver.nodes.runtimes.cri import ArchiveError, BuildError, add_bare_image, build_image
+    from apiserver.real_nodes.runtimes.cri import ArchiveError, BuildError, add_bare_image, build_image
     from apiserver.server import Credentials, User
     from apiserver.server.fault_injection import LoggedRequest
     from apiserver.server.fault_injection.matching import FaultMatch, Match
@@ -74,7 +74,7 @@ else:
                 "Run",
                 "Step",
             ],
-            "apiserver.nodes.runtimes.cri": ["ArchiveError", "BuildError", "add_bare_image", "build_image"],
+            "apiserver.real_nodes.runtimes.cri": ["ArchiveError", "BuildError", "add_bare_image", "build_image"],
             "apiserver.server": ["Credentials", "User"],
             "apiserver.server.fault_injection": ["LoggedRequest"],
             "apiserver.server.fault_injection.matching": ["FaultMatch", "Match"],

@@ -10,15 +10,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-import pytest
-
-from apiserver.nodes.runtimes import missing_packages
 from kvcluster.client.sync import connect
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
-needs_nftables = pytest.mark.skipif("nftables" in missing_packages("process"), reason="nftables is not installed")
-"""For tests of Services on real nodes."""
 _UNUSED_PLUGINS = ("cacheprovider", "randomly", "schemathesis", "anyio", "hypothesispytest", "platformdirs")
 """Most of these plugins take longer to load than the tests take to run."""
 

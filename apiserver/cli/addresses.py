@@ -14,6 +14,7 @@ class Addresses(NamedTuple):
     Attributes:
         store_tls: The certificate files for `store_urls`; empty if none are required.
         pid: The process that runs the cluster, or that supervises its processes.
+        dashboard_url: The URL of the dashboard; "" if this installation has none.
         test_url: The URL of the test API; "" if it is disabled.
     """
 

@@ -22,7 +22,7 @@ app = Group("image", help="Build, load, run and list images for the nodes of `up
 @option("--tag", "-t", required=True, help="Name of the image, such as web:1.")
 def build(directory: Path, tag: str) -> None:
     """Build an image from a Dockerfile, with buildah, podman or docker. Pods then find it by its name."""
-    from apiserver.nodes.runtimes.cri import build_image
+    from apiserver.real_nodes.runtimes.cri import build_image
 
     _print_names(partial(build_image, tag, directory))
 
@@ -31,7 +31,7 @@ def build(directory: Path, tag: str) -> None:
 @click.argument("file", type=PATH, help="Archive as `docker save` writes it, or an OCI archive.")
 def load(file: Path) -> None:
     """Load images from a file. Pods then find them by their names."""
-    from apiserver.nodes.runtimes.cri import ImageArchives
+    from apiserver.real_nodes.runtimes.cri import ImageArchives
 
     _print_names(partial(ImageArchives().add, file))
 
@@ -39,7 +39,7 @@ def load(file: Path) -> None:
 def _print_names(add: Callable[[], list[str]]) -> None:
     """Prints the names of the images that `add` returns, or its error."""
     from apiserver.cli.running import fail
-    from apiserver.nodes.runtimes.cri import ArchiveError, BuildError
+    from apiserver.real_nodes.runtimes.cri import ArchiveError, BuildError
 
     try:
         for name in add():
@@ -69,9 +69,10 @@ def _parse_port(text: str) -> tuple[int, int]:
 @option("--port", "-p", multiple=True, help="8080:80 publishes container port 80 on host port 8080. Can be repeated.")
 def run(name: str, command: tuple[str, ...], port: tuple[str, ...]) -> None:
     """Run one container of an image, without a cluster, until it exits or you press Ctrl-C."""
-    from apiserver.cluster import check_runtime, run_container
-    from apiserver.nodes.runtimes import RuntimeFailure
-    from apiserver.nodes.runtimes.node_network import NamespacesRejectedError
+    from apiserver.cluster import check_runtime
+    from apiserver.nodes.runtime import RuntimeFailure
+    from apiserver.real_nodes.node_host import run_container
+    from apiserver.real_nodes.runtimes.node_network import NamespacesRejectedError
     from kvcluster.cli.running import run_command
 
     ports = dict(map(_parse_port, port))
@@ -90,7 +91,7 @@ def run(name: str, command: tuple[str, ...], port: tuple[str, ...]) -> None:
 @app.command(name="list")
 def list_images() -> None:
     """List the images that were built or loaded. Nodes also keep the images that they have pulled."""
-    from apiserver.nodes.runtimes.cri import ImageArchives
+    from apiserver.real_nodes.runtimes.cri import ImageArchives
 
     for image in ImageArchives().list():
         echo(f"{image.size_bytes / 1e6:8.1f} MB  {image.name}")

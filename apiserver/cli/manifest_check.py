@@ -7,14 +7,15 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from apiserver.cli.clients import KNOWN_ERRORS
-from apiserver.cli.findings import FORMATS, find_verdict, to_markdown
+from apiserver.cli.exit_codes import INVALID, NOT_RUN, UNKNOWN
 from apiserver.cli.running import fail
 from apiserver.client import ManifestError
 from apiserver.config import ApiServerConfig
-from apiserver.diagnosis.manifest_check import check_manifests
-from apiserver.diagnosis.manifest_files import Finding, read_manifests
 from apiserver.diagnosis.verdicts import Verdict
 from apiserver.features import KubernetesVersion
+from apiserver.manifest_check.check import check_manifests
+from apiserver.manifest_check.files import Finding, read_manifests
+from apiserver.manifest_check.formats import FORMATS, find_verdict, to_markdown
 from apiserver.testing.aio import AsyncLocalCluster
 from kvcluster.cli.running import UsageError, run_command
 from kvcluster.support.terminal import echo, log_to_terminal
@@ -24,8 +25,6 @@ SERVER = ApiServerConfig(disabled_admission=("IgnoredObjects",))
 """Server settings that suppress warnings about features that only this cluster lacks, such as an Ingress controller."""
 CONTROLLERS = ("*", "-ttl-after-finished-controller")
 """A failed Job must still exist when the manifests are diagnosed."""
-INVALID, NOT_RUN, UNKNOWN = 1, 2, 3
-"""The exit codes for manifests with errors, for a check that could not run, and for unknown readiness if strict."""
 
 
 def run_try(

@@ -87,7 +87,7 @@ def run_nodes(
                 running = fleet.run()
                 registered = fleet.registered.wait()
             else:
-                from apiserver.cluster import RealNodes  # noqa: PLC0415 - real nodes are an extra
+                from apiserver.real_nodes.nodes import RealNodes  # noqa: PLC0415 - an application
 
                 nodes = RealNodes(
                     client,

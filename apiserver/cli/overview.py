@@ -88,7 +88,8 @@ async def show_overview(client: Client, addresses: Addresses) -> None:
         echo(
             "Pods run processes with your permissions, so clients need the kubeconfig's certificate (HTTPS and RBAC).\n"
         )
-    echo(f"To see the cluster, open {addresses.dashboard_url}")
+    if addresses.dashboard_url:
+        echo(f"To see the cluster, open {addresses.dashboard_url}")
     console.print("To use it from another terminal:")
     # These lines are meant for copying, so they are printed without wrapping or colors.
     echo(f"{_client_tools_hint()}  export KUBECONFIG={addresses.kubeconfig}")

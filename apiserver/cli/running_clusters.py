@@ -10,7 +10,6 @@ from pathlib import Path
 
 from apiserver.cli.clusters import run_on_cluster
 from apiserver.client import Client
-from apiserver.dashboard import DashboardServer
 from apiserver.diagnosis.health import fetch_health
 from apiserver.diagnosis.history import fetch_history
 from apiserver.diagnosis.report import report_cluster, report_object
@@ -27,6 +26,7 @@ WHY_EXIT_CODES = {Verdict.READY: 0, Verdict.NOT_READY: 1, Verdict.UNKNOWN: 3}
 
 def run_dashboard(kubeconfig: Path | None, namespace: str | None) -> int:
     """Serves the dashboard until Ctrl-C."""
+    from apiserver.dashboard import DashboardServer  # noqa: PLC0415 - the other commands work without this application
 
     async def command(client: Client) -> int:
         await client.raw("/version")  # fail early if the server rejects the credentials

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import kvcluster
+from apiserver.applications import MissingApplicationError, load_hook
 from apiserver.cli.addresses import Addresses, parse_addresses
 from apiserver.cli.clients import KNOWN_ERRORS
 from apiserver.cli.clusters import KUBECONFIG
@@ -23,7 +24,7 @@ from apiserver.cli.options import UpOptions
 from apiserver.cli.running import fail, lock_names, run_command, usage_errors
 from apiserver.cli.scheduling import load_scheduler_config
 from apiserver.cli.serve_flags import with_tls
-from apiserver.client import STDIN, ManifestError, load_manifests
+from apiserver.client import STDIN, Client, ManifestError, load_manifests
 from apiserver.cluster import (
     STALL_S,
     ProcessFailed,
@@ -36,8 +37,8 @@ from apiserver.cluster import (
     wait_nodes,
     write_kubeconfig,
 )
+from apiserver.cluster.hooks import CreateDashboard
 from apiserver.config import ApiServerConfig
-from apiserver.dashboard import DashboardServer
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.nodes.simulated import DeviceSource
 from apiserver.objects.kinds import Catalog, catalog_of
@@ -175,6 +176,18 @@ def _maybe_serve_test_api(
     return serve_test_api(cluster)
 
 
+async def _start_dashboard(client: Client, stack: AsyncExitStack) -> str:
+    """Runs the dashboard until `stack` closes, and returns its URL. Returns "" if this installation has no dashboard."""
+    try:
+        create_dashboard: CreateDashboard = load_hook("dashboard")
+    except MissingApplicationError:
+        return ""
+    dashboard = create_dashboard(client)
+    await dashboard.start()
+    stack.push_async_callback(dashboard.stop)
+    return dashboard.url
+
+
 async def _bring_up(
     cluster: AsyncLocalCluster | SupervisedCluster, options: UpOptions, kubeconfig: Path, objects: list[dict[str, Any]],
     name_lock: ExitStack,
@@ -205,7 +218,7 @@ async def _bring_up(
                 unready = await wait_workloads(client, applied)
                 for problem in unready:
                     echo(f"{name_of(problem.object, problem.kind)} is not ready: {problem.obstacle}", file=sys.stderr)
-            dashboard = await stack.enter_async_context(DashboardServer(client))
+            dashboard_url = await _start_dashboard(client, stack)
             async with _maybe_serve_test_api(cluster, options) as test_url:
                 addresses = Addresses(
                     cluster.url,
@@ -213,7 +226,7 @@ async def _bring_up(
                     cluster.store_tls,
                     str(kubeconfig),
                     os.getpid(),
-                    dashboard.url,
+                    dashboard_url,
                     test_url,
                 )
                 if options.ready_file is not None:

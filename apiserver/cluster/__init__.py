@@ -15,10 +15,8 @@ if TYPE_CHECKING:
     from apiserver.cluster.free_nodes import find_free_nodes
     from apiserver.cluster.in_process import InProcessCluster
     from apiserver.cluster.kubeconfig import build_kubeconfig, find_free_kubeconfig, write_kubeconfig
-    from apiserver.cluster.node_host import run_container
     from apiserver.cluster.processes import ProcessFailed, SupervisedCluster
     from apiserver.cluster.readiness import STALL_S, wait_devices, wait_nodes
-    from apiserver.cluster.real_nodes import RealNodes
     from apiserver.cluster.records import Records
     from apiserver.cluster.runtimes import access_control_for, check_cloud, check_runtime, runtime_name
     from apiserver.cluster.snapshots import ClusterSnapshot
@@ -32,10 +30,8 @@ else:
             "apiserver.cluster.free_nodes": ["find_free_nodes"],
             "apiserver.cluster.in_process": ["InProcessCluster"],
             "apiserver.cluster.kubeconfig": ["build_kubeconfig", "find_free_kubeconfig", "write_kubeconfig"],
-            "apiserver.cluster.node_host": ["run_container"],
             "apiserver.cluster.processes": ["ProcessFailed", "SupervisedCluster"],
             "apiserver.cluster.readiness": ["STALL_S", "wait_devices", "wait_nodes"],
-            "apiserver.cluster.real_nodes": ["RealNodes"],
             "apiserver.cluster.records": ["Records"],
             "apiserver.cluster.runtimes": ["access_control_for", "check_cloud", "check_runtime", "runtime_name"],
             "apiserver.cluster.snapshots": ["ClusterSnapshot"],

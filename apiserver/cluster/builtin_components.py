@@ -11,6 +11,7 @@ from functools import partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
+from apiserver.applications import load_hook
 from apiserver.client import Client, Informer, TimerClock
 from apiserver.cluster.components import Component, Components
 from apiserver.cluster.dormancy import Dormancy, Listed
@@ -40,7 +41,7 @@ from apiserver.server.fault_injection import ApiFaultInjector
 from apiserver.server.fault_injection.matching import RequestMatcher
 
 if TYPE_CHECKING:
-    from apiserver.cluster.real_nodes import RealNodes
+    from apiserver.cluster.hooks import CreateRealNodes, RealNodes
     from apiserver.controllers import ControllerManager
     from apiserver.nodes.simulated import Fleet
     from apiserver.scheduler import Scheduler
@@ -326,10 +327,9 @@ class BuiltinComponents:
         return await self.server.renew_leases(namespace, names, NODES_AGENT)
 
     def _build_real_nodes(self) -> RealNodes:
-        from apiserver.cluster.real_nodes import RealNodes
-
+        create_nodes: CreateRealNodes = load_hook("real_nodes")
         client = self._connect(NODES, NODES_AGENT)
-        self.real_nodes = RealNodes(
+        self.real_nodes = create_nodes(
             client,
             self.settings.nodes,
             self.clock,

@@ -53,7 +53,7 @@ from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
     from apiserver.cluster.components import Components
-    from apiserver.cluster.real_nodes import RealNodes
+    from apiserver.cluster.hooks import RealNodes
     from apiserver.nodes.simulated import Fleet
     from kvcluster import AsyncCluster
 

@@ -24,7 +24,7 @@ from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
     from apiserver.cluster.control import LocalControl
-    from apiserver.cluster.real_nodes import RealNodes
+    from apiserver.cluster.hooks import RealNodes
     from apiserver.nodes.simulated import Fleet
     from apiserver.server import Listener
     from kvcluster import AsyncCluster

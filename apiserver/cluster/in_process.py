@@ -21,6 +21,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
+from apiserver.applications import load_hook
 from apiserver.client import Client, LoopClock, TimerClock
 from apiserver.cluster.builtin_components import ComponentSettings
 from apiserver.cluster.components import Components
@@ -43,8 +44,7 @@ from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_cloc
 
 if TYPE_CHECKING:  # a cluster loads its components when it starts
     from apiserver.cluster.control import LocalControl
-    from apiserver.cluster.real_nodes import RealNodes
-    from apiserver.dashboard import DashboardServer
+    from apiserver.cluster.hooks import CreateDashboard, Dashboard, RealNodes
     from apiserver.nodes.simulated import Fleet
     from apiserver.server import ApiServer
     from apiserver.server.registry import Registry
@@ -87,7 +87,7 @@ class InProcessCluster:
         self._clock: TimerClock = self._virtual_clock or LoopClock()
         self._front: Front | None = None
         self._plane: ControlPlane | None = None
-        self._dashboard: DashboardServer | None = None
+        self._dashboard: Dashboard | None = None
         self.baseline: ClusterSnapshot | None = None
         """The state that `reset` restores."""
         self._restoring = asyncio.Lock()
@@ -287,10 +287,9 @@ class InProcessCluster:
             The dashboard's URL. It contains a secret token, and anyone on the host who knows it can control the
             cluster.
         """
-        from apiserver.dashboard import DashboardServer
-
         if self._dashboard is None:
-            self._dashboard = DashboardServer(self.client(user_agent="dashboard/kvcluster"))
+            create_dashboard: CreateDashboard = load_hook("dashboard")
+            self._dashboard = create_dashboard(self.client(user_agent="dashboard/kvcluster"))
             await self._dashboard.start()
         return self._dashboard.url
 

@@ -5,6 +5,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import TypeVar, get_args
 
+from apiserver.applications import load_hook
+from apiserver.cluster.hooks import CheckHost
 from apiserver.config import AccessConfig, Cloud, Runtime
 
 T = TypeVar("T")
@@ -32,22 +34,8 @@ def check_runtime(name: str) -> str:
         return name
     if sys.platform != "linux":
         raise ValueError(f"the runtime {kind} needs Linux; the default runtime, simulated, does not")
-    from apiserver.nodes.runtimes import can_protect_files, missing_packages  # noqa: PLC0415 - real nodes are an extra
-
-    if socket and not Path(socket).is_socket():
-        raise ValueError(f"no container runtime listens at {socket}: there is no such socket")
-    if name == "process" and not can_protect_files():
-        raise ValueError(
-            "with the runtime process, pods could change your files: this host does not allow namespaces, and has no Landlock, "
-            "which Linux 6.2 and newer have"
-        )
-    if name == "cri" and (missing := missing_packages("cri")):
-        from apiserver.nodes.runtimes.cri import find_engine  # noqa: PLC0415 - CRI is an extra
-
-        hint = "" if find_engine() else "; to build images, also buildah"
-        raise ValueError(
-            f"the runtime cri needs binaries that are not installed: apt-get install {' '.join(missing)}{hint}"
-        )
+    check_host: CheckHost = load_hook("check_host")
+    check_host(name)
     return name
 
 

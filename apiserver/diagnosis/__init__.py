@@ -1,8 +1,6 @@
 """Cluster diagnostics: who changed what, and why an object is not ready. Works with any Kubernetes API server.
 
 progress        explains why an object is not ready, by following its dependencies
-manifest_files  reads the manifests for `apiserver try`, with their lines
-manifest_check  applies manifests to a new cluster and diagnoses them, for `apiserver try`
 loading         reads the objects for a diagnosis from an API server
 verdicts        the result of a diagnosis, and its one-line reason
 details         extracts the actionable part of a message

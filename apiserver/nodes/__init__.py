@@ -1,12 +1,9 @@
-"""Simulated and real nodes. All of them are clients of the API server.
+"""Simulated nodes, and what they share with real nodes (apiserver/real_nodes). Nodes are clients of the API server.
 
 simulated      nodes that report pod status without running containers, like those of kwok
-kubelet        the kubelet of a real node
-runtimes       the container runtimes of real nodes
-devices        DRA drivers and device plugins on real nodes
-pods           the pod lifecycle, shared by real and simulated nodes
+pods           the pod lifecycle
+runtime        the interface of a container runtime, with the types in which the lifecycle sees containers
 registration   node registration and lease renewal
-reports        conditions, events and admission checks, shared by real and simulated nodes
+reports        conditions, events and admission checks
 streaming      the kubelet's exec, attach and port-forward endpoints
-proxy          kube-proxy and cluster DNS
 """

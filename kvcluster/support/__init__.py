@@ -8,6 +8,7 @@ faults/         the rule engine and the request log of fault injection
 encoding/       varints, chunks and in-memory compression
 kubeconfig      loads a kubeconfig file
 terminal        sanitizes terminal and log output
+junit           writes JUnit XML
 lazy            lazy exports of packages
 errors          the base errors
 """

@@ -23,12 +23,8 @@ RARELY_NEEDED = {
     "prometheus_client", "re2", "rich", "uvloop", "yaml",
 }  # fmt: skip
 
-EXTRAS = (
-    "apiserver.dashboard", "apiserver.nodes.kubelet", "apiserver.nodes.proxy", "apiserver.nodes.devices",
-    "apiserver.nodes.runtimes.cri", "apiserver.nodes.runtimes.process", "apiserver.nodes.runtimes.node_network",
-    "apiserver.scheduler.devices",
-)  # fmt: skip
-"""Real nodes, their device drivers, the DRA allocator, and the dashboard."""
+EXTRAS = ("apiserver.dashboard", "apiserver.manifest_check", "apiserver.real_nodes", "apiserver.scheduler.devices")
+"""Applications, and the DRA allocator."""
 
 START_A_CLUSTER = """
 import asyncio, sys
@@ -63,7 +59,7 @@ def test_a_cluster_loads_its_parts_when_it_starts():
     assert not {"apiserver.controllers.manager", "apiserver.objects.kinds.builtin", "kvcluster.raft"} & found
 
 
-@pytest.mark.parametrize("client", ["nodes.kubelet", "scheduler.scheduler"])
+@pytest.mark.parametrize("client", ["real_nodes.kubelet", "scheduler.scheduler"])
 def test_clients_do_not_load_the_rules_of_kinds(client: str):
     found = list_modules(f"import apiserver.{client}, sys; print(*sys.modules)")
     assert "apiserver.objects.placement" in found
@@ -116,9 +112,11 @@ def test_a_test_of_a_config_map_loads_no_component_and_no_diagnosis():
 
 def test_the_process_that_starts_containers_loads_few_modules():
     """Each node has one, and forks it for each container, so every module that it loads costs memory and time."""
-    found = list_modules("from apiserver.nodes.runtimes.sandbox import node_init; import sys; print(*sys.modules)")
-    ours = {name for name in found if name.startswith("apiserver.nodes.runtimes.")}
-    assert all(name.startswith("apiserver.nodes.runtimes.sandbox") for name in ours)
+    found = list_modules(
+        "from apiserver.real_nodes.runtimes.isolation import node_init; import sys; print(*sys.modules)"
+    )
+    ours = {name for name in found if name.startswith("apiserver.real_nodes.runtimes.")}
+    assert all(name.startswith("apiserver.real_nodes.runtimes.isolation") for name in ours)
     assert "asyncio" not in found
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from apiserver.nodes.runtimes import missing_packages
+from apiserver.real_nodes.runtimes.requirements import missing_packages
 from tests.docs.test_docs_tutorials import ROOT, run, skip_without_namespaces
 from tests.ports import free_ports
 from tests.processes import find_binary

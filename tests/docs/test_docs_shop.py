@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.nodes.runtimes import missing_packages
+from apiserver.real_nodes.runtimes.requirements import missing_packages
 
 ROOT = Path(__file__).resolve().parents[2]
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.nodes.runtimes.node_network import open_node
+from apiserver.real_nodes.runtimes.node_network import open_node
 from tests.processes import find_binary, run_etcd
 from tests.waiting import WAIT_S
 

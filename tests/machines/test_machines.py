@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.nodes.runtimes.requirements import missing_packages
-from tests.apiserver.nodes.runtimes.containers import write_busybox
+from apiserver.real_nodes.runtimes.requirements import missing_packages
+from tests.apiserver.real_nodes.runtimes.containers import write_busybox
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.slow

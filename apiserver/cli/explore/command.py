@@ -12,8 +12,8 @@ from tempfile import TemporaryFile
 from typing import Any
 
 from apiserver.cli.clients import KNOWN_ERRORS
+from apiserver.cli.exit_codes import INVALID, NOT_RUN
 from apiserver.cli.explore.formats import FORMATS, PLAN_FORMATS
-from apiserver.cli.manifest_check import INVALID, NOT_RUN
 from apiserver.cli.running import fail
 from apiserver.client import ManifestError
 from apiserver.explore.rbac import format_roles

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 
-from apiserver.cli.junit import Case, Failure, format_suite
 from apiserver.explore.reporting.json_report import format_json, format_plan_json
 from apiserver.explore.reporting.report import (
     UNLISTED,
@@ -16,6 +15,7 @@ from apiserver.explore.reporting.report import (
     summarize,
 )
 from apiserver.explore.results import Alarm, Exploration, Run
+from kvcluster.support.junit import Case, Failure, format_suite
 
 OWN_CLASS = "exploration"
 """The `classname` of the test cases that belong to no fault."""

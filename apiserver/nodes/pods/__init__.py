@@ -12,6 +12,8 @@ container_checks    checks of the image name and runAsNonRoot before a container
 environment         the environment variables of a container
 pod_fields          the downward API
 volume_files        the contents of ConfigMap, Secret, downward API and projected volumes; PVC lookup
+atomic_writer       writes those contents to a directory atomically
+hosts               the host name and the /etc/hosts of a pod
 
 Upstream: pkg/kubelet and pkg/kubelet/kuberuntime.
 """

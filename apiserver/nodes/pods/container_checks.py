@@ -11,7 +11,7 @@ from apiserver.client import Object
 from apiserver.nodes.pods.actions import ActionFailure
 from apiserver.nodes.pods.environment import CONFIG_ERROR
 from apiserver.nodes.reports import format_pod
-from apiserver.nodes.runtimes import RuntimeFailure
+from apiserver.nodes.runtime import RuntimeFailure
 
 _COMPONENT = r"[a-z0-9]+(?:(?:\.|_{1,2}|-+)[a-z0-9]+)*"
 _HOST = r"(?:[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?|\[[0-9a-fA-F:]+\])(?::\d+)?"

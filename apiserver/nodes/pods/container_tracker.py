@@ -20,7 +20,7 @@ from apiserver.nodes.reports import (
     RESTARTING_ALL_MESSAGE,
     BackOff,
 )
-from apiserver.nodes.runtimes import Container
+from apiserver.nodes.runtime import Container
 from apiserver.objects.meta import parse_time
 from apiserver.objects.placement import RESTART_ALL, find_rule, should_restart
 

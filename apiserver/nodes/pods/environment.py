@@ -16,7 +16,8 @@ from pathlib import Path
 from apiserver.client import Object
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value, find_container, resource_value
 from apiserver.nodes.reports import format_os_error
-from apiserver.nodes.runtimes import RuntimeFailure, read_beneath
+from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.sandbox.safe_open import read_beneath
 
 MAX_BYTES = 1 << 20
 """The maximum size of an env file.

@@ -13,7 +13,7 @@ from apiserver.features import is_enabled
 from apiserver.nodes.pods.container_tracker import KILLED, POD, ContainerTracker
 from apiserver.nodes.pods.state_machine import PodStateMachine
 from apiserver.nodes.reports import build_pod_conditions, preserve_timestamps, restart_conditions, total_resources
-from apiserver.nodes.runtimes import Container
+from apiserver.nodes.runtime import Container
 from apiserver.objects.meta import format_time
 
 FIELDS = (

@@ -15,7 +15,7 @@ from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.nodes.pods.environment import Find
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value, find_container, resource_value
 from apiserver.nodes.reports import format_os_error
-from apiserver.nodes.runtimes import RuntimeFailure
+from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.objects.placement import is_prebound_to, pvc_name_of
 
 FILE_KINDS = ("configMap", "secret", "downwardAPI", "projected")

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 
 from apiserver.client import Informer, Object, Objects, is_finished
 from apiserver.nodes.pods import Find
-from apiserver.nodes.runtimes import RuntimeFailure
+from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.objects.meta import is_condition_true
 from apiserver.objects.placement import (
     LOCAL_PROVISIONER,

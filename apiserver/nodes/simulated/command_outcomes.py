@@ -17,7 +17,7 @@ from collections.abc import Iterator, Sequence
 from math import inf
 from typing import NamedTuple
 
-from apiserver.nodes.runtimes import short_name
+from apiserver.nodes.runtime import short_name
 
 _SHELLS = frozenset(("sh", "bash", "ash", "dash", "zsh"))
 _SERVERS = frozenset(

@@ -13,7 +13,7 @@ from aiohttp import web
 
 from apiserver.client import Object, key_of
 from apiserver.nodes.reports import RejectedError
-from apiserver.nodes.runtimes import RuntimeFailure
+from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated.callbacks import ExecFunction, call_in_thread
 from apiserver.nodes.simulated.container_logs import check_started
 from apiserver.nodes.streaming import serve_command

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 
-from apiserver.nodes.runtimes import full_name
+from apiserver.nodes.runtime import full_name
 
 _MISSING = re.compile(
     r"(?<![a-z0-9])(?:no-?such|non-?exist|not-?exist|does-?nt-?exist|does-?not-?exist|(?:invalid|not-?found)(?![a-z0-9]))"

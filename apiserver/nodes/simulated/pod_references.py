@@ -24,7 +24,7 @@ from apiserver.nodes.pods import (
     mount_failure,
 )
 from apiserver.nodes.reports import ClaimRejectedError, claim_statuses, read_claims
-from apiserver.nodes.runtimes import RuntimeFailure
+from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated.attachments import Attachments, is_exclusive
 from apiserver.nodes.simulated.device_driver import SLICES
 from apiserver.nodes.simulated.nodes import SimulatedNode

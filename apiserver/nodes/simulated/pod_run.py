@@ -43,7 +43,7 @@ from apiserver.nodes.pods import (
     find_port,
 )
 from apiserver.nodes.reports import ResizeRejection, preserve_timestamps
-from apiserver.nodes.runtimes import Container, RuntimeFailure, Sandbox
+from apiserver.nodes.runtime import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
 from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, validate_annotations

@@ -20,7 +20,7 @@ from typing import Any
 
 from aiohttp import web
 
-from apiserver.nodes.runtimes import AttachedStreams, RuntimeFailure
+from apiserver.nodes.runtime import AttachedStreams, RuntimeFailure
 from apiserver.nodes.streaming.channels import V5, ChannelSession
 from apiserver.nodes.streaming.spdy_streams import SpdySession
 from apiserver.nodes.streaming.streams import Stream, run_while_reading

@@ -271,7 +271,7 @@ input()
 @each_etcd
 @pytest.mark.process
 def test_the_binaries_exit_when_the_suite_is_killed(directory: Path, etcd_flags: tuple[str, ...]):
-    from apiserver.nodes.runtimes.sandbox import kernel  # some builds of Python lack os.pidfd_open
+    from apiserver.sandbox import kernel  # some builds of Python lack os.pidfd_open
 
     command = [sys.executable, "-c", SUITE, write_assets(directory / "cache"), directory, *etcd_flags]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT) as suite:

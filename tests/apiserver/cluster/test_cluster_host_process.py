@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from apiserver import LocalCluster
-from apiserver.nodes.runtimes import missing_packages
+from apiserver.real_nodes.runtimes.requirements import missing_packages
 from kvcluster import Cluster
 from kvcluster.config import ServerConfig
 from kvcluster.server import Server

@@ -15,8 +15,8 @@ from apiserver.cli.app import app
 from apiserver.cli.manifest_check import SERVER
 from apiserver.client import find_kubectl, load_manifests
 from apiserver.dashboard.events import stream_events
-from apiserver.diagnosis.manifest_check import check_manifests
-from apiserver.diagnosis.manifest_files import Finding, Manifest, read_manifests
+from apiserver.manifest_check.check import check_manifests
+from apiserver.manifest_check.files import Finding, Manifest, read_manifests
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import deployment
 from tests.waiting import WAIT_S

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from apiserver import AsyncLocalCluster
 from apiserver.dashboard.events import stream_events
-from apiserver.diagnosis.manifest_check import check_manifests
-from apiserver.diagnosis.manifest_files import read_manifests
+from apiserver.manifest_check.check import check_manifests
+from apiserver.manifest_check.files import read_manifests
 from apiserver.objects.kinds import catalog
 from apiserver.objects.placement import REFERENCE_FIELDS
 from kvcluster.support.timing.virtual_clock import VirtualClock

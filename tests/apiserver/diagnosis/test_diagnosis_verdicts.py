@@ -12,11 +12,11 @@ from click.testing import CliRunner
 
 from apiserver import LocalCluster
 from apiserver.cli.app import app
-from apiserver.cli.findings import FORMATS, to_markdown
 from apiserver.client import Object
-from apiserver.diagnosis.manifest_check import check_manifests
-from apiserver.diagnosis.manifest_files import Inputs, Manifest
 from apiserver.diagnosis.progress import ReadinessExplainer
+from apiserver.manifest_check.check import check_manifests
+from apiserver.manifest_check.files import Inputs, Manifest
+from apiserver.manifest_check.formats import FORMATS, to_markdown
 from tests.apiserver.cli.processes import strip_waiting_notice
 from tests.builders import config_map, container, deployment, job, pod, pod_spec, service
 

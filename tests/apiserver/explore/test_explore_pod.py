@@ -21,7 +21,7 @@ from apiserver import ExplorationError, LocalCluster
 from apiserver.explore.running import runs
 from apiserver.explore.running.pod import operator_pod, services
 from apiserver.explore.running.pod.container import find_arguments
-from apiserver.nodes.runtimes.node_network.host_pod import find_host_pod_obstacle
+from apiserver.sandbox.host_pod import find_host_pod_obstacle
 from kvcluster.support.security.pki import make_self_signed
 from tests.apiserver.explore.installations import BLOG, mirror
 from tests.waiting import WAIT_S

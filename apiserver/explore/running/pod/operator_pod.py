@@ -40,13 +40,13 @@ from apiserver.explore.running.pod.environment import list_caches
 from apiserver.explore.running.pod.process import OperatorProcess
 from apiserver.explore.running.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, PodServices
 from apiserver.explore.running.pod.volumes import Mount, PodVolumes
-from apiserver.nodes.kubelet.atomic_writer import write_files
-from apiserver.nodes.kubelet.configs import ClusterDns, hostname_of, hosts_file
 from apiserver.nodes.pods import DownwardApiSource, File, build_environment
-from apiserver.nodes.runtimes import RuntimeFailure
-from apiserver.nodes.runtimes.node_network.host_pod import HostPod, find_host_pod_obstacle
-from apiserver.nodes.runtimes.sandbox.host_pod import HostPodSpec
+from apiserver.nodes.pods.atomic_writer import write_files
+from apiserver.nodes.pods.hosts import ClusterDns, hostname_of, hosts_file
+from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.protocols.forwarding import forward, new_local_socket
+from apiserver.sandbox.host_pod import HostPod, find_host_pod_obstacle
+from apiserver.sandbox.host_pod_init import HostPodSpec
 from apiserver.server.assembly.tls import SERVICE_NAMES
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks

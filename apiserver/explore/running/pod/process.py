@@ -20,7 +20,7 @@ from kvcluster.support.process import guard
 from kvcluster.support.process.listening import listen_tcp
 
 if TYPE_CHECKING:
-    from apiserver.nodes.runtimes.node_network.host_pod import HostPod
+    from apiserver.sandbox.host_pod import HostPod
 
 HOST_VARIABLES = ("HOME", "KUBECONFIG", "PATH")
 """The variables that a container cannot set. Its values would name paths in its image."""

@@ -14,7 +14,6 @@ from typing import NamedTuple
 
 from apiserver.client import Client, Object, TimerClock
 from apiserver.errors import ServerUnreachableError, StatusError
-from apiserver.nodes.kubelet.atomic_writer import write_files
 from apiserver.nodes.pods import (
     FILE_KINDS,
     DownwardApiSource,
@@ -24,6 +23,7 @@ from apiserver.nodes.pods import (
     expand_sub_path,
     mount_failure,
 )
+from apiserver.nodes.pods.atomic_writer import write_files
 from apiserver.server.auth import EXTENDED_SECONDS
 from kvcluster.support.process.tasks import cancel_tasks
 

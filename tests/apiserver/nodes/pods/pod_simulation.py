@@ -11,7 +11,7 @@ from apiserver.nodes.pods.actions import ActionFailure, PodAction
 from apiserver.nodes.pods.container_tracker import RESOURCES
 from apiserver.nodes.pods.pod_report import HostInfo, build_status
 from apiserver.nodes.pods.state_machine import PodStateMachine
-from apiserver.nodes.runtimes import Container, Sandbox
+from apiserver.nodes.runtime import Container, Sandbox
 from tests import builders
 
 START_S = 1_700_000_000.0

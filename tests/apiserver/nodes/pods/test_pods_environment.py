@@ -8,12 +8,13 @@ from base64 import b64encode
 import pytest
 
 from apiserver.client import Object
-from apiserver.nodes.kubelet.configs import ClusterDns, dns_config, hosts_file, oom_score, security_of
-from apiserver.nodes.kubelet.images import pull_policy, pull_secrets
 from apiserver.nodes.pods import check_user, expand_sub_path
 from apiserver.nodes.pods.environment import build_environment, expand, service_variables
+from apiserver.nodes.pods.hosts import ClusterDns, hosts_file
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value
-from apiserver.nodes.runtimes import DnsConfig, PullSecret, RuntimeFailure, SecurityProfile
+from apiserver.nodes.runtime import DnsConfig, PullSecret, RuntimeFailure, SecurityProfile
+from apiserver.real_nodes.kubelet.configs import dns_config, oom_score, security_of
+from apiserver.real_nodes.kubelet.images import pull_policy, pull_secrets
 from tests import builders
 
 POD: Object = {

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from apiserver.nodes.kubelet.configs import limits_of
 from apiserver.nodes.pods.actions import ActionFailure
-from apiserver.nodes.runtimes import Limits
+from apiserver.nodes.runtime import Limits
+from apiserver.real_nodes.kubelet.configs import limits_of
 from tests import builders
 from tests.apiserver.nodes.pods.pod_simulation import START_S, Behavior, PodSimulation, shop_pod
 

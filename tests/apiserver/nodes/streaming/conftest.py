@@ -15,7 +15,7 @@ import uvloop
 from aiohttp import web
 
 from apiserver import LocalCluster
-from apiserver.nodes.runtimes import RuntimeFailure
+from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.streaming import serve_attached, serve_command, serve_ports
 from kvcluster.support.process.loop_thread import LoopThread
 
@@ -28,7 +28,7 @@ POD = {
 
 
 class Process:
-    """A process of the host, with the interface of apiserver.nodes.runtimes.AttachedStreams."""
+    """A process of the host, with the interface of apiserver.nodes.runtime.AttachedStreams."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         assert process.stdout and process.stdin

@@ -1,0 +1,69 @@
+"""What a cluster expects from the applications that it loads through the hooks in apiserver/applications.py."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from apiserver.client import Client, TimerClock
+from apiserver.features import FeatureSet
+
+
+class Dashboard(Protocol):
+    """A web server that shows a cluster.
+
+    Attributes:
+        url: The address to open in a browser. It is valid after `start`.
+    """
+
+    url: str
+
+    async def start(self) -> None:
+        """Starts to listen."""
+
+    async def stop(self) -> None:
+        """Stops the server. This method is idempotent."""
+
+
+class CreateDashboard(Protocol):
+    """The hook "dashboard"."""
+
+    def __call__(self, client: Client) -> Dashboard:
+        """Returns a dashboard that is not started yet. It has the permissions of `client`."""
+
+
+class RealNodes(Protocol):
+    """Nodes that run pods as processes or containers.
+
+    Attributes:
+        limitations: The features that the nodes lack on this host, such as Services; "" if there are none.
+    """
+
+    limitations: str
+
+    async def run(self) -> None:
+        """Registers the nodes and runs their pods until it is cancelled."""
+
+    async def kill(self, name: str) -> None:
+        """Kills a node's kubelet and pods at once, like a power failure. Raises ValueError if it is not running."""
+
+    async def pause(self, name: str) -> None:
+        """Stops only the kubelet; the pods keep running. Raises ValueError if it is not running."""
+
+    def start(self, name: str) -> None:
+        """Restarts a node after `kill`, or its kubelet after `pause`. Raises ValueError if it was not stopped."""
+
+
+class CreateRealNodes(Protocol):
+    """The hook "real_nodes"."""
+
+    def __call__(
+        self, client: Client, count: int, clock: TimerClock, *, runtime: str, features: FeatureSet
+    ) -> RealNodes:
+        """Returns `count` nodes that do not run yet. `runtime` is an internal runtime name (see runtimes.py)."""
+
+
+class CheckHost(Protocol):
+    """The hook "check_host"."""
+
+    def __call__(self, runtime: str) -> None:
+        """Raises ValueError if this host cannot run real nodes with that runtime."""

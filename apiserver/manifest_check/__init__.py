@@ -1,0 +1,6 @@
+"""`apiserver try`: checks manifests by applying them to a new cluster. This package is an application.
+
+files    reads the manifests, with their lines
+check    applies the manifests and diagnoses them (apiserver/diagnosis)
+formats  formats the findings as text, JSON, JUnit XML or Markdown
+"""

@@ -1,0 +1,413 @@
+"""Validates manifests by applying them to a new cluster, for `apiserver try`.
+
+    CRDs, namespaces ─► quotas, limits ─► policies ─► webhooks ─► volumes ─► the rest ─► WAIT_S of the cluster's time
+
+A rejected object is retried after the others, because it may depend on one of them. Simulated nodes run the pods,
+every PVC gets a PersistentVolume, every Ingress with a class gets an address, and every CronJob starts one Job. The
+clock is virtual, so nothing waits in real time.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple, Protocol
+
+from apiserver.client import Client, ManifestError, Object, Objects, controller_of, discover
+from apiserver.controllers.job.cron_job import build_job
+from apiserver.diagnosis.dangling import is_redundant
+from apiserver.diagnosis.dependents import has_address, has_class
+from apiserver.diagnosis.known_objects import is_custom
+from apiserver.diagnosis.loading import diagnose
+from apiserver.diagnosis.verdicts import Obstacle, Problem, Severity, State
+from apiserver.errors import StatusError
+from apiserver.manifest_check.files import Finding, Manifest
+from apiserver.objects.placement import LOCAL_PROVISIONER, PROVISIONED_BY, storage_class_of
+from kvcluster.support.timing.virtual_clock import VirtualClock
+
+WAIT_S = 600.0
+"""How long objects get to become ready: the default of a Deployment's progressDeadlineSeconds."""
+STEP_S = 30.0
+"""How far the clock advances before volumes are provided again.
+
+A PVC waits up to this long, and each step is one more list.
+"""
+APPLY_ORDER = (
+    ("Namespace", "CustomResourceDefinition"),
+    ("ResourceQuota", "LimitRange", "PriorityClass"),
+    ("ValidatingAdmissionPolicy", "MutatingAdmissionPolicy"),
+    ("ValidatingAdmissionPolicyBinding", "MutatingAdmissionPolicyBinding"),
+    ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration"),
+    ("StorageClass", "PersistentVolume"),
+    ("PersistentVolumeClaim",),
+)
+"""The kinds that affect the admission or the placement of other objects, in the order in which they are applied."""
+VOLUME_DRIVER = "volumes.kvcluster"
+INGRESS_ADDRESS = "192.0.2.1"
+CERT_MANAGER = "cert-manager.io/"
+_FOR_SECRETS = re.compile("Secret|Certificate")
+_MISSING = re.compile(r'(?:secret|configmap) "(?P<name>[^"]+)" not found')
+"""Matches the kubelet's message about a missing object that a pod needs."""
+
+
+class Commands(Protocol):
+    """The methods of `ObjectCommands` that the check needs."""
+
+    async def apply(self, manifests: Object) -> Objects: ...
+
+    async def create(self, manifests: Object) -> Objects: ...
+
+    async def delete(self, reference: str, *, namespace: str, wait: bool) -> None: ...
+
+    async def list(self, resource: str) -> Objects: ...
+
+    async def set_status(self, reference: str, status: Object, *, namespace: str) -> Object: ...
+
+
+class Target(Protocol):
+    """The cluster to which the manifests are applied: an `AsyncLocalCluster` with a manual clock."""
+
+    @property
+    def clock(self) -> VirtualClock: ...
+
+    @property
+    def objects(self) -> Commands: ...
+
+    def client(self) -> Client: ...
+
+    def commands_as(self, manager: str, on_warning: Callable[[str], None]) -> Commands: ...
+
+
+async def check_manifests(
+    cluster: Target, manifests: Sequence[Manifest], routed: Collection[str] = ()
+) -> list[Finding]:
+    """Applies the manifests to a cluster with a manual clock, and returns the findings.
+
+    `routed` are the Services ("NAMESPACE/NAME") that were given to `cluster.service`. They need not exist.
+    """
+    applied, findings = await _apply(cluster, manifests)
+    findings += _find_replaced(applied)
+    manifests_of = {obj["metadata"]["uid"]: manifest for manifest, obj in applied}
+    await _provide_addresses(cluster)
+    # As in production, the other workloads get their share of a quota before the CronJobs.
+    await _run(cluster, WAIT_S / 2)
+    jobs = await _start_jobs(cluster, manifests_of)
+    await _run(cluster, WAIT_S / 2)  # even if all objects are ready: a container may crash later
+    diagnosis = await diagnose(
+        cluster.client(), uids={*manifests_of, *(job["metadata"]["uid"] for job in jobs.started.values())}
+    )
+    findings += await _find_unexamined(cluster, manifests_of, diagnosis.unlisted)
+    problems = defaultdict(list)
+    for problem in diagnosis.problems:
+        if not _is_created_later(problem, manifests) and not _is_routed(problem, routed):
+            problems[problem.object["metadata"]["uid"]].append(problem)
+    for uid, job in jobs.started.items():
+        problems[uid] = _add_failure(problems[uid], _find_job_failure(problems[job["metadata"]["uid"]]))
+    for uid, rejection in jobs.rejected.items():
+        problems[uid] = _add_failure(problems[uid], rejection)
+    if jobs.started:
+        await _repeat_alone(cluster, problems)
+    return findings + [
+        _to_finding(manifest, problem, manifests) for uid, manifest in manifests_of.items() for problem in problems[uid]
+    ]
+
+
+async def _run(cluster: Target, seconds: float) -> None:
+    for _ in range(int(seconds / STEP_S)):
+        await _provide_volumes(cluster)
+        await cluster.clock.advance(STEP_S)
+
+
+def _find_replaced(applied: Sequence[tuple[Manifest, Object]]) -> Iterator[Finding]:
+    """Yields a finding for each manifest of an object that an earlier one has created: the earlier one is lost.
+
+    The server's UID identifies the object, whichever API version and namespace the manifests name.
+    """
+    latest: dict[str, Manifest] = {}
+    for manifest, obj in applied:
+        if earlier := latest.get(obj["metadata"]["uid"]):
+            is_equal = earlier.object == manifest.object
+            message = f"it {'repeats' if is_equal else 'replaces'} the same object in {earlier.location}"
+            yield Finding("warning" if is_equal else "duplicate", manifest, message, is_mistake=not is_equal)
+        latest[obj["metadata"]["uid"]] = manifest
+
+
+class _Jobs(NamedTuple):
+    """The Job that each CronJob has started, or its rejection, by the UID of the CronJob."""
+
+    started: dict[str, Object]
+    rejected: dict[str, Problem]
+
+
+async def _start_jobs(cluster: Target, uids: Collection[str]) -> _Jobs:
+    """Starts a Job for each of these CronJobs that has none and is not suspended, so that quotas and policies see it."""
+    owners = {(controller_of(job) or {}).get("uid") for job in await cluster.objects.list("jobs")}
+    jobs = _Jobs({}, {})
+    for cron_job in await cluster.objects.list("cronjobs"):
+        uid = cron_job["metadata"]["uid"]
+        if uid not in uids or uid in owners or cron_job["spec"].get("suspend"):
+            continue
+        try:
+            [jobs.started[uid]] = await cluster.objects.create(_build_trial_job(cluster, cron_job))
+        except (StatusError, TimeoutError) as error:
+            jobs.rejected[uid] = Problem("CronJob", cron_job, Obstacle("it cannot create Jobs", str(error), cron_job))
+    return jobs
+
+
+async def _repeat_alone(cluster: Target, problems: dict[str, list[Problem]]) -> None:
+    """Starts one Job at a time for the CronJobs that have exceeded a quota, and replaces that problem by the result.
+
+    CronJobs that run at different times need not fit into a quota together. All CronJobs are deleted first.
+    """
+    cron_jobs = await cluster.objects.list("cronjobs")
+    competitors = list(cron_jobs)
+    for cron_job in cron_jobs if len(cron_jobs) > 1 else ():
+        uid = cron_job["metadata"]["uid"]
+        others = [problem for problem in problems[uid] if "exceeded quota" not in problem.message]
+        if len(others) == len(problems[uid]):
+            continue
+        job = _build_trial_job(cluster, cron_job)
+        del job["metadata"]["ownerReferences"]
+        with suppress(StatusError, TimeoutError):  # a policy may forbid these writes; the first result then stands
+            while competitors:
+                competitor = competitors.pop()
+                reference = f"{competitor['kind'].lower()}/{competitor['metadata']['name']}"
+                await cluster.objects.delete(reference, namespace=competitor["metadata"]["namespace"], wait=False)
+            await _run(cluster, STEP_S)  # their pods terminate, and release their quota
+            competitors += await cluster.objects.create(job)
+            await _run(cluster, STEP_S)
+            diagnosis = await diagnose(cluster.client(), uids={competitors[0]["metadata"]["uid"]})
+            problems[uid] = _add_failure(others, _find_job_failure(diagnosis.problems))
+
+
+def _build_trial_job(cluster: Target, cron_job: Object) -> Object:
+    job = build_job(cron_job, f"{cron_job['metadata']['name']}-try", cluster.clock.now_s())
+    # Otherwise the CronJob controller would delete a failed Job if its failedJobsHistoryLimit is 0.
+    job["metadata"]["ownerReferences"][0]["controller"] = False
+    return job
+
+
+def _find_job_failure(problems: Sequence[Problem]) -> Problem | None:
+    """Returns the problem of a Job as one of its CronJob. A Job that is running normally has none."""
+    for problem in problems:
+        if problem.severity is Severity.PROBLEM and not problem.obstacle.is_progressing:
+            summary = f"job/{problem.object['metadata']['name']}: {problem.obstacle.summary}"
+            return problem._replace(obstacle=problem.obstacle.inherited(summary))
+    return None
+
+
+def _add_failure(problems: list[Problem], failure: Problem | None) -> list[Problem]:
+    """Adds a failure to the problems of a CronJob, unless a scheduled run has failed, too."""
+    if failure is None or any(problem.severity is Severity.PROBLEM for problem in problems):
+        return problems
+    return [failure, *(warning for warning in problems if not is_redundant(warning.obstacle, failure.obstacle))]
+
+
+async def _find_unexamined(
+    cluster: Target, manifests_of: Mapping[str, Manifest], unlisted: Collection[str]
+) -> list[Finding]:
+    """Returns a finding for each object that the diagnosis has missed: a deleted pod, or one of an unlisted kind."""
+    pods = {pod["metadata"]["uid"] for pod in await cluster.objects.list("pods")}
+    resources = (await discover(cluster.client())).resources if unlisted else []
+    names = {
+        (resource.name.group, resource.kind): f"{resource.name.plural}.{resource.name.group}".rstrip(".")
+        for resource in resources
+    }
+    findings = []
+    for uid, manifest in manifests_of.items():
+        group, kind = manifest.object["apiVersion"].rpartition("/")[0], manifest.object["kind"]
+        if (name := names.get((group, kind), "")) in unlisted:
+            findings.append(Finding("unknown", manifest, f"could not list {name}", is_mistake=False, is_unknown=True))
+        elif (group, kind) == ("", "Pod") and uid not in pods:
+            findings.append(Finding("not ready", manifest, "it was deleted: it was evicted, or its node is missing"))
+    return findings
+
+
+def _is_routed(problem: Problem, routed: Collection[str]) -> bool:
+    """Whether a warning is about the Service of a webhook or an APIService whose requests go to another address."""
+    target = problem.obstacle.target
+    if target is None or target.kind != "Service" or "namespace" in problem.object["metadata"]:
+        return False
+    return problem.severity is Severity.WARNING and f"{target.namespace}/{target.name}" in routed
+
+
+def _find_missing_target(problem: Problem, *kinds: str) -> str:
+    """Returns the name of a missing object of these kinds, in the namespace of the one that refers to it; or ""."""
+    target = problem.obstacle.target
+    if target is None or problem.obstacle.state is not State.MISSING_TARGET or target.kind not in kinds:
+        return ""
+    return target.name if target.namespace == problem.object["metadata"].get("namespace") else ""
+
+
+def _may_write_endpoints(obj: Object) -> bool:
+    """Whether `obj` is a role that lets an application create the endpoints of its Services, as Patroni does."""
+    rules = obj.get("rules") if obj["kind"] in ("Role", "ClusterRole") else None
+    return isinstance(rules, list) and any(
+        {"endpoints", "endpointslices", "*"} & words and {"create", "*"} & words
+        for words in (set(_strings(rule)) for rule in rules)
+    )
+
+
+def _is_created_later(problem: Problem, manifests: Sequence[Manifest]) -> bool:
+    """Whether a warning is only about an object that a controller will create, such as a certificate or endpoints."""
+    if problem.obstacle.state is State.NO_ENDPOINTS:
+        name = problem.object["metadata"]["name"]
+        return any(
+            _may_write_endpoints(manifest.object) or _may_create(manifest.object, name, is_mountable=False)
+            for manifest in manifests
+        )
+    name = _find_missing_target(problem, "Secret", "ConfigMap") if problem.severity is Severity.WARNING else ""
+    return bool(name) and any(_may_create(manifest.object, name, is_mountable=True) for manifest in manifests)
+
+
+def _to_finding(manifest: Manifest, problem: Problem, manifests: Sequence[Manifest]) -> Finding:
+    if problem.severity is Severity.WARNING:
+        return Finding("warning", manifest, problem.message, is_mistake=False)
+    if problem.severity is Severity.UNKNOWN or _is_readiness_unknown(manifest, problem):
+        return Finding("unknown", manifest, problem.message, is_mistake=False, is_unknown=True)
+    return _unready_finding(manifest, problem, manifests)
+
+
+def _is_readiness_unknown(manifest: Manifest, problem: Problem) -> bool:
+    """Whether an object is only unready because it needs more time, or a process that this cluster does not run."""
+    has_default_status = is_custom(problem.object) and "status" not in manifest.object  # the default of its CRD
+    needs_server = problem.kind == "APIService" and problem.reason == "FailedDiscoveryCheck"
+    return problem.obstacle.is_progressing or has_default_status or needs_server
+
+
+def _unready_finding(manifest: Manifest, problem: Problem, manifests: Sequence[Manifest]) -> Finding:
+    """Returns the finding for an object that is not ready."""
+    message, is_mountable = problem.message, False
+    names: list[str] = []
+    if service := _find_missing_target(problem, "Service"):
+        names = [service]
+    elif problem.obstacle.state is State.NO_POD:
+        names = [*_strings(manifest.object["spec"]["selector"])]
+    elif missing := _MISSING.search(message):
+        names, is_mountable = [missing["name"]], True
+    for creator in manifests:
+        if any(_may_create(creator.object, name, is_mountable=is_mountable) for name in names):
+            return Finding(
+                "warning", manifest, f"{message}; {creator} may create it", is_mistake=False, is_unknown=True
+            )
+    return Finding("not ready", manifest, message)
+
+
+def _may_create(obj: Object, name: str, *, is_mountable: bool) -> bool:
+    """Whether `obj` may cause a controller to create an object called `name`.
+
+    `is_mountable` means that the missing object is a Secret or ConfigMap. The result is true if `obj` is a custom
+    resource whose name is a prefix of `name`, as with database operators. For Secrets and ConfigMaps, it is also true
+    if:
+
+    - `obj` is a secret or certificate custom resource that mentions the name;
+    - `obj` has cert-manager annotations and lists the name under `tls`;
+    - a container command in `obj` mentions the name.
+    """
+    group, metadata = obj["apiVersion"].rpartition("/")[0], obj.get("metadata") or {}
+    annotations = metadata.get("annotations") or {}
+    if "." in group and not group.endswith(".k8s.io"):
+        is_own = f"{name}-".startswith(f"{metadata.get('name')}-")
+        return is_own or (is_mountable and bool(_FOR_SECRETS.search(obj["kind"])) and name in _strings(obj.get("spec")))
+    if not is_mountable:
+        return False
+    if any(key.startswith(CERT_MANAGER) for key in annotations):
+        return name in _strings((obj.get("spec") or {}).get("tls"))
+    return any(re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", word) for word in _commands(obj))
+
+
+def _strings(value: Any) -> Iterator[str]:
+    """Yields all strings in a JSON value."""
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, dict | list):
+        for member in value.values() if isinstance(value, dict) else value:
+            yield from _strings(member)
+
+
+def _commands(value: Any) -> Iterator[str]:
+    """Yields the strings of every `command` and `args` in a value."""
+    if isinstance(value, dict):
+        for field, member in value.items():
+            yield from _strings(member) if field in ("command", "args") else _commands(member)
+    elif isinstance(value, list):
+        for member in value:
+            yield from _commands(member)
+
+
+async def _apply(cluster: Target, manifests: Sequence[Manifest]) -> tuple[list[tuple[Manifest, Object]], list[Finding]]:
+    """Applies the manifests. Returns them with their stored objects, and the server's rejections and warnings."""
+    warnings: list[str] = []
+    commands = cluster.commands_as("kubectl", warnings.append)
+    stored: dict[int, Object] = {}
+    findings: dict[int, list[Finding]] = {}
+
+    async def apply(number: int) -> None:
+        manifest, rejections = manifests[number], []
+        warnings.clear()
+        try:
+            [stored[number]] = await commands.apply(manifest.object)
+        except (StatusError, ManifestError, TimeoutError) as error:
+            rejections.append(Finding("rejected", manifest, str(error)))
+        findings[number] = [
+            Finding("warning", manifest, message, is_mistake=False) for message in warnings
+        ] + rejections
+
+    ranks = {kind: rank for rank, kinds in enumerate(APPLY_ORDER) for kind in kinds}
+    for rank in range(len(APPLY_ORDER) + 1):
+        if rank == len(APPLY_ORDER):
+            await _bind_claims_early(cluster)
+        for number, manifest in enumerate(manifests):
+            if ranks.get(manifest.object["kind"], len(APPLY_ORDER)) == rank:
+                await apply(number)
+        await cluster.clock.settle()  # lets policies take effect and quota usage be computed
+    for number in range(len(manifests)):
+        if any(finding.problem == "rejected" for finding in findings[number]):
+            await apply(number)
+    applied = [(manifests[number], stored[number]) for number in sorted(stored)]
+    return applied, [finding for number in range(len(manifests)) for finding in findings[number]]
+
+
+async def _provide_addresses(cluster: Target) -> None:
+    """Gives an address to each Ingress that has a class, as its ingress controller would."""
+    for ingress in await cluster.objects.list("ingresses"):
+        if has_class(ingress) and not has_address(ingress):
+            name, namespace = ingress["metadata"]["name"], ingress["metadata"]["namespace"]
+            status = {"loadBalancer": {"ingress": [{"ip": INGRESS_ADDRESS}]}}
+            await cluster.objects.set_status(f"ingress/{name}", status, namespace=namespace)
+
+
+async def _bind_claims_early(cluster: Target) -> None:
+    """Binds PVCs before their pods exist, unless they may be meant for a PersistentVolume of the manifests.
+
+    The first pods of an unbound PVC all go to one node. That would hide, until the first rollout, that they share a
+    ReadWriteOnce volume.
+    """
+    await _provide_volumes(cluster, {*map(storage_class_of, await cluster.objects.list("persistentvolumes"))})
+    await cluster.clock.settle()
+
+
+async def _provide_volumes(cluster: Target, excluded_classes: Collection[str] = ()) -> None:
+    """Creates a PersistentVolume for each unbound PVC, as a dynamic provisioner would."""
+    for claim in await cluster.objects.list("persistentvolumeclaims"):
+        metadata, spec = claim["metadata"], claim["spec"]
+        if spec.get("volumeName") or storage_class_of(claim) in excluded_classes:
+            continue
+        reference = {"namespace": metadata["namespace"], "name": metadata["name"], "uid": metadata["uid"]}
+        volume = {
+            "capacity": {"storage": spec["resources"]["requests"]["storage"]}, "accessModes": spec["accessModes"],
+            "volumeMode": spec.get("volumeMode", "Filesystem"), "storageClassName": spec.get("storageClassName", ""),
+            "claimRef": reference,
+        }  # fmt: skip
+        if attributes := spec.get("volumeAttributesClassName"):  # only CSI volumes have attributes
+            csi = {"driver": VOLUME_DRIVER, "volumeHandle": metadata["uid"]}
+            volume |= {"volumeAttributesClassName": attributes, "csi": csi}
+        else:
+            volume["hostPath"] = {"path": "/volumes"}
+        provisioner = VOLUME_DRIVER if attributes else LOCAL_PROVISIONER
+        identity = {"name": f"pvc-{metadata['uid']}", "annotations": {PROVISIONED_BY: provisioner}}
+        await cluster.objects.apply(
+            {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": identity, "spec": volume}
+        )

@@ -1,0 +1,44 @@
+"""The host name of a pod, its /etc/hosts, and the cluster's DNS settings.
+
+Upstream: pkg/kubelet/kubelet_pods.go.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from apiserver.client import Object
+
+MAX_HOSTNAME = 63
+"""The length of a DNS label. As in the kubelet, a longer pod name is truncated."""
+_HOSTS = """# Kubernetes-managed hosts file.
+127.0.0.1\tlocalhost
+::1\tlocalhost ip6-localhost ip6-loopback
+fe00::0\tip6-localnet
+fe00::0\tip6-mcastprefix
+fe00::1\tip6-allnodes
+fe00::2\tip6-allrouters
+"""
+
+
+class ClusterDns(NamedTuple):
+    """The cluster's DNS settings. If `server` is "", there is no cluster DNS, and pods use the host's resolver."""
+
+    server: str = ""
+    domain: str = "cluster.local"
+
+
+def hostname_of(pod: Object) -> str:
+    if pod["spec"].get("hostnameOverride"):
+        return str(pod["spec"]["hostnameOverride"])
+    name: str = pod["spec"].get("hostname") or pod["metadata"]["name"]
+    return name[:MAX_HOSTNAME].rstrip("-.")
+
+
+def hosts_file(pod: Object, address: str, domain: str) -> str:
+    """Returns the content of the pod's /etc/hosts."""
+    name, subdomain = hostname_of(pod), None if pod["spec"].get("hostnameOverride") else pod["spec"].get("subdomain")
+    full = f"{name}.{subdomain}.{pod['metadata']['namespace']}.svc.{domain}\t" if subdomain else ""
+    aliases = [f"{alias['ip']}\t{chr(9).join(alias['hostnames'])}\n" for alias in pod["spec"].get("hostAliases") or ()]
+    added = "\n# Entries added by HostAliases.\n" if aliases else ""
+    return f"{_HOSTS}{address}\t{full}{name}\n{added}{''.join(aliases)}"

@@ -1,0 +1,200 @@
+"""Builds the sandbox and container configurations that the kubelet passes to the runtime. Pure functions.
+
+Upstream: pkg/kubelet/kubelet_pods.go, pkg/kubelet/network/dns and pkg/kubelet/kuberuntime.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from apiserver.client import Object
+from apiserver.nodes.pods import IMAGE, POD, RESOURCES, ActionFailure, expand
+from apiserver.nodes.pods.hosts import ClusterDns, hostname_of
+from apiserver.nodes.runtime import (
+    ContainerConfig,
+    DnsConfig,
+    Limits,
+    Mount,
+    PortMapping,
+    SandboxConfig,
+    Security,
+    SecurityProfile,
+)
+from apiserver.objects.meta import int_value, milli_value
+from apiserver.real_nodes.devices import ContainerDevices
+
+_OOM_SCORES = {"Guaranteed": -997, "BestEffort": 1000}
+_CONTAINERS = ("initContainers", "containers", "ephemeralContainers")
+DEFAULT_TERMINATION_PATH = "/dev/termination-log"
+SECCOMP_DIR = "/var/lib/kubelet/seccomp"
+"""The host directory with the seccomp profiles of type Localhost."""
+
+
+# Sandboxes ------------------------------------------------------------------------------------------------------------
+
+
+def sandbox_config(pod: Object, attempt: int, logs: Path, dns: ClusterDns, host_dns: DnsConfig) -> SandboxConfig:
+    metadata, spec = pod["metadata"], pod["spec"]
+    containers = [container for field in _CONTAINERS for container in spec.get(field) or ()]
+    sysctls = (spec.get("securityContext") or {}).get("sysctls") or ()
+    return SandboxConfig(
+        metadata["name"],
+        metadata["namespace"],
+        metadata["uid"],
+        "" if spec.get("hostNetwork") else hostname_of(pod),
+        str(logs),
+        attempt,
+        host_network=bool(spec.get("hostNetwork")),
+        host_pid=bool(spec.get("hostPID")),
+        host_ipc=bool(spec.get("hostIPC")),
+        shares_pid_namespace=bool(spec.get("shareProcessNamespace")),
+        needs_user_namespace=spec.get("hostUsers") is False,
+        is_privileged=any((container.get("securityContext") or {}).get("privileged") for container in containers),
+        dns=dns_config(pod, dns, host_dns),
+        ports=[
+            PortMapping(
+                port["containerPort"], port["hostPort"], port.get("protocol") or "TCP", port.get("hostIP") or ""
+            )
+            for container in spec["containers"]
+            for port in container.get("ports") or ()
+            if port.get("hostPort") and not spec.get("hostNetwork")
+        ],
+        sysctls={sysctl["name"].replace("/", "."): sysctl["value"] for sysctl in sysctls},
+        labels=metadata.get("labels") or {},
+        annotations=metadata.get("annotations") or {},
+    )
+
+
+def dns_config(pod: Object, cluster: ClusterDns, host: DnsConfig) -> DnsConfig:
+    """Returns the pod's resolver configuration, from dnsPolicy, dnsConfig and the host's configuration."""
+    spec, policy = pod["spec"], pod["spec"].get("dnsPolicy") or "ClusterFirst"
+    if policy == "None":
+        base = DnsConfig()
+    elif policy == "Default" or not cluster.server or (policy == "ClusterFirst" and spec.get("hostNetwork")):
+        base = host
+    else:
+        zones = [f"{pod['metadata']['namespace']}.svc.{cluster.domain}", f"svc.{cluster.domain}", cluster.domain]
+        base = DnsConfig([cluster.server], [*zones, *host.searches], ["ndots:5"])
+    own = spec.get("dnsConfig") or {}
+    options = {option.partition(":")[0]: option for option in base.options}
+    for option in own.get("options") or ():
+        options[option["name"]] = f"{option['name']}:{option['value']}" if option.get("value") else option["name"]
+    return DnsConfig(
+        _merged(base.servers, own.get("nameservers")),
+        _merged(base.searches, own.get("searches")),
+        list(options.values()),
+    )
+
+
+def _merged(first: Sequence[str], second: Sequence[str] | None) -> list[str]:
+    return list(dict.fromkeys([*first, *(second or ())]))
+
+
+# Containers -----------------------------------------------------------------------------------------------------------
+
+
+def container_config(
+    pod: Object,
+    container: Object,
+    attempt: int,
+    image: str,
+    env: Mapping[str, str],
+    mounts: Sequence[Mount],
+    memory: str,
+    device_config: ContainerDevices,
+) -> ContainerConfig:
+    """Builds a container's configuration. `image` is the image ID, and `memory` is the node's allocatable memory."""
+    security = security_of(pod, container)
+    return ContainerConfig(
+        container["name"],
+        image,
+        f"{container['name']}/{attempt}.log",
+        attempt,
+        command=[expand(word, env) for word in container.get("command") or ()],
+        args=[expand(word, env) for word in container.get("args") or ()],
+        working_dir=container.get("workingDir") or "",
+        env=list(env.items()),
+        mounts=[*mounts, *device_config.mounts],
+        devices=device_config.devices,
+        limits=limits_of(container.get("resources") or {}),
+        security=security._replace(groups=[*security.groups, *device_config.groups]),
+        tty=bool(container.get("tty")),
+        stdin=bool(container.get("stdin")),
+        stdin_once=bool(container.get("stdinOnce")),
+        labels=pod["metadata"].get("labels") or {},
+        annotations={
+            **device_config.annotations,
+            IMAGE: container.get("image", ""),
+            RESOURCES: json.dumps(container.get("resources") or {}),
+        },
+        target=container.get("targetContainerName") or "",
+        oom_score=oom_score(pod, container, memory),
+    )
+
+
+def oom_score(pod: Object, container: Object, memory: str) -> int:
+    """Returns the oom_score_adj: containers with small requests, relative to the node's `memory`, are killed first.
+
+    Upstream: pkg/kubelet/qos/policy.go.
+    """
+    qos_class = (pod.get("status") or {}).get("qosClass")
+    if qos_class in _OOM_SCORES:
+        return _OOM_SCORES[qos_class]
+    requested = int_value(((container.get("resources") or {}).get("requests") or {}).get("memory") or 0)
+    return min(max(1000 - 1000 * requested // max(int_value(memory), 1), 3), 999)
+
+
+def security_of(pod: Object, container: Object) -> Security:
+    """Returns the container's effective securityContext, with defaults from the pod's."""
+    shared, own = pod["spec"].get("securityContext") or {}, container.get("securityContext") or {}
+    both, capabilities = {**shared, **own}, own.get("capabilities") or {}
+    groups = [*(shared.get("supplementalGroups") or ()), *([shared["fsGroup"]] if "fsGroup" in shared else ())]
+    is_unmasked, defaults = own.get("procMount") == "Unmasked", Security()
+    return Security(
+        user=both.get("runAsUser"),
+        group=both.get("runAsGroup"),
+        groups=groups,
+        is_privileged=bool(own.get("privileged")),
+        has_read_only_root=bool(own.get("readOnlyRootFilesystem")),
+        allows_privilege_escalation=own.get("allowPrivilegeEscalation", True),
+        added_capabilities=capabilities.get("add") or (),
+        dropped_capabilities=capabilities.get("drop") or (),
+        masked_paths=() if is_unmasked else defaults.masked_paths,
+        read_only_paths=() if is_unmasked else defaults.read_only_paths,
+        seccomp=_profile(both.get("seccompProfile"), SECCOMP_DIR + "/") or defaults.seccomp,
+        apparmor=_profile(both.get("appArmorProfile")),
+    )
+
+
+def _profile(profile: Object | None, directory: str = "") -> SecurityProfile | None:
+    if profile is None:
+        return None
+    name = profile.get("localhostProfile")
+    return SecurityProfile(profile["type"], directory + name if name else "")
+
+
+def find_unsupported(pod: Object) -> ActionFailure | None:
+    """Returns why real nodes cannot run the pod as specified, or None."""
+    policy = (pod["spec"].get("securityContext") or {}).get("supplementalGroupsPolicy")
+    if policy == "Strict":
+        message = "SupplementalGroupsPolicy=Strict is not supported in this node"
+        return ActionFailure("SupplementalGroupsPolicyNotSupported", message)
+    return None
+
+
+def limits_of(resources: Object) -> Limits:
+    """Returns a container's limits, with the pod-level limits as defaults.
+
+    `resources` holds the container's requests and limits, and the pod-level resources under the key POD.
+    """
+    requests = resources.get("requests") or {}
+    shared = (resources.get(POD) or {}).get("limits") or {}
+    limits = {**shared, **(resources.get("limits") or {})}
+    return Limits(
+        milli_value(limits.get("cpu") or 0),
+        milli_value(requests.get("cpu") or limits.get("cpu") or 0),
+        int_value(limits.get("memory") or 0),
+        int_value(shared.get("memory") or 0),
+    )

@@ -1,0 +1,97 @@
+"""Pulls a container's image according to its pull policy, and records the same events as the kubelet.
+
+Upstream: pkg/kubelet/images.
+"""
+
+from __future__ import annotations
+
+import json
+from base64 import b64decode
+from collections.abc import Callable, Sequence
+
+from apiserver.client import Object
+from apiserver.nodes.pods import Find, validate_image_name
+from apiserver.nodes.runtime import PullSecret, Runtime, RuntimeFailure
+from kvcluster.support.timing.clock import Clock
+
+RecordEvent = Callable[[str, str, str], object]
+"""A callback that records an event about the container, given its type, reason and message."""
+
+
+def pull_policy(container: Object) -> str:
+    """Returns the container's imagePullPolicy. The default is Always for the tag "latest", and IfNotPresent otherwise."""
+    image, given = container.get("image", ""), container.get("imagePullPolicy")
+    if given:
+        return str(given)
+    tag = image.rpartition("/")[2].partition(":")[2]
+    return "Always" if tag in ("", "latest") and "@" not in image else "IfNotPresent"
+
+
+async def get_image(
+    runtime: Runtime, pod: Object, container: Object, find: Find, clock: Clock, record: RecordEvent
+) -> str:
+    """Pulls the image if necessary, and returns its ID. Raises RuntimeFailure with the reason for the status."""
+    name, policy = container.get("image", ""), pull_policy(container)
+    rejection = validate_image_name(name)
+    if rejection is not None:
+        record("Warning", "InspectFailed", rejection.message)
+        raise RuntimeFailure(*rejection)
+    if policy != "Always":
+        present = await runtime.find_image(name)
+        if present is not None:
+            message = f'Container image "{name}" already present on machine and can be accessed by the pod'
+            record("Normal", "Pulled", message)
+            return present.id
+    if policy == "Never":
+        message = f'Container image "{name}" is not present with pull policy of Never'
+        record("Warning", "ErrImageNeverPull", message)
+        raise RuntimeFailure("ErrImageNeverPull", message)
+    record("Normal", "Pulling", f'Pulling image "{name}"')
+    began_s = clock.monotonic_s()
+    try:
+        id = await runtime.pull_image(name, await pull_secrets(pod, name, find))
+    except RuntimeFailure as error:
+        record("Warning", "Failed", f'Failed to pull image "{name}": {error.message}')
+        raise RuntimeFailure(error.reason or "ErrImagePull", error.message) from error
+    took, image = f"{round((clock.monotonic_s() - began_s) * 1000)}ms", await runtime.find_image(name)
+    size = image.size_bytes if image is not None else 0
+    message = f'Successfully pulled image "{name}" in {took} ({took} including waiting). Image size: {size} bytes.'
+    record("Normal", "Pulled", message)
+    return id
+
+
+async def pull_secrets(pod: Object, image: str, find: Find) -> Sequence[PullSecret]:
+    """Returns the pod's imagePullSecrets credentials for the image's registry. Skips missing and invalid Secrets."""
+    secrets = []
+    for reference in pod["spec"].get("imagePullSecrets") or ():
+        secret = await find("secrets", pod["metadata"]["namespace"], reference["name"])
+        secrets += [
+            credential
+            for registry, credential in _credentials(secret or {}).items()
+            if (registry.partition("://")[2] or registry).partition("/")[0] == registry_of(image)
+        ]
+    return secrets
+
+
+def registry_of(image: str) -> str:
+    """Returns the registry host of an image name. The default is Docker Hub."""
+    first, _, rest = image.partition("/")
+    return first if rest and (first == "localhost" or "." in first or ":" in first) else "index.docker.io"
+
+
+def _credentials(secret: Object) -> dict[str, PullSecret]:
+    """Returns the credentials by registry from a dockerconfigjson or dockercfg Secret, or {} if it is invalid."""
+    data = secret.get("data") or {}
+    try:
+        if ".dockerconfigjson" in data:
+            by_registry = json.loads(b64decode(data[".dockerconfigjson"]))["auths"]
+        else:
+            by_registry = json.loads(b64decode(data[".dockercfg"]))
+        return {registry: _parse_credential(credential) for registry, credential in by_registry.items()}
+    except (AttributeError, KeyError, TypeError, ValueError):
+        return {}
+
+
+def _parse_credential(credential: Object) -> PullSecret:
+    user, _, password = b64decode(credential.get("auth") or "").decode().partition(":")
+    return PullSecret(credential.get("username") or user, credential.get("password") or password)

@@ -1,0 +1,249 @@
+"""The volumes of one pod: host directories that are mounted into its containers.
+
+    ROOT/pods/UID/volumes/NAME      emptyDir, and volumes whose files come from objects (volume_files.py)
+
+When an object changes, the files are updated. Tokens are renewed after 80 % of their lifetime, as in Kubernetes. PVCs
+resolve to their PersistentVolumes, of which the types hostPath and local are supported.
+
+Upstream: pkg/kubelet/volumemanager and pkg/volume.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+from apiserver.client import Client, Object, TimerClock, TimerHandle
+from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.nodes.pods import (
+    FILE_KINDS,
+    DownwardApiSource,
+    Files,
+    Sources,
+    VolumeError,
+    build_files,
+    find_bound_volume,
+    mount_failure,
+)
+from apiserver.nodes.pods.atomic_writer import write_files
+from apiserver.nodes.reports import format_os_error
+from apiserver.nodes.runtime import Runtime, RuntimeFailure
+from apiserver.objects.meta import int_value, parse_time
+from apiserver.real_nodes.devices import locate
+from apiserver.sandbox.safe_open import make_dir
+
+log = logging.getLogger(__name__)
+
+TOKEN_S = 3600
+"""The API's default for the expirationSeconds of a projected token."""
+RENEW_AFTER = 0.8
+"""The fraction of a token's lifetime after which it is renewed, as in the kubelet's token manager."""
+RETRY_S = 30.0
+"""The backoff after a failed token renewal.
+
+The shortest token (10 minutes) has 2 minutes left by then, which allows for three retries.
+"""
+_CHECKS: dict[str, tuple[Callable[[Path], bool], str]] = {
+    "Directory": (Path.is_dir, "directory"),
+    "File": (Path.is_file, "file"),
+    "Socket": (Path.is_socket, "socket file"),
+    "CharDevice": (Path.is_char_device, "character device"),
+    "BlockDevice": (Path.is_block_device, "block device"),
+}
+
+
+class Volumes:
+    """The volumes of a pod.
+
+    Args:
+        directory: Contains the volumes.
+        client: Requests service account tokens.
+        sources: The objects whose content becomes files.
+        on_change: Called when `refresh` must rewrite files.
+        runtime: Mounts tmpfs volumes.
+        root: The node's directory for device drivers, to which hostPath volumes under /var/lib/kubelet map.
+
+    Attributes:
+        paths: The directory or file of each volume.
+        updated: The names of the volumes whose files the kubelet writes. Containers may only read them, because a
+            symlink created by a container could redirect the kubelet to other host files.
+        images: The image ID of each image volume, by volume name. The caller pulls the images.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        client: Client,
+        sources: Sources,
+        clock: TimerClock,
+        on_change: Callable[[], object],
+        runtime: Runtime,
+        root: Path,
+    ) -> None:
+        self.paths: dict[str, Path] = {}
+        self.updated: set[str] = set()
+        self.images: dict[str, str] = {}
+        self._directory = directory
+        self._client = client
+        self._sources = sources
+        self._clock = clock
+        self._on_change = on_change
+        self._runtime = runtime
+        self._root = root
+        self._memory_options: dict[str, str] = {}
+        self._tokens: dict[tuple[str, int], tuple[str, float]] = {}
+        self._renewal: TimerHandle | None = None
+        self._uid = ""
+
+    async def mount(self, downward: DownwardApiSource) -> None:
+        """Creates all volumes. Raises RuntimeFailure with the message for the kubelet's event."""
+        for volume in downward.pod["spec"].get("volumes") or ():
+            try:
+                self.paths[volume["name"]] = await self._set_up(downward, volume)
+            except (VolumeError, StatusError, ServerUnreachableError, RuntimeFailure, OSError) as error:
+                raise mount_failure(volume, error) from error
+
+    async def find(self, name: str, sub_path: str) -> tuple[str, str]:
+        """Returns the `host_path` and `sub_path` of a Mount. A missing subPath is created as a directory.
+
+        Symlinks are resolved now, so that a subPath of a ConfigMap is not updated. Raises RuntimeFailure.
+        """
+        path = str(self.paths[name])
+        if name in self.images:
+            return path, await self._runtime.mount_image(self.images[name], path, sub_path)
+        if not sub_path:
+            return path, ""
+        try:
+            if name in self._memory_options:  # Only the runtime sees the contents of a tmpfs.
+                relative = await self._runtime.mount_memory(path, self._memory_options[name], sub_path)
+            else:
+                relative = make_dir(path, sub_path)
+        except (OSError, RuntimeFailure) as error:
+            cause = format_os_error(error) if isinstance(error, OSError) else error.message
+            message = f'failed to prepare subPath for volumeMount "{name}" of container: {cause}'
+            raise RuntimeFailure("CreateContainerConfigError", message) from error
+        return (f"{path}/{relative}", "") if name in self.updated else (path, relative)
+
+    async def refresh(self, downward: DownwardApiSource) -> None:
+        """Writes the files that have changed. After an error, the old files stay."""
+        for volume in downward.pod["spec"].get("volumes") or ():
+            if volume["name"] in self.paths and _has_files(volume):
+                try:
+                    await self._set_up(downward, volume)
+                except (VolumeError, StatusError, ServerUnreachableError, OSError) as error:
+                    log.warning(
+                        "failed to update volume %s of pod %s: %s",
+                        volume["name"],
+                        downward.pod["metadata"]["name"],
+                        error,
+                    )
+
+    def close(self) -> None:
+        """Stops the object watches and the token renewal."""
+        self._sources.unregister_pod(self._uid)
+        if self._renewal is not None:
+            self._renewal.cancel()
+            self._renewal = None
+
+    async def _set_up(self, downward: DownwardApiSource, volume: Object) -> Path:
+        path = self._directory / volume["name"]
+        group = (downward.pod["spec"].get("securityContext") or {}).get("fsGroup")
+        own_group = group if group is not None and os.getuid() == 0 else -1
+        if _has_files(volume):
+            self._uid = downward.pod["metadata"]["uid"]
+            self.updated.add(volume["name"])
+
+            async def find(resource: str, namespace: str, name: str) -> Object | None:
+                return await self._sources.get_and_watch(self._uid, self._on_change, resource, namespace, name)
+
+            async def issue(source: Object) -> str:
+                return await self._token(downward.pod, source)
+
+            files = await build_files(downward, volume, find, issue)
+            if group is not None:
+                files = _make_group_readable(files, world_readable=own_group < 0)
+            write_files(path, files, own_group)
+        elif "hostPath" in volume:
+            path = _host_path(volume["hostPath"], self._root)
+        elif "persistentVolumeClaim" in volume or "ephemeral" in volume:
+            path = await self._pvc_path(downward.pod, volume)
+        elif "image" in volume:
+            path.mkdir(parents=True, exist_ok=True)
+        elif "emptyDir" in volume:
+            path.mkdir(parents=True, exist_ok=True)
+            os.chown(path, -1, own_group)
+            mode = 0o777 if own_group < 0 else 0o2777
+            path.chmod(mode)
+            if volume["emptyDir"].get("medium") == "Memory":
+                size, group = _memory_size(downward, volume["emptyDir"]), max(own_group, 0)
+                self._memory_options[volume["name"]] = options = f"size={size},mode={mode:o},gid={group}"
+                await self._runtime.mount_memory(str(path), options)
+        else:
+            kind = next((kind for kind in volume if kind != "name"), "")
+            raise VolumeError(f"volumes of type {kind} are not supported")
+        return path
+
+    async def _token(self, pod: Object, source: Object) -> str:
+        wanted = source.get("audience") or "", source.get("expirationSeconds") or TOKEN_S
+        token, renew_s = self._tokens.get(wanted, ("", 0.0))
+        now_s = self._clock.now_s()
+        if now_s >= renew_s:
+            self._renew_after(RETRY_S)  # Schedules a retry in case the request fails.
+            issued = await self._client.request_token(pod, audience=wanted[0], duration_s=wanted[1])
+            token = issued["token"]
+            renew_s = now_s + (parse_time(issued["expirationTimestamp"]) - now_s) * RENEW_AFTER
+            self._tokens[wanted] = token, renew_s
+        self._renew_after(max(min(renew_s for _, renew_s in self._tokens.values()) - now_s, 1.0))
+        return token
+
+    def _renew_after(self, delay_s: float) -> None:
+        if self._renewal is not None:
+            self._renewal.cancel()
+        self._renewal = self._clock.routine.call_later(delay_s, self._on_change)
+
+    async def _pvc_path(self, pod: Object, volume: Object) -> Path:
+        """Returns the directory of the PersistentVolume that is bound to the PVC."""
+        persistent_volume = await find_bound_volume(pod, volume, self._sources.find)
+        source = persistent_volume["spec"].get("hostPath") or persistent_volume["spec"].get("local")
+        if source is None:
+            raise VolumeError(
+                f'persistentvolume "{persistent_volume["metadata"]["name"]}" is neither of type hostPath nor local'
+            )
+        return _host_path(source, self._root)
+
+
+def _make_group_readable(files: Files, *, world_readable: bool) -> Files:
+    """Makes the files readable for the pod's fsGroup.
+
+    `world_readable` is needed if the files cannot be chowned to that group.
+    """
+    added = 0o444 if world_readable else 0o440
+    return {name: file._replace(mode=file.mode | added) for name, file in files.items()}
+
+
+def _memory_size(downward: DownwardApiSource, source: Object) -> int:
+    """Returns the size limit of a tmpfs volume in bytes. Upstream: pkg/volume/emptydir."""
+    containers = downward.pod["spec"]["containers"]
+    limits = [((container.get("resources") or {}).get("limits") or {}).get("memory") for container in containers]
+    sizes = [downward.allocatable.get("memory"), source.get("sizeLimit")]
+    known = [int_value(size) for size in sizes if size and int_value(size)]
+    return min([*known, sum(map(int_value, limits))] if all(limits) else known, default=0)
+
+
+def _has_files(volume: Object) -> bool:
+    return any(kind in volume for kind in FILE_KINDS)
+
+
+def _host_path(source: Object, root: Path) -> Path:
+    path, kind = locate(root, source["path"]), source.get("type") or ""
+    if kind.endswith("OrCreate"):
+        kind = kind.removesuffix("OrCreate")
+        if not path.exists() and kind == "Directory":
+            path.mkdir(parents=True, mode=0o755)
+        elif not path.exists():
+            path.touch(0o644)
+    if kind in _CHECKS and not _CHECKS[kind][0](path):
+        raise VolumeError(f"hostPath type check failed: {path} is not a {_CHECKS[kind][1]}")
+    return path

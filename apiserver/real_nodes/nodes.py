@@ -1,0 +1,206 @@
+"""Real nodes: kubelets that run pods as processes or containers on the local host.
+
+    run ─► one pod network (runtimes/node_network) ─► for each node: a container runtime and a kubelet
+       ├─► Services and DNS in that network (proxy)
+       └─► the local cloud provider (clouds/local), with its controllers and the volume controller
+
+No pod is left running when `run` returns or this process is killed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+from contextvars import copy_context
+from functools import partial
+from pathlib import Path
+
+from apiserver.client import Client, LoopClock, TimerClock
+from apiserver.controllers import ControllerManager, LocalVolumeController
+from apiserver.controllers.clouds import UNINITIALIZED, LocalCloud, LocalInstanceController, cloud_controllers
+from apiserver.features import FeatureSet, using_features
+from apiserver.nodes.pods.hosts import ClusterDns
+from apiserver.real_nodes.kubelet import Kubelet, NodeIdentity
+from apiserver.real_nodes.node_host import NodeHost, open_node_host
+from apiserver.real_nodes.proxy import ServiceNetwork, ServiceProxy
+from apiserver.real_nodes.runtimes.node_network import NodeNamespace
+from kvcluster.support.process.private_dir import PrivateDir
+
+log = logging.getLogger(__name__)
+
+CHECK_S = 1.0
+"""The interval of the check that the pod network runs. Its end is fatal, so a longer one only reports it later."""
+RESTART_S = 10.0
+"""The delay before a failed kubelet is restarted: RestartSec of kubeadm's systemd unit."""
+SERVICES = ServiceNetwork()
+CLOUD_AGENT, PROXY_AGENT = "cloud-controller-manager/kvcluster", "kube-proxy/kvcluster"
+
+
+class RealNodes:
+    """Runs the nodes node-FIRST, node-FIRST+1, … on the local host.
+
+    Args:
+        client: A client of the API server.
+        count: The number of nodes.
+        clock: The clock for delays and timestamps.
+        runtime: An internal runtime name (see `RUNTIMES` in cluster/runtimes.py).
+        first: The number of the first node.
+        host: The address at which the kubelets listen for API servers that cannot use Unix sockets; "" disables it.
+        open_node_host: Opens the nodes' network and runtimes. Tests can inject fakes.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        count: int,
+        clock: TimerClock | None = None,
+        *,
+        runtime: str,
+        features: FeatureSet,
+        first: int = 0,
+        host: str = "",
+        open_node_host: Callable[[str, TimerClock], AbstractAsyncContextManager[NodeHost]] = open_node_host,
+    ) -> None:
+        self._open_node_host = open_node_host
+        self._runtime = runtime
+        self._features = features
+        self._client = client
+        self._host = host
+        self._indexes = range(first, first + count)
+        self._clock: TimerClock = clock or LoopClock()
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._lost: set[str] = set()
+        self._killed: set[str] = set()
+        self._paused: dict[str, asyncio.Event] = {}  # set when the kubelet may start again
+        self._kubelet_tasks: dict[str, asyncio.Task[None]] = {}
+        self._start: Callable[[str], None] | None = None
+        self.kubelets: dict[str, Kubelet] = {}  # the running kubelets, by node name
+        self.limitations = ""  # describes the limitations of this host
+
+    async def run(self) -> None:
+        """Registers the nodes and runs their pods until cancelled."""
+        with using_features(self._features), PrivateDir() as private:
+            async with self._open_node_host(self._runtime, self._clock) as node_host:
+                self.limitations = node_host.network.limitations
+                if self.limitations:
+                    log.warning("%s", self.limitations)
+                try:
+                    await self._run(node_host, Path(private))
+                finally:
+                    await node_host.network.remove_dir(private)
+
+    async def _run(self, node_host: NodeHost, directory: Path) -> None:
+        network = node_host.network
+        context = copy_context()  # has the cluster's features, unlike the task of a user who starts a node
+
+        def start(name: str) -> None:
+            running = self._run_node(name, node_host, directory / name)
+            self._tasks[name] = group.create_task(running, context=context.copy())
+
+        self._start = start
+        datagrams = network.connect_datagrams if isinstance(network, NodeNamespace) else None
+        cloud = LocalCloud(self._lost, network.connect, datagrams)
+        others = cloud_controllers(cloud)
+        others |= {
+            "local-volume-controller": partial(
+                LocalVolumeController, directory=directory / "volumes", remove_dir=network.remove_dir
+            ),
+            "local-instance-controller": partial(
+                LocalInstanceController, instances=self._tasks, start=start, stop=self._remove
+            ),
+        }
+        manager = ControllerManager(
+            self._client.with_user_agent(CLOUD_AGENT),
+            self._clock,
+            (),
+            others=others,
+            version=self._features.version,
+            feature_gates=self._features.overrides,
+        )
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(manager.run())
+                if isinstance(network, NodeNamespace):
+                    group.create_task(
+                        ServiceProxy(self._client.with_user_agent(PROXY_AGENT), network, self._clock, SERVICES).run()
+                    )
+                for index in self._indexes:
+                    start(f"node-{index}")
+                while network.is_running:
+                    await self._clock.routine.sleep(CHECK_S)
+                raise RuntimeError("the pod network has stopped, which terminated all pods")
+        finally:
+            cloud.close()
+
+    async def _run_node(self, name: str, node_host: NodeHost, directory: Path) -> None:
+        """Runs a node until cancelled. If its kubelet fails, the pods keep running, and a new kubelet adopts them."""
+        taint = {"key": UNINITIALIZED, "value": "true", "effect": "NoSchedule"}
+        has_services = isinstance(node_host.network, NodeNamespace)
+        dns = ClusterDns(SERVICES.dns_address if has_services else "", SERVICES.domain)
+        task = asyncio.current_task()
+        assert task is not None
+        async with node_host.network.node_address() as address, node_host.open_runtime(name, address) as runtime:
+            identity = NodeIdentity(name, address, self._host, taints=(taint,))
+            while True:
+                self.kubelets[name] = kubelet = Kubelet(
+                    self._client, runtime, identity, directory, self._clock, dns=dns
+                )
+                self._kubelet_tasks[name] = running = asyncio.create_task(kubelet.run())
+                try:
+                    await running
+                except asyncio.CancelledError:
+                    if task.cancelling():
+                        raise
+                except Exception:
+                    log.exception("the kubelet of %s has failed", name)
+                finally:
+                    del self.kubelets[name]
+                if task.cancelling():  # the kubelet was cancelled, and failed during its shutdown
+                    return
+                if name in self._paused:
+                    await self._paused[name].wait()
+                else:
+                    await self._clock.sleep(RESTART_S)
+
+    async def kill(self, name: str) -> None:
+        """Kills a node's kubelet and pods at once, like a power failure. Raises ValueError if it is not running."""
+        if name not in self._tasks:
+            raise ValueError(f"{name} is not running")
+        self._lost.add(name)
+        self._killed.add(name)
+        await self._stop(name)
+
+    async def pause(self, name: str) -> None:
+        """Stops only the kubelet; the pods keep running. Raises ValueError if it is not running."""
+        if name not in self.kubelets:
+            raise ValueError(f"{name} is not running")
+        self._paused[name] = asyncio.Event()
+        running = self._kubelet_tasks[name]
+        running.cancel()
+        await asyncio.wait([running])
+
+    def start(self, name: str) -> None:
+        """Restarts a node after `kill`, or its kubelet after `pause`. Raises ValueError if it was not stopped."""
+        if name in self._paused:
+            self._paused.pop(name).set()
+            return
+        if name not in self._killed or name in self._tasks:
+            raise ValueError(f"{name} is running" if name in self._tasks else f"there is no node {name}")
+        self._killed.remove(name)
+        self._lost.discard(name)
+        assert self._start is not None
+        self._start(name)
+
+    async def _remove(self, name: str) -> None:
+        """Stops a node whose Node object was deleted. A later node may reuse the name."""
+        if name in self._tasks:
+            await self._stop(name)
+        self._lost.discard(name)
+
+    async def _stop(self, name: str) -> None:
+        task = self._tasks.pop(name)
+        self._paused.pop(name, None)
+        task.cancel()
+        await asyncio.wait([task])

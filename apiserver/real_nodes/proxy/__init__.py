@@ -1,0 +1,14 @@
+"""kube-proxy and cluster DNS for real nodes: nftables rules for Services, and a DNS server.
+
+service_ports   finds the endpoints of each Service port
+rules           builds nftables rules, and the diff between two rule sets
+names           the DNS records of Services and pods
+dns_server      serves cluster DNS, and forwards other queries to the host's resolver
+gateways        connects pods to endpoints outside the pod network, such as the API server
+node_ports      exposes NodePorts on localhost
+service_proxy   runs all of these and keeps them in sync
+
+Upstream: pkg/proxy and CoreDNS.
+"""
+
+from apiserver.real_nodes.proxy.service_proxy import ServiceNetwork, ServiceProxy

@@ -1,0 +1,225 @@
+"""The cluster DNS server: resolves Services and pods, and forwards other queries to the host's resolvers.
+
+Upstream: CoreDNS.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import struct
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any
+
+import dns.exception
+import dns.flags
+import dns.message
+import dns.name
+import dns.rcode
+import dns.rdatatype
+
+from apiserver.client import Client
+from apiserver.errors import ignoring
+from apiserver.real_nodes.proxy.names import ClusterNames
+from apiserver.real_nodes.proxy.service_ports import SERVICE_NAME, SLICES, Endpoint
+from apiserver.real_nodes.runtimes.host import read_resolver
+from kvcluster.support.process.listening import BACKLOG
+from kvcluster.support.process.tasks import Tasks
+
+NAME, NAMESPACE = "kube-dns", "kube-system"
+_LABELS = {"k8s-app": NAME, "kubernetes.io/cluster-service": "true", "kubernetes.io/name": "CoreDNS"}
+_PORTS = (("dns", "UDP"), ("dns-tcp", "TCP"))
+
+PORT = 53
+MAX_QUERIES = 1000
+"""The maximum number of concurrent queries.
+
+Further ones are dropped, and clients retry them. It equals max_concurrent in the Corefile of kubeadm.
+"""
+MAX_ALIASES = 8
+"""The maximum length of a CNAME chain. ExternalName Services can form a loop; a longer chain is returned unresolved."""
+MAX_CACHED, MAX_CACHED_QUERY_BYTES = 1000, 512
+"""The maximum number of cached responses, and the largest query whose response is cached.
+
+The cache is cleared when it is full, or when a Service or its endpoints change. 512 bytes is the size limit of plain
+DNS over UDP.
+"""
+RESOLVER_TIMEOUT_S = 2.0
+"""The time for one of the host's resolvers. Two can be tried within the 5 s that glibc waits for us."""
+IDLE_S = 10.0
+"""The idle timeout of a TCP connection (RFC 7766, section 6.2.3)."""
+
+
+def find_resolvers() -> list[tuple[str, int]]:
+    """Returns the host's resolvers. resolv.conf is read each time, because laptops change networks."""
+    return [(address, PORT) for address in read_resolver().servers]
+
+
+class DnsServer:
+    """Serves DNS queries. `resolvers` returns the (address, port) of the upstream servers, best first."""
+
+    def __init__(
+        self, names: ClusterNames, resolvers: Callable[[], Sequence[tuple[str, int]]] = find_resolvers
+    ) -> None:
+        self._names = names
+        self._resolvers = resolvers
+        self._tasks = Tasks()
+        self._cache: dict[bytes, bytes] = {}
+        self._changes = 0
+
+    async def serve(self, datagrams: socket.socket, listener: socket.socket) -> None:
+        """Serves queries until cancelled, and then closes the sockets. They must be bound and non-blocking."""
+        loop = asyncio.get_running_loop()
+        transport, _ = await loop.create_datagram_endpoint(lambda: _Datagrams(self), sock=datagrams)
+        try:
+            async with await asyncio.start_server(self._serve_connection, sock=listener, backlog=BACKLOG):
+                await loop.create_future()
+        finally:
+            transport.close()
+            for task in self._tasks:
+                task.cancel()
+
+    def start(self, work: Coroutine[None, None, None]) -> None:
+        """Runs a task in the background; drops it if there are too many."""
+        if len(self._tasks) >= MAX_QUERIES:
+            work.close()
+            return
+        self._tasks.start(work)
+
+    async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.IncompleteReadError, TimeoutError):
+            while True:
+                async with asyncio.timeout(IDLE_S):
+                    payload = await _read_message(reader)
+                reply = await self.resolve(payload, over_tcp=True)
+                if reply is None:
+                    return
+                writer.write(struct.pack("!H", len(reply)) + reply)
+                await writer.drain()
+
+    async def resolve(self, payload: bytes, *, over_tcp: bool = False) -> bytes | None:
+        """Returns the response to a DNS message, or None if the message is not a valid query."""
+        id, key = payload[:2], payload[2:]
+        if self._changes != self._names.changes or len(self._cache) >= MAX_CACHED:
+            self._cache.clear()
+            self._changes = self._names.changes
+        if key in self._cache:
+            return id + self._cache[key]
+        try:
+            query = dns.message.from_wire(payload)
+        except dns.exception.DNSException:
+            return None
+        if len(query.question) != 1 or query.flags & dns.flags.QR:  # QR marks a response.
+            return None
+        try:
+            response = self._names.resolve(query)
+        except dns.exception.DNSException:  # the query or a Service contains a name that cannot exist
+            return _build_failure(query).to_wire()
+        if response is None:
+            relayed = await self._forward(payload, over_tcp)
+            if relayed is not None:
+                return relayed
+            response = _build_failure(query)
+        elif all(len(rrset) == 1 and rrset.rdtype != dns.rdatatype.CNAME for rrset in response.answer):
+            reply = response.to_wire()
+            if len(key) <= MAX_CACHED_QUERY_BYTES:
+                self._cache[key] = reply[2:]
+            return reply
+        await self._follow_cnames(query, response)
+        return response.to_wire(max_size=65535 if over_tcp else max(512, query.payload), prefer_truncation=True)
+
+    async def _follow_cnames(self, query: dns.message.Message, response: dns.message.Message) -> None:
+        """Adds the records of the name to which a CNAME record points: clients do not query it themselves."""
+        rdtype = query.question[0].rdtype
+        for _ in range(MAX_ALIASES):
+            last = response.answer[-1] if response.answer else None
+            if last is None or last.rdtype != dns.rdatatype.CNAME or rdtype == dns.rdatatype.CNAME:
+                return
+            onward = dns.message.make_query(last[0].target, rdtype)
+            resolved = self._names.resolve(onward)
+            if resolved is None:
+                relayed = await self._forward(onward.to_wire(), over_tcp=False)
+                resolved = dns.message.from_wire(relayed) if relayed else None
+            if resolved is None or not resolved.answer:
+                return
+            response.answer += resolved.answer
+
+    async def _forward(self, payload: bytes, over_tcp: bool) -> bytes | None:
+        """Forwards the query unchanged, and returns the first response."""
+        for address in self._resolvers():
+            with contextlib.suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
+                async with asyncio.timeout(RESOLVER_TIMEOUT_S):
+                    return await (_query_tcp if over_tcp else _query_udp)(address, payload)
+        return None
+
+
+def _build_failure(query: dns.message.Message) -> dns.message.Message:
+    response = dns.message.make_response(query, recursion_available=True)
+    response.set_rcode(dns.rcode.SERVFAIL)
+    return response
+
+
+class _Datagrams(asyncio.DatagramProtocol):
+    def __init__(self, server: DnsServer) -> None:
+        self._server = server
+
+    def connection_made(self, transport: Any) -> None:
+        self._transport: asyncio.DatagramTransport = transport
+
+    def datagram_received(self, data: bytes, address: tuple[str, int]) -> None:
+        self._server.start(self._respond(data, address))
+
+    async def _respond(self, payload: bytes, address: tuple[str, int]) -> None:
+        reply = await self._server.resolve(payload)
+        if reply is not None:
+            self._transport.sendto(reply, address)
+
+
+async def _query_udp(address: tuple[str, int], payload: bytes) -> bytes:
+    loop = asyncio.get_running_loop()
+    with socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        sock.setblocking(False)
+        sock.connect(address)
+        sock.send(payload)
+        return await loop.sock_recv(sock, 65535)
+
+
+async def _query_tcp(address: tuple[str, int], payload: bytes) -> bytes:
+    reader, writer = await asyncio.open_connection(*address)
+    with contextlib.closing(writer):
+        writer.write(struct.pack("!H", len(payload)) + payload)
+        return await _read_message(reader)
+
+
+async def _read_message(reader: asyncio.StreamReader) -> bytes:
+    """Reads a length-prefixed message from a TCP stream (RFC 1035, section 4.2.2)."""
+    (size,) = struct.unpack("!H", await reader.readexactly(2))
+    return await reader.readexactly(size)
+
+
+async def publish_dns_server(client: Client, address: str, endpoint: Endpoint) -> None:
+    """Creates the Service `kube-dns` with the cluster IP `address`, and an EndpointSlice for the server's `endpoint`.
+
+    A Service for another DNS server is left unchanged. Names and labels are those of kubeadm's clusters. Raises
+    StatusError, for example if another Service has the address.
+    """
+    metadata = {"name": NAME, "namespace": NAMESPACE, "labels": _LABELS}
+    ports = [{"name": name, "protocol": protocol, "port": PORT, "targetPort": PORT} for name, protocol in _PORTS]
+    service = None
+    with ignoring("NotFound"):
+        service = await client.get("services", NAME, NAMESPACE)
+    if service is None:
+        await client.create("services", {"metadata": metadata, "spec": {"clusterIP": address, "ports": ports}})
+    elif service["spec"].get("selector"):
+        return
+    host, number = endpoint
+    endpoint_slice = {
+        "apiVersion": "discovery.k8s.io/v1",
+        "kind": "EndpointSlice",
+        "metadata": {**metadata, "labels": {**_LABELS, SERVICE_NAME: NAME}},
+        "addressType": "IPv4",
+        "endpoints": [{"addresses": [host], "conditions": {"ready": True}}],
+        "ports": [{"name": name, "protocol": protocol, "port": number} for name, protocol in _PORTS],
+    }
+    await client.apply(SLICES, endpoint_slice, field_manager="kube-proxy", force=True)

@@ -1,0 +1,61 @@
+"""TCP gateways from the pod network to endpoints that only the host can reach, such as the API server."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from ipaddress import IPv4Address
+
+from apiserver.protocols.forwarding import forward
+from apiserver.real_nodes.proxy.service_ports import Endpoint, ServicePort
+from apiserver.real_nodes.runtimes.node_network import NodeNamespace, connect_outside
+
+API_SERVER = "default/kubernetes"
+"""The Service of the API server."""
+
+
+class Gateways:
+    """Opens a port of the node for each endpoint outside the pod network. TCP only."""
+
+    def __init__(self, node: NodeNamespace) -> None:
+        self._node = node
+        self._servers: dict[str, dict[Endpoint, tuple[Endpoint, asyncio.Server | asyncio.BaseTransport]]] = {}
+
+    async def replace_outside_endpoints(self, key: str, ports: Sequence[ServicePort]) -> list[ServicePort]:
+        """Returns a Service's ports with gateways in place of outside endpoints. Closes gateways that are no longer needed.
+
+        Raises OSError if a gateway cannot be opened.
+        """
+        servers = self._servers.setdefault(key, {})
+        outside = {
+            endpoint
+            for port in ports
+            for endpoint in port.endpoints
+            if IPv4Address(endpoint[0]) not in self._node.pod_cidr
+        }
+        if key == API_SERVER:
+            self._node.api_ports = frozenset(port for _, port in outside)
+        for endpoint in servers.keys() - outside:
+            servers.pop(endpoint)[1].close()
+        connect = partial(connect_outside, self._node)
+        for endpoint in outside - servers.keys():
+            listener = self._node.new_socket()
+            listener.bind((self._node.address, 0))
+            servers[endpoint] = listener.getsockname(), await forward(listener, *endpoint, connect)
+        if not servers:
+            del self._servers[key]
+            return [*ports]
+        gateways = {endpoint: address for endpoint, (address, _) in servers.items()}
+        return [_replace(port, gateways) for port in ports]
+
+    def close(self) -> None:
+        for servers in self._servers.values():
+            for _, server in servers.values():
+                server.close()
+        self._servers.clear()
+
+
+def _replace(port: ServicePort, gateways: dict[Endpoint, Endpoint]) -> ServicePort:
+    reached = [endpoint for endpoint in port.endpoints if port.protocol == "tcp" or endpoint not in gateways]
+    return port._replace(endpoints=tuple(gateways.get(endpoint, endpoint) for endpoint in reached))

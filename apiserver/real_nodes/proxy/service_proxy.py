@@ -1,0 +1,183 @@
+"""The Service proxy: keeps nftables rules, cluster DNS and NodePorts in sync with Services. Upstream: pkg/proxy.
+
+Services, EndpointSlices (watch) ─► service_ports ─► rules ─► nft, in the node's namespaces
+                                ├─► names, dns_server
+                                └─► node_ports
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import subprocess
+from collections.abc import Callable
+from itertools import chain
+from typing import NamedTuple
+
+from apiserver.client import Client, EventRecorder, InformerFactory, LoopClock, Object, TimerClock, key_of
+from apiserver.config import ApiServerConfig
+from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.real_nodes.proxy.dns_server import PORT, DnsServer, publish_dns_server
+from apiserver.real_nodes.proxy.gateways import Gateways
+from apiserver.real_nodes.proxy.names import BY_SERVICE, ClusterNames
+from apiserver.real_nodes.proxy.node_ports import NodePortForwarder
+from apiserver.real_nodes.proxy.rules import NO_RULES, RuleSet, build_base_table, build_changes, build_rules
+from apiserver.real_nodes.proxy.service_ports import SLICES, Endpoint, ServicePort, read_service, service_key_of
+from apiserver.real_nodes.runtimes.node_network import NODE_RANGE, NodeNamespace
+
+log = logging.getLogger(__name__)
+
+RETRY_S = 10.0
+"""The backoff after rules could not be written or a gateway could not be opened.
+
+The Service is unreachable meanwhile, but each attempt logs its error.
+"""
+BRIDGE_FILTER = "/proc/sys/net/bridge/bridge-nf-call-iptables"
+"""The sysctl that is 1 if the kernel filters bridged packets. It exists if br_netfilter is loaded, e.g. by Docker."""
+
+
+class ServiceNetwork(NamedTuple):
+    """The Service CIDR, and the address of the DNS server (port 53)."""
+
+    addresses: str = ApiServerConfig().service_networks[0]
+    dns_address: str = "10.96.0.10"
+    domain: str = "cluster.local"
+
+
+class ServiceProxy:
+    """The Service proxy for all nodes that share a network. It is active during `run`.
+
+    The kernel forwards connections to pods. This process forwards those to endpoints that only the host can reach, such
+    as the API server. `on_written` is called with the new rules after each change.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        node: NodeNamespace,
+        clock: TimerClock | None = None,
+        network: ServiceNetwork = ServiceNetwork(),
+    ) -> None:
+        self.on_written: Callable[[RuleSet], None] = lambda rules: None
+        self._client = client
+        self._node = node
+        self._clock: TimerClock = clock or LoopClock()
+        self._network = network
+        self._informers = InformerFactory(client, self._clock)
+        self._services = self._informers.informer("services")
+        self._slices = self._informers.informer(SLICES)
+        self._names = ClusterNames(self._services, self._slices, network.domain)
+        self._changed: set[str] = set()
+        self._woken = asyncio.Event()
+        self._problem = ""
+
+    async def run(self) -> None:
+        """Runs the proxy until cancelled."""
+        recorder = EventRecorder(self._client, component="kube-proxy", clock=self._clock)
+        node_ports = NodePortForwarder(self._node, self._services, recorder, self._clock)
+        self._services.add_handler(on_change=self._service_changed, on_delete=self._service_changed)
+        self._slices.add_handler(
+            on_add=self._slice_changed, on_update=self._slice_changed, on_delete=self._slice_changed
+        )
+        await self._node.add_route(self._network.addresses)
+        try:
+            async with self._informers, asyncio.TaskGroup() as group:
+                datagrams, listener, dns_ports = self._open_dns()
+                group.create_task(self._publish_dns(listener.getsockname()))
+                group.create_task(DnsServer(self._names).serve(datagrams, listener))
+                await self._informers.synced()
+                group.create_task(node_ports.run())
+                await self._sync_rules(dns_ports)
+        finally:
+            await recorder.close()
+
+    # Changes ----------------------------------------------------------------------------------------------------------
+
+    def _service_changed(self, service: Object) -> None:
+        self._wake(key_of(service))
+
+    def _slice_changed(self, *versions: Object) -> None:
+        """Queues the Services of the old and the new version of an EndpointSlice, which may differ."""
+        for endpoint_slice in versions:
+            self._wake(service_key_of(endpoint_slice))
+
+    def _wake(self, key: str) -> None:
+        self._changed.add(key)
+        self._woken.set()
+
+    def _read(self, key: str) -> list[ServicePort]:
+        service = self._services.store.find(key)
+        return [] if service is None else read_service(service, self._slices.store.by_index(BY_SERVICE, key))
+
+    # Rules ------------------------------------------------------------------------------------------------------------
+
+    async def _sync_rules(self, own: list[ServicePort]) -> None:
+        """Applies rule changes in batches. `own` are ports that belong to no Service; they come first."""
+        ports: dict[str, list[ServicePort]] = {}
+        written: RuleSet | None = None
+        gateways = Gateways(self._node)
+        try:
+            while True:
+                await self._woken.wait()
+                self._woken.clear()
+                changed, self._changed = self._changed, set()
+                for key in changed:
+                    try:
+                        ports[key] = await gateways.replace_outside_endpoints(key, self._read(key))
+                    except OSError as error:  # such as too many open files
+                        log.warning("failed to open a gateway for Service %s: %s", key, error)
+                        self._clock.call_later(RETRY_S, self._wake, key)
+                    if not ports.get(key):
+                        ports.pop(key, None)
+                written = await self._write(written, build_rules(chain(own, *ports.values())))
+        finally:
+            gateways.close()
+
+    async def _write(self, old: RuleSet | None, new: RuleSet) -> RuleSet | None:
+        """Applies the changes. Returns the rules that are now in force, or None if they could not be written."""
+        commands = build_changes(old or NO_RULES, new)
+        try:
+            if old is None:
+                masquerades = await self._node.run("sh", "-c", f"cat {BRIDGE_FILTER} || true") != b"1\n"
+                nodes = f"{{ {self._node.address}, {NODE_RANGE} }}"
+                commands = build_base_table(nodes, self._network.addresses, masquerade_all=masquerades) + commands
+            if commands:
+                await self._node.run("nft", "-f", "-", stdin=commands.encode())
+                self._problem = ""
+                self.on_written(new)
+            return new
+        except FileNotFoundError:
+            self._warn("Services have no addresses: the binary `nft` is missing (package nftables).")
+        except subprocess.CalledProcessError as error:
+            errors = error.stderr.decode(errors="replace").strip()
+            self._warn(f"Services have no addresses: `nft` rejected their rules: {errors}")
+        except OSError as error:
+            self._warn(f"Services have no addresses: `nft` cannot be started: {error}")
+        await self._clock.sleep(RETRY_S)
+        self._woken.set()
+        return None
+
+    def _warn(self, problem: str) -> None:
+        """Logs a problem once, although every attempt reports it."""
+        if problem != self._problem:
+            log.warning("%s", problem)
+        self._problem = problem
+
+    # DNS --------------------------------------------------------------------------------------------------------------
+
+    async def _publish_dns(self, endpoint: Endpoint) -> None:
+        """Publishes the DNS server as a Service. This is informational: name resolution works without the Service."""
+        try:
+            await publish_dns_server(self._client, self._network.dns_address, endpoint)
+        except (StatusError, ServerUnreachableError) as error:
+            log.warning("failed to publish the Service for the DNS server: %s", error)
+
+    def _open_dns(self) -> tuple[socket.socket, socket.socket, list[ServicePort]]:
+        """Returns UDP and TCP sockets on a free port of the node, and the ServicePorts that forward port 53 to them."""
+        listener, datagrams = self._node.new_socket(), self._node.new_socket(socket.SOCK_DGRAM)
+        listener.bind((self._node.address, 0))
+        endpoint = listener.getsockname()
+        datagrams.bind(endpoint)
+        address = (self._network.dns_address,)
+        return datagrams, listener, [ServicePort("DNS", kind, address, PORT, (endpoint,)) for kind in ("udp", "tcp")]

@@ -1,0 +1,22 @@
+"""The runtime `cri`: real images and containers, through the Container Runtime Interface.
+
+runtime     a client of any CRI runtime on a unix socket, such as containerd or CRI-O
+messages    converts between the types of `apiserver.real_nodes.runtimes` and CRI messages
+streams     exec, attach and port-forward
+sub_paths   race-free subPath mounts
+containerd  runs containerd in a node's namespaces, also rootless
+archives    builds and stores image archives for all nodes on the host
+
+Upstream: k8s.io/cri-client.
+"""
+
+from apiserver.real_nodes.runtimes.cri.archives import (
+    ArchiveError,
+    BuildError,
+    ImageArchives,
+    add_bare_image,
+    build_image,
+    find_engine,
+)
+from apiserver.real_nodes.runtimes.cri.containerd import Containerd, lock_dir
+from apiserver.real_nodes.runtimes.cri.runtime import CriRuntime

@@ -1,0 +1,193 @@
+"""The image store of `apiserver image build` and `apiserver image load`, shared by all nodes on the host.
+
+Each image is an archive as `docker save` writes it, named after the image. A node loads it when a pod first needs the image.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import os
+import shutil
+import subprocess
+import tarfile
+import tempfile
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import quote, unquote
+
+from apiserver.nodes.runtime import full_name
+from apiserver.real_nodes.runtimes.host import architecture
+from kvcluster.support.process.user_files import open_file
+
+Commands = Callable[[str, Path, Path], list[list[str]]]
+"""A function that returns the build commands for an image name, a Dockerfile's directory and an archive path."""
+ENGINES: dict[str, Commands] = {
+    "buildah": lambda name, directory, file: [
+        ["buildah", "build", "--isolation", "chroot", "--layers", "--tag", name, str(directory)],
+        ["buildah", "push", name, f"docker-archive:{file}:{name}"],
+    ],
+    "podman": lambda name, directory, file: [
+        ["podman", "build", "--tag", name, str(directory)],
+        ["podman", "save", "--output", str(file), name],
+    ],
+    "docker": lambda name, directory, file: [
+        ["docker", "build", "--tag", name, str(directory)],
+        ["docker", "save", "--output", str(file), name],
+    ],
+}
+"""The tools that can build a Dockerfile, in order of preference. The first two need no daemon."""
+
+_SUFFIX = ".tar"
+
+
+class ArchiveError(Exception):
+    """The file is not an image archive."""
+
+
+class StoredImage(NamedTuple):
+    """A stored image with its full `name`. `changed_s` is when it was built or loaded, in seconds since the epoch."""
+
+    name: str
+    size_bytes: int
+    changed_s: float
+
+
+def default_dir() -> Path:
+    """Returns $XDG_DATA_HOME/kvcluster, where images persist across clusters."""
+    return Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share") / "kvcluster"
+
+
+class ImageArchives:
+    """The image archives in a directory, which is created on first use."""
+
+    def __init__(self, directory: Path | None = None) -> None:
+        self._directory = directory or default_dir() / "images"
+
+    def path(self, name: str) -> Path:
+        """Returns the path of an image's archive, which need not exist."""
+        return self._directory / (quote(full_name(name), safe="") + _SUFFIX)
+
+    def add(self, file: Path) -> list[str]:
+        """Stores a copy of the archive for each image in it. Returns the image names. Raises ArchiveError and OSError."""
+        names = [full_name(name) for name in read_names(file)]
+        if not names:
+            raise ArchiveError(f"{file}: the image has no name; save it by name, as in `docker save -o {file} web:1`")
+        self._directory.mkdir(parents=True, exist_ok=True)
+        for name in names:
+            temporary = self.path(name).with_suffix(f".{os.getpid()}")
+            shutil.copyfile(file, temporary)
+            temporary.rename(self.path(name))
+        return names
+
+    def list(self) -> list[StoredImage]:
+        archives = [(path, path.stat()) for path in sorted(self._directory.glob("*" + _SUFFIX))]
+        return [StoredImage(unquote(path.stem), stat.st_size, stat.st_mtime) for path, stat in archives]
+
+
+def read_names(file: Path) -> list[str]:
+    """Returns the image names in a `docker save` archive or an OCI archive. Raises ArchiveError."""
+    try:
+        with open_file(file) as opened, tarfile.open(fileobj=opened) as archive:
+            members = archive.getnames()
+            index = "manifest.json" if "manifest.json" in members else "index.json"
+            content = archive.extractfile(index)
+            assert content is not None
+            listed = json.load(content)
+    except (tarfile.TarError, KeyError, ValueError) as error:
+        raise ArchiveError(f"{file} is not an image archive: {error}") from error
+    if index == "manifest.json":
+        return [name for image in listed for name in image.get("RepoTags") or ()]
+    annotations_list = [manifest.get("annotations") or {} for manifest in listed["manifests"]]
+    keys = "io.containerd.image.name", "org.opencontainers.image.ref.name"
+    return [name for entry in annotations_list if (name := entry.get(keys[0]) or entry.get(keys[1]))]
+
+
+def write_archive(file: Path, name: str, layer: bytes, command: Sequence[str]) -> None:
+    """Writes a single-layer image archive. `layer` is the layer's tar archive."""
+    config = json.dumps(
+        {
+            "architecture": architecture(),
+            "os": "linux",
+            "config": {"Entrypoint": [*command], "Env": ["PATH=/usr/sbin:/usr/bin:/sbin:/bin"]},
+            "rootfs": {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(layer).hexdigest()]},
+        }
+    ).encode()
+    config_name = hashlib.sha256(config).hexdigest() + ".json"
+    manifest = json.dumps([{"Config": config_name, "RepoTags": [name], "Layers": ["layer.tar"]}]).encode()
+    with tarfile.open(file, "w") as archive:
+        for member, content in (("layer.tar", layer), (config_name, config), ("manifest.json", manifest)):
+            info = tarfile.TarInfo(member)
+            info.size = len(content)
+            archive.addfile(info, io.BytesIO(content))
+
+
+def write_bare_image(file: Path, name: str) -> None:
+    """Writes an image without binaries, for containers that mount the host's /usr as a volume."""
+    layer = io.BytesIO()
+    with tarfile.open(fileobj=layer, mode="w") as files:
+        for directory in ("bin", "sbin", "lib", "lib64"):
+            link = tarfile.TarInfo(directory)
+            link.type, link.linkname = tarfile.SYMTYPE, f"usr/{directory}"
+            files.addfile(link)
+        scratch = tarfile.TarInfo("tmp")
+        scratch.type, scratch.mode = tarfile.DIRTYPE, 0o1777
+        files.addfile(scratch)
+    write_archive(file, name, layer.getvalue(), [])
+
+
+def add_bare_image(name: str) -> None:
+    """Stores an image without binaries, for pods that mount the host's /usr. It needs no build tool and no registry.
+
+    Args:
+        name: The image's name, such as "localhost/web:1". Pods of the runtime "cri" then find it by this name.
+
+    Raises:
+        OSError: The image cannot be stored.
+    """
+    with tempfile.TemporaryDirectory() as scratch:
+        file = Path(scratch) / "image.tar"
+        write_bare_image(file, name)
+        ImageArchives().add(file)
+
+
+class BuildError(Exception):
+    """The image could not be built. The build tool has printed the details."""
+
+
+def find_engine() -> str | None:
+    """Returns the first build engine that is installed and works. Docker does not work without its daemon."""
+    for engine in ENGINES:
+        if shutil.which(engine) is not None:
+            probe = subprocess.run([engine, "info"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=False)
+            if probe.returncode == 0:
+                return engine
+    return None
+
+
+def build_image(name: str, directory: str | Path) -> list[str]:
+    """Builds and stores an image with buildah, podman or docker, like `apiserver image build`.
+
+    Args:
+        name: The image's name, such as "web:1". Pods of the runtime "cri" then find it by this name.
+        directory: The directory with the Dockerfile.
+
+    Returns:
+        The image's full names.
+
+    Raises:
+        BuildError: No build tool is installed, or the build failed.
+        ArchiveError: The build tool did not write an image archive.
+        OSError: The image cannot be stored.
+    """
+    engine = find_engine()
+    if engine is None:
+        raise BuildError("no image build tool is installed; for example: apt-get install buildah")
+    with tempfile.TemporaryDirectory() as scratch:
+        file = Path(scratch) / "image.tar"
+        for command in ENGINES[engine](full_name(name), Path(directory), file):
+            if code := subprocess.run(command, check=False).returncode:
+                raise BuildError(f"`{' '.join(command[:2])}` exited with code {code}")
+        return ImageArchives().add(file)

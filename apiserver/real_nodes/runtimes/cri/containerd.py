@@ -1,0 +1,270 @@
+"""Runs a containerd in a node's namespaces: real images and containers, without root and without a system daemon."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import fcntl
+import io
+import itertools
+import json
+import logging
+import os
+import subprocess
+import tarfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from apiserver.nodes.runtime import RuntimeFailure, full_name
+from apiserver.real_nodes.runtimes.cri.archives import ImageArchives, default_dir, write_archive
+from apiserver.real_nodes.runtimes.cri.runtime import CriRuntime
+from apiserver.real_nodes.runtimes.node_network import (
+    NODE_RANGE,
+    NodeNamespace,
+    ProcessSpec,
+    RunningProcess,
+    StdioFds,
+    open_http_proxy,
+)
+from apiserver.real_nodes.runtimes.requirements import find_busybox, find_cni_plugin_dir, search_path
+from kvcluster.support.process.private_dir import hide_from_pods
+
+log = logging.getLogger(__name__)
+
+PAUSE_IMAGE = "localhost/pause:1"
+START_S = 20.0
+"""If containerd has not responded by then, the start fails with its last log line.
+
+It allows for a busy host, and is how long a user waits for that error.
+"""
+RESTART_S = 1.0
+"""The delay before containerd is started again. It only prevents a hot loop; the containers are unmanaged meanwhile."""
+
+_MOUNTS = """
+set -e
+mount -t tmpfs tmpfs /run
+mkdir -p /run/netns /run/containerd /run/lib
+mount --rbind /var/lib /run/lib
+mount -t tmpfs tmpfs /var/lib
+for old in /run/lib/*; do
+  new=/var/lib/${old##*/}
+  [ ! -d "$old" ] || [ -L "$old" ] || { mkdir "$new"; mount --rbind "$old" "$new"; }
+done
+mkdir -p /var/lib/cni
+mount -t tmpfs tmpfs /var/lib/cni
+"""
+"""A script that gives the node private copies of the fixed state directories of runc and the CNI plugins.
+
+The directories are discarded with the node. An overlay over /var/lib would be simpler, but the kernel denies it to
+unprivileged users if /var/lib contains mounts, such as those of Docker and buildah.
+"""
+
+_MOUNT_IMAGE = 'mountpoint -q "$2" || ctr --address "$0" --namespace k8s.io images mount "$1" "$2"'
+
+_CONFIG = """
+version = 2
+root = "{directory}/root"
+state = "/run/containerd"
+[grpc]
+  address = "{socket}"
+[plugins."io.containerd.internal.v1.opt"]
+  path = "{directory}/opt"
+[plugins."io.containerd.grpc.v1.cri"]
+  sandbox_image = "{pause}"
+  restrict_oom_score_adj = true
+  disable_cgroup = {is_rootless}
+  disable_apparmor = {is_rootless}
+  enable_unprivileged_ports = true
+  [plugins."io.containerd.grpc.v1.cri".cni]
+    bin_dir = "{plugins}"
+    conf_dir = "{directory}/cni"
+  [plugins."io.containerd.grpc.v1.cri".containerd]
+    snapshotter = "overlayfs"
+    [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+      runtime_type = "io.containerd.runc.v2"
+  [plugins."io.containerd.grpc.v1.cri".registry]
+    config_path = "{directory}/certs.d"
+"""
+
+
+@contextlib.contextmanager
+def lock_dir() -> Iterator[Path]:
+    """Locks and yields a state directory for one containerd.
+
+    A later containerd reuses it, with the pulled images. A concurrent one gets another directory.
+    """
+    for number in itertools.count():
+        directory = default_dir() / f"containerd-{number}"
+        hide_from_pods(directory)
+        directory.mkdir(parents=True, exist_ok=True)
+        lock = os.open(directory, os.O_RDONLY)
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            break
+        except BlockingIOError:
+            os.close(lock)
+    try:
+        yield directory
+    finally:
+        os.close(lock)
+
+
+class Containerd:
+    """A containerd process that is stopped together with its node.
+
+    Args:
+        node: A started node that runs images.
+        directory: Holds images and containers; see `lock_dir`.
+        sockets: A directory for unix sockets, whose paths are limited to 104 bytes.
+        archives: The archives from which images are loaded on first use.
+        is_rootless: Whether an unprivileged user runs it.
+    """
+
+    def __init__(
+        self, node: NodeNamespace, directory: Path, sockets: Path, archives: ImageArchives, *, is_rootless: bool
+    ) -> None:
+        self.socket = str(sockets / "containerd")
+        self._node = node
+        self._directory = directory
+        self._archives = archives
+        self._is_rootless = is_rootless
+        self._loaded: dict[Path, int] = {}
+        self._lock, self._mounting = asyncio.Lock(), asyncio.Lock()
+
+    async def start(self) -> None:
+        """Starts containerd and waits until it responds. Raises RuntimeFailure with the last line of its log."""
+        busybox = find_busybox()
+        if busybox is None:
+            raise RuntimeFailure("", "a static busybox is missing (package busybox-static)")
+        self._write_configs()
+        try:
+            await self._node.run("sh", "-c", _MOUNTS)
+        except subprocess.CalledProcessError as error:
+            raise RuntimeFailure(
+                "", f"cannot prepare the node's directories: {error.stderr.decode().strip()}"
+            ) from error
+        proxy = await open_http_proxy(self._node)  # the node itself cannot reach registries
+        running = await self._run(proxy)
+        try:
+            async with asyncio.timeout(START_S):
+                while not await self._is_responding():
+                    if running.exited.done():
+                        raise RuntimeFailure("", f"containerd has exited: {self._last_log_line()}")
+        except TimeoutError:
+            raise RuntimeFailure(
+                "", f"containerd did not respond within {START_S:g} s: {self._last_log_line()}"
+            ) from None
+        await self._load_pause(busybox)
+        self._supervisor_task = asyncio.create_task(self._keep_running(running, proxy))
+
+    async def _keep_running(self, running: RunningProcess, proxy: str) -> None:
+        """Restarts containerd if it exits before the node. Its containers keep running, because they are not its children."""
+        while True:
+            code = await running.exited
+            if not self._node.is_running:
+                return
+            log.warning("containerd exited with code %s and will be restarted: %s", code, self._last_log_line())
+            await asyncio.sleep(RESTART_S)
+            with contextlib.suppress(RuntimeFailure):
+                running = await self._run(proxy)
+
+    def runtime(self, name: str, address: str) -> CriRuntime:
+        """Returns a runtime for the kubelet of the node with this name and address. The caller must open it."""
+        return CriRuntime(
+            self.socket,
+            name,
+            address=address,
+            network=self._node,
+            load_image=self.load_image,
+            mount_image=self.mount_image,
+            is_rootless=self._is_rootless,
+        )
+
+    def _write_configs(self) -> None:
+        (self._directory / "cni").mkdir(exist_ok=True)
+        values = {
+            "directory": self._directory,
+            "socket": self.socket,
+            "pause": PAUSE_IMAGE,
+            "plugins": find_cni_plugin_dir(),
+        }
+        (self._directory / "config.toml").write_text(
+            _CONFIG.format(**values, is_rootless=str(self._is_rootless).lower())
+        )
+        addresses = {
+            "subnet": str(self._node.pod_cidr),
+            "rangeEnd": str(NODE_RANGE[0] - 1),
+            "gateway": self._node.address,
+        }
+        ipam = {"type": "host-local", "dataDir": "/run/ipam", "ranges": [[addresses]], "routes": [{"dst": "0.0.0.0/0"}]}
+        bridge = {"type": "bridge", "bridge": "pods0", "isGateway": True, "hairpinMode": True, "ipam": ipam}
+        network = {"cniVersion": "1.0.0", "name": "pods", "plugins": [bridge]}
+        (self._directory / "cni/10-pods.conflist").write_text(json.dumps(network))
+
+    async def _run(self, proxy: str) -> RunningProcess:
+        env = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
+        env |= {"HTTP_PROXY": proxy, "HTTPS_PROXY": proxy, "PATH": search_path()}
+        null = os.open(os.devnull, os.O_RDWR)
+        output = os.open(self._directory / "log", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+        try:
+            command = ["containerd", "--config", str(self._directory / "config.toml")]
+            return await self._node.start_process(ProcessSpec(command, env), StdioFds(null, output, output))
+        except OSError as error:
+            raise RuntimeFailure("", f"cannot start containerd: {error}") from error
+        finally:
+            os.close(null)
+            os.close(output)
+
+    def _last_log_line(self) -> str:
+        return (self._directory / "log").read_text(errors="replace").strip().rpartition("\n")[2]
+
+    async def _is_responding(self) -> bool:
+        try:
+            await self._ctr("version")
+        except RuntimeFailure:
+            return False
+        return True
+
+    async def _ctr(self, *arguments: str) -> None:
+        """Runs containerd's own client, because CRI cannot load archives."""
+        process = await asyncio.create_subprocess_exec(
+            "ctr", "--address", self.socket, "--namespace", "k8s.io", *arguments,
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        )  # fmt: skip
+        output, _ = await process.communicate()
+        if process.returncode:
+            raise RuntimeFailure("ErrImagePull", output.decode(errors="replace").strip())
+
+    async def _load_pause(self, busybox: Path) -> None:
+        """Builds and loads the pause image, whose process holds a pod's namespaces.
+
+        The public pause image would need internet access.
+        """
+        file, layer = self._directory / "pause.tar", io.BytesIO()
+        with tarfile.open(fileobj=layer, mode="w") as files:
+            files.add(busybox, "busybox")
+        command = ["/busybox", "sh", "-c", "trap '' CHLD; exec /busybox sleep infinity"]
+        write_archive(file, PAUSE_IMAGE, layer.getvalue(), command)
+        await self._ctr("images", "import", str(file))
+
+    async def mount_image(self, image: str, directory: str) -> None:
+        """Mounts an image's files read-only in the node. Idempotent. Deleting the directory unmounts them."""
+        async with self._mounting:
+            try:
+                await self._node.run("sh", "-c", _MOUNT_IMAGE, self.socket, image, directory)
+            except subprocess.CalledProcessError as error:
+                message = f"cannot mount the files of the image: {error.stderr.decode(errors='replace').strip()}"
+                raise RuntimeFailure("CreateContainerError", message) from error
+
+    async def load_image(self, name: str) -> bool:
+        """Loads an image from the archives, unless it is loaded already. Returns False if there is no such archive."""
+        path = self._archives.path(full_name(name))
+        async with self._lock:
+            try:
+                changed_ns = path.stat().st_mtime_ns
+            except FileNotFoundError:
+                return False
+            if self._loaded.get(path) != changed_ns:
+                await self._ctr("images", "import", str(path))
+                self._loaded[path] = changed_ns
+            return True

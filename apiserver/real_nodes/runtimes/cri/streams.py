@@ -1,0 +1,248 @@
+"""A SPDY client of a CRI runtime's streaming server, for exec, attach and port-forward.
+
+    CRI: Exec → a URL ─── POST, Upgrade: SPDY/3.1 ──▶ streams for stdin, stdout, stderr, the terminal's size, the result
+
+It uses SPDY, not WebSocket, because only SPDY can half-close a single stream, such as the input of `cat`.
+Upstream: k8s.io/kubelet/pkg/cri/streaming.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import socket
+from collections.abc import Awaitable, Callable, Mapping
+from typing import cast
+from urllib.parse import urlsplit
+
+from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.protocols.forwarding import NewSocket
+from apiserver.protocols.spdy import Opened, Received, SpdyConnection, SpdyError
+
+REMOTE_COMMAND_PROTOCOL, PORT_FORWARD_PROTOCOL = "v4.channel.k8s.io", "portforward.k8s.io"
+"""The subprotocols on top of SPDY."""
+CHUNK_BYTES = 64 * 1024
+"""The size of a frame or a read: the capacity of a Linux pipe, from which the data comes. Longer data is split."""
+DETACH_S = 1.0
+"""How long to wait for the runtime to forward the remaining stdin when an `attach` is closed.
+
+After it, the connection is closed, and what remains is lost.
+"""
+
+
+class SpdyClientSession(asyncio.Protocol):
+    """A SPDY connection to the streaming server. Unread data in a stream applies backpressure to the server.
+
+    The session keeps the task in `work` alive.
+    """
+
+    def __init__(self) -> None:
+        self.work: asyncio.Task[None] | None = None
+        self.accepted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._head = b""
+        self._spdy = SpdyConnection()
+        self._streams: dict[int, asyncio.StreamReader] = {}
+        self._may_write = asyncio.Event()
+        self._may_write.set()
+
+    def open(self, headers: Mapping[str, str]) -> tuple[int, asyncio.StreamReader]:
+        """Opens a stream. Returns its ID, and a reader for the server's data."""
+        stream_id, reader = self._spdy.open(headers), asyncio.StreamReader()
+        reader.set_transport(self._transport)
+        self._streams[stream_id] = reader
+        self._flush()
+        return stream_id, reader
+
+    async def send(self, stream: int, data: bytes) -> None:
+        """Sends data, and waits under backpressure. Raises BrokenPipeError if the server has closed the stream."""
+        for start in range(0, len(data), CHUNK_BYTES):
+            await self._may_write.wait()
+            if self._transport.is_closing() or self._streams[stream].at_eof():
+                raise BrokenPipeError("the process has closed its input")
+            self._spdy.send(stream, data[start : start + CHUNK_BYTES])
+            self._flush()
+
+    def half_close(self, stream: int) -> None:
+        """Half-closes a stream."""
+        self._spdy.send(stream, b"", is_last=True)
+        self._flush()
+
+    def send_now(self, stream: int, data: bytes) -> None:
+        self._spdy.send(stream, data)
+        self._flush()
+
+    def close(self) -> None:
+        self._transport.close()
+
+    def _flush(self) -> None:
+        if (output := self._spdy.take_output()) and not self._transport.is_closing():
+            self._transport.write(output)
+
+    # asyncio.Protocol -------------------------------------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+
+    def data_received(self, data: bytes) -> None:
+        if not self.accepted.done():
+            self._head += data
+            if b"\r\n\r\n" not in self._head:
+                return
+            head, _, data = self._head.partition(b"\r\n\r\n")
+            if head.split(b" ", 2)[1] != b"101":
+                message = (data or head.partition(b"\r\n")[0]).decode(errors="replace").strip()
+                self.accepted.set_exception(RuntimeFailure("", f"the runtime rejected the stream: {message}"))
+                return
+            self.accepted.set_result(None)
+        try:
+            for event in self._spdy.receive(data):
+                if isinstance(event, Opened) or (reader := self._streams.get(event.stream)) is None or reader.at_eof():
+                    continue
+                if isinstance(event, Received) and event.data:
+                    reader.feed_data(event.data)
+                if not isinstance(event, Received) or event.is_last:
+                    reader.feed_eof()
+        except SpdyError:
+            self._transport.abort()
+        self._flush()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._may_write.set()
+        if not self.accepted.done():
+            self.accepted.set_exception(RuntimeFailure("", "the runtime has closed the stream"))
+        for reader in self._streams.values():
+            reader.feed_eof()
+
+    def pause_writing(self) -> None:
+        self._may_write.clear()
+
+    def resume_writing(self) -> None:
+        self._may_write.set()
+
+
+async def open_session(url: str, protocol: str, new_socket: NewSocket) -> SpdyClientSession:
+    """Connects to the streaming server with one of the subprotocols above. Raises RuntimeFailure."""
+    target = urlsplit(url)
+    request = (
+        f"POST {target.path}{'?' + target.query if target.query else ''} HTTP/1.1\r\n"
+        f"Host: {target.netloc}\r\nContent-Length: 0\r\n"
+        f"Connection: Upgrade\r\nUpgrade: SPDY/3.1\r\nX-Stream-Protocol-Version: {protocol}\r\n\r\n"
+    )
+    loop, sock = asyncio.get_running_loop(), new_socket()
+    try:
+        await loop.sock_connect(sock, (target.hostname or "127.0.0.1", target.port or 80))
+        transport, session = await loop.create_connection(SpdyClientSession, sock=sock)
+    except OSError as error:
+        sock.close()
+        raise RuntimeFailure("", f"cannot reach the runtime's streaming server at {target.netloc}: {error}") from error
+    try:
+        transport.write(request.encode())
+        await session.accepted
+    except BaseException:
+        transport.close()
+        raise
+    return session
+
+
+class CommandStreams:
+    """Implements `AttachedStreams` for an exec command or a container.
+
+    For attach, `exit_code` reads the container's exit code. For exec, the exit code arrives on the error stream.
+    """
+
+    def __init__(
+        self,
+        session: SpdyClientSession,
+        *,
+        tty: bool,
+        stdin: bool,
+        exit_code: Callable[[], Awaitable[int]] | None = None,
+    ) -> None:
+        self._session, self._exit_code = session, exit_code
+        _, result = session.open({"streamtype": "error"})
+        self._result = asyncio.ensure_future(result.read())
+        self._has_stdin = stdin
+        self._stdin = session.open({"streamtype": "stdin"})[0] if stdin else 0
+        _, self.stdout = session.open({"streamtype": "stdout"})
+        self.stderr = None if tty else session.open({"streamtype": "stderr"})[1]
+        self._size = session.open({"streamtype": "resize"})[0] if tty else 0
+        self._is_terminal = tty
+
+    async def write(self, data: bytes) -> None:
+        if not self._stdin:
+            raise BrokenPipeError("the process has no input")
+        await self._session.send(self._stdin, data)
+
+    def close_stdin(self) -> None:
+        """Closes stdin. After `attach`, the runtime decides whether the stdin of the process is closed too."""
+        if self._is_terminal and self._exit_code is None:
+            self._session.send_now(self._stdin, b"\x04")  # Ctrl-D, which means EOF on a terminal
+        elif self._stdin:
+            self._session.half_close(self._stdin)
+            self._stdin = 0
+
+    def resize(self, columns: int, rows: int) -> None:
+        if self._size:
+            self._session.send_now(self._size, json.dumps({"Width": columns, "Height": rows}).encode())
+
+    async def wait(self) -> int:
+        """Returns the exit code. Raises RuntimeFailure if the command could not start, which is only reported here."""
+        result = await asyncio.shield(self._result)
+        if self._exit_code is not None:
+            return await self._exit_code()
+        if not result:
+            return 137  # the container has exited, or `close` was called
+        status = json.loads(result)
+        if status.get("status") == "Success":
+            return 0
+        for cause in (status.get("details") or {}).get("causes") or ():
+            if cause.get("reason") == "ExitCode":
+                return int(cause["message"])
+        raise RuntimeFailure("", status.get("message") or "the command failed")
+
+    async def close(self) -> None:
+        """Closes the streams. A runtime offers no way to kill the command.
+
+        containerd drops input that it has not forwarded when the connection closes, and then forwards none from later
+        clients. So the stdin of `attach` is closed first, and containerd then closes the output.
+        """
+        if self._exit_code is not None and self._has_stdin:
+            self.close_stdin()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(DETACH_S):
+                    while await self.stdout.read(CHUNK_BYTES):
+                        pass
+        self._session.close()
+
+
+async def forward_port(session: SpdyClientSession, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Connects to a port of the pod through the streaming server. The connection closes at once if nothing listens."""
+    headers = {"port": str(port), "requestid": "0"}
+    session.open({**headers, "streamtype": "error"})
+    stream_id, received = session.open({**headers, "streamtype": "data"})
+    near, far = socket.socketpair()
+    reader, writer = await asyncio.open_connection(sock=far)
+
+    async def send() -> None:
+        while data := await reader.read(CHUNK_BYTES):
+            await session.send(stream_id, data)
+        session.half_close(stream_id)
+
+    async def receive() -> None:
+        while data := await received.read(CHUNK_BYTES):
+            writer.write(data)
+            await writer.drain()
+        writer.write_eof()
+
+    async def relay() -> None:
+        try:
+            await asyncio.gather(send(), receive())
+        except OSError:
+            pass  # one side has disconnected
+        finally:
+            writer.close()
+            session.close()
+
+    session.work = asyncio.create_task(relay())
+    return await asyncio.open_connection(sock=near)

@@ -1,0 +1,27 @@
+"""The host's CPU architecture and DNS settings, which containers share."""
+
+from __future__ import annotations
+
+import platform
+from pathlib import Path
+
+from apiserver.nodes.runtime import DnsConfig
+
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
+
+
+def architecture() -> str:
+    """Returns the CPU architecture as in GOARCH, such as "amd64"."""
+    machine = platform.machine()
+    return _ARCHITECTURES.get(machine, machine)
+
+
+def read_resolver() -> DnsConfig:
+    """Returns the settings in /etc/resolv.conf, which are empty if there is no such file."""
+    path = Path("/etc/resolv.conf")
+    settings: dict[str, list[str]] = {"nameserver": [], "search": [], "options": []}
+    lines = path.read_text().splitlines() if path.exists() else []
+    for words in map(str.split, lines):
+        if words and words[0] in settings:
+            settings[words[0]] += words[1:]
+    return DnsConfig(settings["nameserver"], settings["search"], settings["options"])

@@ -1,0 +1,214 @@
+"""Sets up a forked process for a container (namespaces, root file system, user, streams) and executes its command.
+
+Upstream: the init step of runc's libcontainer.
+"""
+
+from __future__ import annotations
+
+import array  # noqa: F401 - for socket.send_fds, which imports it lazily, when Python's files are no longer visible
+import contextlib
+import errno
+import fcntl
+import json
+import os
+import signal
+import socket
+import sys
+import termios
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
+from types import MappingProxyType
+from typing import NamedTuple, NoReturn
+
+from apiserver.real_nodes.runtimes.isolation.owners import ignore_chown_to_unmapped_users
+from apiserver.real_nodes.runtimes.isolation.rootfs import Volume, change_root
+from apiserver.real_nodes.runtimes.isolation.seccomp import join_new_keyring
+from apiserver.sandbox import kernel
+
+
+class ProcessSpec(NamedTuple):
+    """The specification of a process to start. It is passed as JSON.
+
+    Attributes:
+        user: The UID that the process sees. Its privileges are those of the user who runs the node.
+        group: The GID that the process sees.
+        volumes: With None, the process keeps the current root directory.
+        files: File contents by path, such as /etc/resolv.conf.
+        terminal: Allocates a terminal. Stdin is then a unix socket, through which the parent's end is sent.
+        read_only: Limits writes to the volumes.
+        oom_score: See ContainerConfig. An unprivileged user can only raise it.
+        hidden: Paths that the process cannot read, except in volumes; see kvcluster/support/process/private_dir.py.
+    """
+
+    command: list[str]
+    env: dict[str, str]
+    directory: str = "/"
+    user: int = 0
+    group: int = 0
+    volumes: list[Volume] | None = None
+    files: Mapping[str, str] = MappingProxyType({})
+    terminal: bool = False
+    read_only: bool = False
+    oom_score: int = 0
+    hidden: Sequence[str] = ()
+
+    def encode(self) -> bytes:
+        return json.dumps(self, default=dict).encode()
+
+
+def decode_spec(data: bytes) -> ProcessSpec:
+    spec = ProcessSpec(*json.loads(data))
+    return spec._replace(volumes=None if spec.volumes is None else [Volume(*fields) for fields in spec.volumes])
+
+
+class LaunchFds(NamedTuple):
+    """The descriptors of a new process. A start error is written to `error_pipe` as JSON: [errno, message, file]."""
+
+    spec: int
+    stdin: int
+    stdout: int
+    stderr: int
+    error_pipe: int
+
+
+class AllowedPaths(NamedTuple):
+    """The files that a workload may use without namespaces.
+
+    It can read all files except the paths in `hidden`. The open files and directories in `readable` and `writable` are
+    never hidden.
+    """
+
+    writable: Sequence[int]
+    readable: Sequence[int]
+    hidden: Sequence[str]
+
+    @property
+    def opened(self) -> tuple[int, ...]:
+        return *self.writable, *self.readable
+
+
+def run(streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | None = None) -> NoReturn:
+    """Executes the ProcessSpec that `streams.spec` contains, in this process.
+
+    Args:
+        streams: The descriptors of the process.
+        namespaces: The namespaces to enter first, as descriptors by kind.
+        allowed: The files that the command may use. None means no restriction.
+    """
+    try:
+        with open(streams.spec, "rb") as file:
+            file.seek(0)
+            spec = decode_spec(file.read())
+        close_inherited_fds(*streams, *namespaces.values(), *(allowed.opened if allowed else ()))
+        if spec.oom_score > 0:
+            _raise_oom_score(spec.oom_score)
+        _redirect_stdio(streams)
+        if allowed is None:  # Otherwise the supervisor has already blocked keyrings.
+            join_new_keyring()
+        sys.meta_path.clear()  # from now on, a container may have replaced the files of Python's modules
+        for kinds, descriptor in namespaces.items():
+            kernel.setns(descriptor, kinds)
+        if spec.volumes is not None:
+            change_root(spec.volumes, dict(spec.files), spec.hidden, read_only=spec.read_only)
+        if spec.terminal:
+            _set_up_terminal()
+        if namespaces:
+            kernel.drop_admin_capabilities()
+        if allowed is not None:
+            kernel.drop_host_capabilities()
+            terminal = [0] if spec.terminal else []
+            kernel.restrict_files(
+                [*allowed.writable, *terminal],
+                chain(allowed.readable, _open_all_but([*map(os.path.realpath, allowed.hidden)])),
+            )
+            for descriptor in allowed.opened:
+                os.close(descriptor)
+        if spec.user or spec.group:
+            kernel.unshare_as(spec.user, spec.group)
+        if namespaces:
+            ignore_chown_to_unmapped_users()
+        with contextlib.suppress(OSError):
+            os.makedirs(spec.directory, exist_ok=True)
+        os.chdir(spec.directory)
+        os.execve(_find_executable(spec.command[0], spec.env.get("PATH", os.defpath)), spec.command, spec.env)
+    except BaseException as error:
+        if isinstance(error, OSError):
+            details = [error.errno, error.strerror, os.fsdecode(error.filename or "")]
+        else:
+            details = [errno.EINVAL, str(error), ""]
+        os.write(streams.error_pipe, json.dumps(details).encode())
+    os._exit(128)
+
+
+def _open_all_but(hidden: Sequence[str], directory: str = "/") -> Iterator[int]:
+    """Yields open files and directories that together cover `directory`, except for the `hidden` paths.
+
+    The hidden paths must not contain symlinks.
+    """
+    for entry in os.scandir(directory):
+        if entry.path in hidden or entry.is_symlink():
+            continue
+        with contextlib.suppress(OSError):  # it was deleted, or this user may not read it either
+            if inner := [path for path in hidden if path.startswith(entry.path + "/")]:
+                yield from _open_all_but(inner, entry.path)
+                continue
+            descriptor = os.open(entry.path, os.O_PATH | os.O_NOFOLLOW)
+            try:
+                yield descriptor
+            finally:
+                os.close(descriptor)
+
+
+def close_inherited_fds(*kept: int) -> None:
+    """Closes inherited files, such as the terminal in which the cluster was started. The standard streams stay open."""
+    for number in map(int, os.listdir("/dev/fd")):
+        if number > 2 and number not in kept:
+            with contextlib.suppress(OSError):  # The descriptor of the listing itself is already closed.
+                os.close(number)
+
+
+def _raise_oom_score(score: int) -> None:
+    with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "r+") as file:  # only Linux has it
+        if int(file.read()) < score:
+            file.write(str(score))
+
+
+def _find_executable(name: str, path: str) -> str:
+    if "/" in name:
+        return name
+    for directory in path.split(":"):
+        if os.access(f"{directory}/{name}", os.X_OK) and not os.path.isdir(f"{directory}/{name}"):
+            return f"{directory}/{name}"
+    raise FileNotFoundError(errno.ENOENT, "executable file not found in $PATH", name)
+
+
+def _redirect_stdio(streams: LaunchFds) -> None:
+    os.setsid()
+    for number, descriptor in enumerate((streams.stdin, streams.stdout, streams.stderr)):
+        os.dup2(descriptor, number)
+    signal.set_wakeup_fd(-1)
+    for signal_number in (
+        signal.SIGCHLD,
+        signal.SIGPIPE,
+        signal.SIGXFSZ,
+        signal.SIGINT,
+    ):  # Python has changed these handlers.
+        signal.signal(signal_number, signal.SIG_DFL)
+
+
+def _set_up_terminal() -> None:
+    """Makes the standard streams a terminal, which other workloads of the container can open, too."""
+    terminal = send_terminal(0)
+    for number in (0, 1, 2):
+        os.dup2(terminal, number)
+    os.close(terminal)
+    fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+
+
+def send_terminal(through: int) -> int:
+    """Opens a pseudo-terminal. Sends the master through a unix socket, and returns the slave."""
+    master, slave = os.openpty()
+    with socket.socket(fileno=os.dup(through)) as receiver:
+        socket.send_fds(receiver, [b"terminal"], [master])
+    os.close(master)
+    return slave

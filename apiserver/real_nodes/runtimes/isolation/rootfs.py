@@ -1,0 +1,333 @@
+"""The root file system of a container: overlays of the host's files, a writable layer, and volumes.
+
+    /usr /etc /var …   overlays: the host's directories can be read; changes go to a tmpfs layer, discarded with the container
+    /dev /run /proc    new mounts
+    /sys               the host's, but read-only, like the kernel settings in /proc
+    private files      hidden: the files that kvcluster has written, such as kubeconfigs
+    volumes, files     mounted at their paths, whose missing directories are created in the layer
+    /.host          the host's files, read-only. Paths that cannot be in an overlay are symlinks into it
+
+So a container changes nothing on the host but its volumes. An unprivileged user can do all of this in a user namespace, in
+about 5 ms.
+
+An overlay does not show what is mounted inside its directory, and unprivileged users may not create one above such mounts.
+So a directory that contains mounts is a new directory in the layer, with an overlay or a symlink for each name in it.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from apiserver.real_nodes.runtimes.isolation.mounts import MEMORY_VOLUME
+from apiserver.sandbox import kernel
+from apiserver.sandbox.masked_paths import READ_ONLY_PATHS
+from apiserver.sandbox.safe_open import open_beneath, path_of
+
+_HOST_ROOT, _LAYERS = "/.host", "/.layers"
+_NEW_DIR, _NEW_FILE = _LAYERS + "/new-directory", _LAYERS + "/new-file"
+"""The staging mount points for volumes, which no other workload can reach."""
+_NEW = ("dev", "proc", "run", "sys")
+_DEVICES = ("null", "zero", "full", "random", "urandom", "tty")
+_SYSTEM = (
+    "/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr", "/usr/local",
+    "/var", "/var/cache", "/var/lib", "/var/log", "/var/tmp",
+)  # fmt: skip
+"""The host mounts that become overlays, as do those that contain the user's home directory.
+
+All other mounts become symlinks, because an overlay would keep a file system in use when the host unmounts it.
+"""
+_DEPTH = 4
+"""Directories with mounts become symlinks at this depth or deeper.
+
+Each level adds overlays, and so time, to the start of every container.
+"""
+_MAX_ENTRIES = 200
+"""In a directory with mounts and this many entries, all entries become symlinks, because each overlay takes 0.1 ms."""
+
+
+class Volume(NamedTuple):
+    """A host file or directory (`source`) and its path in the container (`target`). Both are absolute.
+
+    `sub_path` is a path in the source. Other containers may replace it, so symlinks in it are not followed.
+    """
+
+    source: str
+    target: str
+    read_only: bool = False
+    sub_path: str = ""
+
+
+def change_root(
+    volumes: list[Volume], files: dict[str, str], hidden: Sequence[str] = (), *, read_only: bool = False
+) -> None:
+    """Builds the container's root file system and pivots into it. The process needs its own PID namespace, for /proc.
+
+    Args:
+        volumes: The volumes to mount.
+        files: File contents by path, unless a volume hides the path.
+        hidden: Host paths that are visible only in volumes. They need not exist.
+        read_only: Limits writes to the volumes and /dev.
+    """
+    for volume in volumes:
+        _check_permission(volume.source)
+    volumes = [
+        Volume(
+            f"{_HOST_ROOT}{os.path.realpath(v.source)}/{v.sub_path}".rstrip("/"),
+            os.path.realpath(v.target),
+            v.read_only,
+        )
+        for v in volumes
+    ]
+    hiding = tuple(volume.target + "/" for volume in volumes)
+    files = {path: content for path, content in files.items() if not (os.path.realpath(path) + "/").startswith(hiding)}
+    file_volumes = [Volume(f"{_LAYERS}/file{number}", os.path.realpath(path)) for number, path in enumerate(files)]
+    mounts = sorted([*file_volumes, *volumes], key=lambda volume: volume.target)
+    home = os.path.realpath(os.environ.get("HOME", "/"))
+    hidden = [*dict.fromkeys(map(os.path.realpath, hidden))]
+    _start_new_root()
+    for file, content in zip(file_volumes, files.values(), strict=True):
+        with open(file.source, "w") as written:
+            written.write(content)
+    mounted = {
+        mount.path.removeprefix(_HOST_ROOT)
+        for mount in kernel.read_mounts()
+        if mount.path.startswith(_HOST_ROOT + "/") and mount.source != MEMORY_VOLUME
+    }
+    view = _HostView(mounted, home, mounts)
+    for name in os.listdir(_HOST_ROOT):
+        if name not in _NEW:
+            view.expose("/" + name)
+    for path in hidden:
+        if not view.try_delete(path):
+            _mask_path(path, path)
+    for volume in mounts:
+        _mount(volume)
+    _protect_host(view)
+    for path in hidden:
+        if os.path.lexists(_HOST_ROOT + path):
+            _mask_path(path, _HOST_ROOT + path)
+    kernel.make_tree_read_only(_HOST_ROOT, kernel.MS_NODEV)
+    kernel.detach(_LAYERS)  # existing mounts of its contents remain
+    os.rmdir(_LAYERS)
+    if read_only:
+        for path in ("/", *view.overlays, *(file.target for file in file_volumes)):
+            kernel.make_read_only(path, 0)
+
+
+def _check_permission(path: str) -> None:
+    """Raises OSError if this user may not use a device, so that the workload does not fail later with an unclear error."""
+    mode = os.stat(path).st_mode
+    if (stat.S_ISCHR(mode) or stat.S_ISBLK(mode)) and not os.access(path, os.R_OK):
+        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), path)
+
+
+def _start_new_root() -> None:
+    """Creates an empty root directory. The host's files are at _HOST_ROOT from now on.
+
+    One tmpfs contains everything that the container writes, so that it can be measured.
+    """
+    kernel.unshare(kernel.CLONE_NEWNS)
+    kernel.mount("container", "/tmp", "tmpfs", options="mode=755")
+    for directory in ("/tmp/root", "/tmp/root" + _HOST_ROOT, "/tmp/root" + _LAYERS, "/tmp/dev"):
+        os.mkdir(directory)
+    kernel.mount("/tmp/root", "/tmp/root", flags=kernel.MS_BIND)
+    kernel.pivot_root("/tmp/root", _HOST_ROOT)
+    kernel.mount(_HOST_ROOT + "/tmp", _LAYERS, flags=kernel.MS_MOVE)
+    os.mkdir(_NEW_DIR)
+    os.mknod(_NEW_FILE)
+    _make_new_dirs()
+
+
+def _make_new_dirs() -> None:
+    for name in _NEW:
+        os.mkdir("/" + name)
+    kernel.mount("proc", "/proc", "proc")
+    kernel.mount(_LAYERS + "/dev", "/dev", flags=kernel.MS_BIND)
+    for name in ("dev/shm", "run/lock"):
+        os.mkdir("/" + name)
+        os.chmod("/" + name, 0o1777)
+    os.mkdir("/dev/pts")
+    # a private devpts instance
+    kernel.mount("terminals", "/dev/pts", "devpts", options="newinstance,ptmxmode=0666,mode=620")
+    os.symlink("pts/ptmx", "/dev/ptmx")
+    for name in _DEVICES:
+        _mount(Volume(f"{_HOST_ROOT}/dev/{name}", f"/dev/{name}"))
+    for name, target in (("fd", ""), ("stdin", "/0"), ("stdout", "/1"), ("stderr", "/2")):
+        os.symlink("/proc/self/fd" + target, "/dev/" + name)
+    for path in filter(os.path.exists, READ_ONLY_PATHS):
+        _mount(Volume(path, path, read_only=True))
+    _mount(Volume(_HOST_ROOT + "/sys", "/sys", read_only=True))
+
+
+def _protect_host(view: _HostView) -> None:
+    """Covers paths under _HOST_ROOT: the container's private directories replace the host's, and sockets are masked."""
+    # A mount on a socket would keep its file system in use when the host unmounts it.
+    sockets = {*view.hidden, *(path for path in _find_sockets() if view.stays_mounted(path) and _is_socket(path))}
+    own = (*view.overlays, "/dev", "/proc", "/run")
+    for path in own:
+        with suppress(FileNotFoundError):  # the host has just deleted it
+            kernel.mount(path, _HOST_ROOT + path, flags=kernel.MS_BIND)
+    below_own = tuple(path + "/" for path in own)
+    for path in sockets:
+        if not path.startswith(below_own):
+            with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # workloads cannot reach it either
+                kernel.mount("/dev/null", _HOST_ROOT + path, flags=kernel.MS_BIND)
+
+
+def _mask_path(path: str, shown: str) -> None:
+    """Masks a private path with an empty file or directory. `shown` is where the container sees it."""
+    if os.path.realpath(shown) != shown:  # it is behind a symlink into _HOST_ROOT, and is masked there
+        return
+    with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # workloads cannot reach it either
+        source = "/dev/null"
+        if os.path.isdir(shown):
+            source = f"{_LAYERS}/private{len(os.listdir(_LAYERS))}"
+            os.mkdir(source)
+        elif path == shown and not os.path.lexists(path):  # the host may create it later
+            os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600))
+        kernel.mount(source, shown, flags=kernel.MS_BIND)
+
+
+def _find_sockets() -> set[str]:
+    """Returns the paths to which the host's processes have bound unix sockets. Source of the format: proc_net(5).
+
+    Each network namespace has its own table, but a socket with a path accepts connections from all namespaces.
+    """
+    tables: set[int] = set()
+    paths: set[str] = set()
+    with suppress(OSError):
+        for process in filter(str.isdigit, os.listdir(_HOST_ROOT + "/proc")):
+            table = f"{_HOST_ROOT}/proc/{process}/net/unix"
+            with suppress(OSError):  # it has exited, or /proc hides the processes of other users
+                if (inode := os.stat(table).st_ino) not in tables:
+                    with open(table, errors="surrogateescape") as file:
+                        paths.update(line[line.index(" /") + 1 :].rstrip("\n") for line in file if " /" in line)
+                    tables.add(inode)
+    return paths
+
+
+def _is_socket(path: str) -> bool:
+    """Whether the host has a socket at a path. A container may have bound that path in its own file system."""
+    try:
+        return stat.S_ISSOCK(os.stat(_HOST_ROOT + path).st_mode)
+    except OSError:
+        return False
+
+
+def _mount(volume: Volume) -> None:
+    """Mounts a volume without following symlinks, because other containers may change its directories meanwhile."""
+    with open_beneath("/", volume.source) as source:
+        is_dir = stat.S_ISDIR(os.fstat(source).st_mode)
+        staging = _NEW_DIR if is_dir else _NEW_FILE
+        kernel.mount(path_of(source), staging, flags=kernel.MS_BIND | kernel.MS_REC)
+    if volume.read_only:
+        kernel.make_tree_read_only(staging)
+    with open_beneath("/", volume.target, make="directory" if is_dir else "file") as target:
+        if not volume.read_only and os.statvfs(path_of(target)).f_flag & os.ST_RDONLY:
+            kernel.mount(
+                "", staging, flags=kernel.MS_PRIVATE | kernel.MS_REC
+            )  # Private propagation distinguishes the volume from new host mounts.
+        kernel.mount(staging, path_of(target), flags=kernel.MS_MOVE)
+
+
+def _make_mount_point(volume: Volume, path: str) -> None:
+    """Makes an empty directory, or an empty file if the volume is a file."""
+    if os.path.isdir(volume.source):
+        os.makedirs(path, exist_ok=True)
+    elif not os.path.exists(path):
+        os.makedirs(os.path.dirname(path), exist_ok=True)
+        os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o644))
+
+
+class _HostView:
+    """Exposes the host's files at the same paths. `mounted` are the host's mount points; `volumes` are mounted later.
+
+    Attributes:
+        overlays: The paths of the overlays.
+        hidden: Sockets and pipes, which a workload could write to even on a read-only mount.
+    """
+
+    def __init__(self, mounted: set[str], home: str, volumes: list[Volume]) -> None:
+        self.overlays: list[str] = []
+        self.hidden: list[str] = []
+        self._mounted = mounted
+        self._home = home
+        self._volumes = volumes
+        self._used = {path for path in mounted if path in _SYSTEM or (home + "/").startswith(path + "/")}
+
+    def expose(self, path: str, depth: int = 1) -> None:
+        source = _HOST_ROOT + path
+        if any(volume.target == path for volume in self._volumes):
+            return
+        contains_volumes = any(volume.target.startswith(path + "/") for volume in self._volumes)
+        if path in self._mounted - self._used and not contains_volumes:
+            os.symlink(source, path)  # no stat: a network file system may hang
+        elif os.path.islink(source):
+            os.symlink(os.readlink(source), path)
+        elif stat.S_IFMT(os.lstat(source).st_mode) in (stat.S_IFSOCK, stat.S_IFIFO):
+            self.hidden.append(path)
+        elif not os.path.isdir(source):
+            os.symlink(source, path)
+        elif any(mount.startswith(path + "/") for mount in self._mounted):
+            if contains_volumes or depth < _DEPTH:
+                self._expose_contents(path, depth)
+            else:
+                os.symlink(source, path)
+        elif depth <= _DEPTH and self.stays_mounted(path) and self._add_overlay(path):
+            self.overlays.append(path)
+        elif contains_volumes or depth < _DEPTH:
+            self._expose_contents(path, _DEPTH)
+        else:
+            os.symlink(source, path)
+
+    def try_delete(self, path: str) -> bool:
+        """Hides a file by deleting it in an overlay, which is faster than a mount. Returns whether that worked."""
+        if any(path.startswith(overlay + "/") for overlay in self.overlays):
+            with suppress(OSError):
+                os.unlink(path)
+                return True
+        return False
+
+    def stays_mounted(self, path: str) -> bool:
+        """Returns whether the file system of a path stays mounted while the node runs."""
+        while path and path not in self._mounted:
+            path = path.rpartition("/")[0]
+        return not path or path in self._used
+
+    def _expose_contents(self, path: str, depth: int) -> None:
+        os.mkdir(path)
+        os.chmod(path, os.stat(_HOST_ROOT + path).st_mode & 0o7777)
+        try:
+            names = os.listdir(_HOST_ROOT + path)
+        except PermissionError:
+            return
+        for name in names:
+            with suppress(FileNotFoundError):  # the host has just deleted it
+                self.expose(f"{path}/{name}", (depth if len(names) < _MAX_ENTRIES else _DEPTH) + 1)
+
+    def _add_overlay(self, path: str) -> bool:
+        """Mounts an overlay. Returns False if the kernel is too old, or the file system cannot be a lower layer."""
+        directory = f"{_LAYERS}/{len(os.listdir(_LAYERS))}"
+        for name in ("upper", "work"):
+            os.makedirs(f"{directory}/{name}", exist_ok=True)
+        for volume in self._volumes:  # this user may not write to the host's directories
+            if volume.target.startswith(path + "/") and not os.path.lexists(_HOST_ROOT + volume.target):
+                _make_mount_point(volume, f"{directory}/upper{volume.target.removeprefix(path)}")
+        if self._home.startswith(path + "/"):
+            # The directories above the home directory may belong to other users, and the kernel would not copy them up.
+            os.makedirs(f"{directory}/upper{os.path.dirname(self._home).removeprefix(path)}", exist_ok=True)
+        os.chmod(directory + "/upper", os.stat(_HOST_ROOT + path).st_mode & 0o7777)
+        os.symlink(_HOST_ROOT + path, directory + "/lower")  # the real path may contain mount option separators
+        options = f"lowerdir={directory}/lower,upperdir={directory}/upper,workdir={directory}/work,userxattr"
+        os.mkdir(path)
+        try:
+            kernel.mount("overlay", path, "overlay", options=options)
+            return True
+        except OSError:
+            os.rmdir(path)
+            return False

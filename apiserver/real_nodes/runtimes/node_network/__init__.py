@@ -1,0 +1,53 @@
+"""The rootless Linux namespaces, network and bridge in which the pods of real nodes run.
+
+namespace      a node with namespaces
+bare_node      a node without namespaces, for systems that forbid them
+host_ports     the hostPorts of pods
+egress         egress from pods to other networks, such as the internet
+memory_limits  kills containers that exceed their memory limit
+
+The closest counterparts elsewhere are RootlessKit and the CNI bridge plugin.
+"""
+
+import subprocess
+
+from apiserver.real_nodes.runtimes.isolation.launch import ProcessSpec
+from apiserver.real_nodes.runtimes.node_network.bare_node import BareNode
+from apiserver.real_nodes.runtimes.node_network.egress import (
+    connect_outside,
+    forward_egress,
+    open_http_proxy,
+)
+from apiserver.real_nodes.runtimes.node_network.host_ports import HostPorts
+from apiserver.real_nodes.runtimes.node_network.memory_limits import MemoryLimits
+from apiserver.real_nodes.runtimes.node_network.namespace import (
+    NODE_RANGE,
+    NamespacesRejectedError,
+    NodeNamespace,
+    RunningProcess,
+    StdioFds,
+)
+from apiserver.real_nodes.runtimes.requirements import missing_packages
+
+
+async def open_node() -> NodeNamespace | BareNode:
+    """Starts a node with namespaces, or without them if the host forbids them. `limitations` then lists what does not work."""
+    try:
+        return await open_namespace()
+    except NamespacesRejectedError as rejected:
+        bare = BareNode(str(rejected))
+        await bare.start()
+        return bare
+
+
+async def open_namespace(*, runs_images: bool = False) -> NodeNamespace:
+    """Starts a NodeNamespace whose pods have egress to other networks. Raises NamespacesRejectedError."""
+    node = NodeNamespace(runs_images=runs_images)
+    await node.start()
+    try:
+        await forward_egress(node)
+    except (OSError, subprocess.CalledProcessError) as error:
+        missing = missing_packages("process")
+        hint = f"apt-get install {' '.join(missing)}" if missing else f"cannot run `nft`: {error}"
+        node.limitations = f"Services have no addresses, and pods cannot reach other networks: {hint}"
+    return node

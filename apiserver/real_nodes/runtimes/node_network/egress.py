@@ -1,0 +1,107 @@
+"""Rootless TCP egress from pods and node processes to the host's networks, such as the internet.
+
+The node's network is not connected to the host's, because that would need root. So the node's kernel redirects every
+connection to an outside address to one listener, and this process makes the same connection from the host.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import struct
+from functools import partial
+from urllib.parse import urlsplit
+from urllib.request import getproxies
+
+from apiserver.protocols.forwarding import Connect, connect_for_pod, relay
+from apiserver.real_nodes.runtimes.node_network.namespace import NodeNamespace
+from kvcluster.support.process.listening import BACKLOG
+
+_ORIGINAL_TARGET = 80  # SO_ORIGINAL_DST of linux/netfilter_ipv4.h
+_SERVICE_RANGE = "10.96.0.0/12"
+"""The Service CIDR, whose addresses are not redirected."""
+_LOCALHOST = (0, 127)
+"""The first octets of addresses that reach localhost. Only a packet that a pod has forged has such a destination."""
+_RULES = """
+table ip outgoing {{
+    chain prerouting {{
+        type nat hook prerouting priority dstnat + 10;
+        ip daddr {{ {inside} }} return
+        fib daddr type local return
+        meta l4proto tcp redirect to :{port}
+    }}
+}}
+"""
+
+
+async def connect_outside(
+    node: NodeNamespace, host: str, port: int
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Connects from the host on behalf of a process in the node. Raises OSError.
+
+    The API server can recognize such connections as coming from a pod.
+    """
+    if node.api_ports is None or port in node.api_ports:
+        return await connect_for_pod(host, port)
+    return await asyncio.open_connection(host, port)
+
+
+async def forward_egress(node: NodeNamespace, connect: Connect | None = None) -> None:
+    """Forwards egress connections until the node is closed. Raises FileNotFoundError if `nft` is not installed.
+
+    `connect` opens a connection from the host to an address and port. The default is `connect_outside`.
+    """
+    connect = connect or partial(connect_outside, node)
+
+    async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            accepted = writer.get_extra_info("socket")
+            port, address = struct.unpack_from("!2xH4s", accepted.getsockopt(socket.SOL_IP, _ORIGINAL_TARGET, 16))
+            if address[0] not in _LOCALHOST:
+                await relay(reader, writer, *await connect(socket.inet_ntoa(address), port))
+
+    listener = node.new_socket()
+    listener.bind((node.address, 0))
+    server = await asyncio.start_server(accept, sock=listener, backlog=BACKLOG)
+    rules = _RULES.format(inside=f"{node.pod_cidr}, {_SERVICE_RANGE}", port=listener.getsockname()[1])
+    try:
+        await node.run("nft", "-f", "-", stdin=rules.encode())
+    except BaseException:
+        server.close()
+        raise
+    node.servers.append(server)
+
+
+async def open_http_proxy(
+    node: NodeNamespace, connect: Connect | None = None, *, upstream_proxy: str | None = None
+) -> str:
+    """Opens an HTTP proxy for the node's own processes that need the internet, and returns its URL.
+
+    Pods cannot use it, because it reaches all ports of the host. This process resolves the host names. `upstream_proxy` is the
+    URL of the upstream proxy; with None, it comes from the environment.
+    """
+    connect = connect or partial(connect_outside, node)
+    upstream = urlsplit(upstream_proxy if upstream_proxy is not None else getproxies().get("https", ""))
+
+    async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError, ValueError, asyncio.IncompleteReadError):
+            head = await reader.readuntil(b"\r\n\r\n")
+            method, target = head.decode("latin-1").split(" ", 2)[:2]
+            is_tunnel = method == "CONNECT" and not upstream.hostname
+            destination = upstream if upstream.hostname else urlsplit("//" + target if is_tunnel else target)
+            try:
+                other_reader, other_writer = await connect(destination.hostname or "", destination.port or 80)
+            except OSError as error:
+                writer.write(f"HTTP/1.1 502 {error.strerror or error}\r\n\r\n".encode())
+                return
+            if is_tunnel:
+                writer.write(b"HTTP/1.1 200 Connected\r\n\r\n")
+            else:
+                other_writer.write(head)
+            await relay(reader, writer, other_reader, other_writer)
+
+    listener = node.new_socket()
+    listener.bind(("127.0.0.1", 0))
+    node.servers.append(await asyncio.start_server(accept, sock=listener, backlog=BACKLOG))
+    return f"http://127.0.0.1:{listener.getsockname()[1]}"

@@ -1,0 +1,74 @@
+"""The hostPorts of a pod, through which clients outside the pod network reach it.
+
+Upstream: the CNI portmap plugin.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Sequence
+from ipaddress import ip_address
+
+from apiserver.nodes.runtime import PortMapping, RuntimeFailure
+from apiserver.protocols.forwarding import forward, open_port
+from apiserver.real_nodes.runtimes.node_network.bare_node import BareNode
+from apiserver.real_nodes.runtimes.node_network.namespace import NodeNamespace
+
+
+class HostPorts:
+    """The TCP and UDP hostPorts of a pod on the node with this `address`.
+
+    A port listens on 127.0.0.1 of the host, unless the pod names another address. It also listens in the node's
+    network, where other pods reach it at the node's address. If pods of several nodes use the same port, the first one
+    gets it on the host.
+
+    Ports are opened before the pod starts, because it must not start if one is in use. That raises RuntimeFailure.
+    """
+
+    def __init__(self, ports: Sequence[PortMapping], node: NodeNamespace | BareNode, address: str) -> None:
+        self._node, self._address = node, address
+        self._opened: list[tuple[PortMapping, socket.socket]] = []
+        self._servers: list[asyncio.Server | asyncio.BaseTransport] = []
+        self._held: set[tuple[str, int, str]] = set()
+        for port in ports:
+            if port.protocol == "SCTP":
+                continue
+            try:
+                self._open(port)
+            except (OSError, ValueError) as error:
+                self.close()
+                reason = os.strerror(error.errno or 0).lower() if isinstance(error, OSError) else str(error)
+                raise RuntimeFailure("CreatePodSandboxError", f"host port {port.host_port}: {reason}") from error
+
+    def _open(self, port: PortMapping) -> None:
+        """Opens a port. Raises OSError, or ValueError for a host name, because resolving it would block."""
+        node, host_ip = self._node, ip_address(port.host_ip or "127.0.0.1")
+        network = node if isinstance(node, NodeNamespace) else None
+        if network is None or str(host_ip) != self._address:
+            key = str(host_ip), port.host_port, port.protocol
+            if network is None or key not in node.host_ports:
+                self._opened.append((port, open_port(*key)))
+                node.host_ports.add(key)
+                self._held.add(key)
+        if not port.host_ip or host_ip.is_unspecified:
+            host_ip = ip_address(self._address)
+        if network is not None and (host_ip.is_loopback or str(host_ip) == self._address):
+            opened = open_port(str(host_ip), port.host_port, port.protocol, network.new_socket)
+            self._opened.append((port, opened))
+
+    async def forward_to(self, address: str) -> None:
+        """Forwards the ports to the pod with this address."""
+        while self._opened:
+            port, opened = self._opened.pop()
+            connect, connect_datagrams = self._node.connect, self._node.connect_datagrams
+            self._servers.append(await forward(opened, address, port.container_port, connect, connect_datagrams))
+
+    def close(self) -> None:
+        for _, opened in self._opened:
+            opened.close()
+        for server in self._servers:
+            server.close()
+        self._node.host_ports -= self._held
+        self._held.clear()

@@ -1,0 +1,128 @@
+"""Builds the ProcessSpec of a container, and the error message if it does not start.
+
+Only the name of an image matters: the files are the host's. Without a command, a container runs the usual entrypoint of
+its image, if that is in IMAGES. For other images, Kubernetes shows CreateContainerError.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
+from typing import NamedTuple
+
+from apiserver.nodes.runtime import ContainerConfig, RuntimeFailure, SandboxConfig, short_name
+from apiserver.real_nodes.runtimes.isolation.rootfs import Volume
+from apiserver.real_nodes.runtimes.node_network import ProcessSpec
+
+_NGINX = """
+pid /run/nginx.pid;
+error_log /dev/stderr notice;
+events {}
+http {
+    include /etc/nginx/mime.types;
+    access_log /dev/stdout;
+    client_body_temp_path /tmp/nginx-body;
+    proxy_temp_path /tmp/nginx-proxy;
+    fastcgi_temp_path /tmp/nginx-fastcgi;
+    uwsgi_temp_path /tmp/nginx-uwsgi;
+    scgi_temp_path /tmp/nginx-scgi;
+    include /etc/nginx/conf.d/*.conf;
+}
+"""
+_NGINX_SITE = "server { listen 80; root /usr/share/nginx/html; }\n"
+
+
+class KnownImage(NamedTuple):
+    """The usual entrypoint of an image. `files` has contents by path; `user` is the UID if the pod sets none."""
+
+    command: Sequence[str]
+    files: Mapping[str, str] = MappingProxyType({})
+    user: int = 0
+
+
+IMAGES: Mapping[str, KnownImage] = {
+    "pause": KnownImage(["sh", "-c", "trap 'kill $!; exit 0' INT TERM; sleep infinity & wait"]),
+    "busybox": KnownImage(["sh"]),
+    "alpine": KnownImage(["sh"]),
+    "debian": KnownImage(["bash"]),
+    "ubuntu": KnownImage(["bash"]),
+    "python": KnownImage(["python3"]),
+    "node": KnownImage(["node"]),
+    "redis": KnownImage(["redis-server", "--protected-mode", "no"]),
+    "nginx": KnownImage(
+        ["nginx", "-g", "daemon off;"],
+        {"/etc/nginx/nginx.conf": _NGINX, "/etc/nginx/conf.d/default.conf": _NGINX_SITE},
+        user=101,  # as root, nginx would change its user, which only real root can do
+    ),
+}
+"""The known images, by the last path component of their name, without tag."""
+
+
+def find_image(config: ContainerConfig, images: Mapping[str, KnownImage]) -> KnownImage:
+    """Returns the entrypoint of a container. Raises RuntimeFailure if there is none."""
+    known = images.get(short_name(config.image), KnownImage([]))
+    command = [*config.command, *config.args] or known.command
+    if not command:
+        raise RuntimeFailure(
+            "CreateContainerError",
+            f'no command specified: on this node the image "{config.image}" is only a name. Give the container a command; '
+            "it runs with the host's binaries",
+        )
+    return known._replace(command=command)
+
+
+def build_process_spec(pod: SandboxConfig, ip: str, config: ContainerConfig, image: KnownImage) -> ProcessSpec:
+    """Builds the ProcessSpec of a container.
+
+    It inherits PATH and HOME from this process, so it finds the binaries that the user has installed.
+    """
+    env = {
+        "PATH": os.environ.get("PATH", os.defpath) + ":/usr/local/sbin:/usr/sbin:/sbin",
+        "HOME": os.environ.get("HOME", "/root"),
+        "HOSTNAME": pod.hostname,
+        **({"TERM": "xterm"} if config.tty else {}),
+        **dict(config.env),
+    }
+    security = config.security
+    return ProcessSpec(
+        [*image.command],
+        env,
+        config.working_dir or "/",
+        user=image.user if security.user is None else security.user,
+        group=security.group or 0,
+        volumes=[
+            *(
+                Volume(mount.host_path, mount.container_path, mount.read_only, mount.sub_path)
+                for mount in config.mounts
+            ),
+            *(Volume(device.host_path, device.container_path) for device in config.devices),
+        ],
+        files={**image.files, **_network_files(pod, ip)},
+        terminal=config.tty,
+        read_only=security.has_read_only_root,
+        oom_score=config.oom_score,
+    )
+
+
+def _network_files(pod: SandboxConfig, ip: str) -> dict[str, str]:
+    lines = [f"nameserver {server}" for server in pod.dns.servers]
+    for word, values in (("search", pod.dns.searches), ("options", pod.dns.options)):
+        if values:
+            lines.append(f"{word} {' '.join(values)}")
+    return {
+        "/etc/hostname": pod.hostname + "\n",
+        "/etc/hosts": f"127.0.0.1 localhost\n::1 localhost\n{ip or '127.0.1.1'} {pod.hostname}\n",
+        "/etc/resolv.conf": "".join(line + "\n" for line in lines),
+    }
+
+
+def format_start_error(error: OSError, spec: ProcessSpec, config: ContainerConfig | None = None) -> str:
+    """Formats a start error as other runtimes do. `config` is given for a container's main process."""
+    reason = (error.strerror or str(error)).lower().replace("$path", "$PATH")
+    if error.filename == spec.command[0]:
+        message = f'exec: "{spec.command[0]}": {reason}'
+        if config is not None and not (config.command or config.args):
+            message += f'. On this node the image "{config.image}" is only a name: install its binary on the host'
+        return message
+    return f"{reason}: {error.filename}" if error.filename else reason

@@ -1,0 +1,13 @@
+"""Linux namespaces and safe file access, which real nodes share with the pod of an operator under test.
+
+host_pod       starts one pod that has the host's file system, and connects to it
+host_pod_init  the code that runs inside that pod's namespaces
+interpreter    the command that runs our code in a new, minimal Python process
+kernel         system call wrappers
+netlink        network interfaces, addresses and routes
+safe_open      race-free opening of paths that containers can change
+masked_paths   the masked and read-only paths in /proc and /sys
+
+The modules need only the standard library and kvcluster/support, because they run in Python processes without
+site-packages. For the same reason, this file imports nothing.
+"""

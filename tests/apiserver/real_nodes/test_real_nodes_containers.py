@@ -1,0 +1,57 @@
+"""A cluster whose pods run containers from images."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+
+from apiserver import LocalCluster
+from apiserver.real_nodes.runtimes.cri import ImageArchives
+from apiserver.real_nodes.runtimes.requirements import missing_packages
+from tests.apiserver.real_nodes.runtimes.containers import write_busybox
+from tests.processes import kubectl_command
+from tests.waiting import WAIT_S
+
+WEB = """
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 2
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      containers:
+      - name: web
+        image: web:1
+        readinessProbe: {httpGet: {port: 80, path: /page}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec:
+  selector: {app: web}
+  ports: [{port: 8080, targetPort: 80}]
+"""
+
+
+SERVE = "printf hello > /page; exec busybox httpd -f -p 80 -h /"
+
+
+@pytest.mark.process
+@pytest.mark.skipif(bool(missing_packages("cri")), reason=f"not installed: {' '.join(missing_packages('cri'))}")
+def test_a_deployment_runs_containers_from_an_image(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    write_busybox(tmp_path / "web.tar", "web:1", ["sh", "-c", SERVE])
+    ImageArchives().add(tmp_path / "web.tar")
+    with LocalCluster(nodes=2, runtime="cri") as kube:
+        kube.apply(WEB)
+        kube.wait("deployment/web", "Available", timeout_s=WAIT_S)
+        pods = kube.list("pods")
+        assert {pod["spec"]["nodeName"] for pod in pods} == {"node-0", "node-1"}
+        kubectl = kubectl_command(kube.kubeconfig_path)
+        read = ["exec", pods[0]["metadata"]["name"], "--", "busybox", "wget", "-qO-", "http://web.default:8080/page"]
+        ran = subprocess.run([*kubectl, *read], capture_output=True, text=True, timeout=WAIT_S)
+        assert ran.stdout == "hello", ran.stderr

@@ -46,7 +46,7 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
     from apiserver.testing.node_handles import Device, Node, Pods, Rule
     from apiserver.testing.objects import ObjectCommands
-    from apiserver.testing.operators import AwaitableOperator, Operator
+    from apiserver.testing.operator.runner import AwaitableOperator, Operator
     from apiserver.testing.sync import AwaitableLocalCluster, LocalCluster
     from apiserver.testing.webhooks import WebhookEndpoint
     from kvcluster.support.faults.handles import Fault
@@ -84,7 +84,7 @@ else:
             "apiserver.testing.node_handles": ["Device", "Node", "Pods", "Rule"],
             "apiserver.testing.kube": ["AwaitableKubeCluster", "KubeCluster"],
             "apiserver.testing.objects": ["ObjectCommands"],
-            "apiserver.testing.operators": ["AwaitableOperator", "Operator"],
+            "apiserver.testing.operator.runner": ["AwaitableOperator", "Operator"],
             "apiserver.testing.sync": ["AwaitableLocalCluster", "LocalCluster"],
             "apiserver.testing.webhooks": ["WebhookEndpoint"],
             "kvcluster.support.faults.handles": ["Fault"],

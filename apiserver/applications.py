@@ -26,6 +26,7 @@ class Hook(NamedTuple):
 
 
 HOOKS = {
+    "explore": Hook("apiserver.explore.hook", "explore_cluster", needed_by="kube.explore"),
     "dashboard": Hook("apiserver.dashboard", "DashboardServer", needed_by="the dashboard"),
     "real_nodes": Hook("apiserver.real_nodes.nodes", "RealNodes", needed_by="a cluster with real nodes"),
     "check_host": Hook("apiserver.real_nodes.host_check", "check_host", needed_by="a cluster with real nodes"),

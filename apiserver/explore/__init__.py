@@ -1,17 +1,18 @@
 """Finds bugs in an operator: runs one scenario repeatedly, each time with one fault at a different point.
 
 results           the data types: points, faults, runs, alarms and the result
+hook              what `LocalCluster.explore` calls
 explorer          drives an exploration: the references, the plan, the runs with a fault, and the conclusion
 properties/       checks properties with scenarios that are derived from samples
 planning/         the points, their faults, and the selection among them
-running/          the runs: the operator's process, the scenario, the fault and the verdict
+running/          the runs: the scenario, the fault and the verdict
 comparing/        the comparison of a run's state with those of the references
 reporting/        alarms, warnings, the report and the artifacts
-cluster_copy      the interface of a copy of the cluster, which reports the calls of the scenario
-deployment        finds the operator's Deployment among those of the cluster
+cluster_copy      a copy of the cluster, which reports the calls of the scenario
 steps             reads the YAML scenario of `apiserver explore`
 differences       what a comparison returns: differences, and what was not compared
 list_files        reads the steps, and the file of accepted alarms
-permissions       the RBAC rules that the operator lacks
 rbac              the minimal RBAC roles that allow the requests of all runs
+
+The operator's process and pod are those of `run_operator` (apiserver/testing/operator/).
 """

@@ -1,13 +1,21 @@
-"""What an exploration needs of a cluster. `LocalCluster.explore` provides it, in the layer above."""
+"""A copy of the user's cluster, which reports the calls of the scenario to the run."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import threading
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
-from typing import Any, NamedTuple, Protocol, TypeVar
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar, cast
 
-from apiserver.cluster.in_process import InProcessCluster
-from kvcluster.support.process.loop_thread import Effect
+from apiserver.cluster.snapshots import ClusterSnapshot
+from apiserver.diagnosis.verdicts import name_of
+from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.objects import ObjectCommands
+from apiserver.testing.sync import FakeCluster, LocalCluster
+from kvcluster.support.process.loop_thread import Effect, LoopThread, effect_of
 
 Result = TypeVar("Result")
 RESTART = "restart"
@@ -29,8 +37,6 @@ class Call(NamedTuple):
             target = self.arguments[0] if self.arguments else self.options.get("reference")
             words = (self.method, target, self.options.get("label_selector"))
             return " ".join(word for word in words if isinstance(word, str) and "\n" not in word)
-        from apiserver.diagnosis.verdicts import name_of  # noqa: PLC0415 - every fake cluster imports this module
-
         names = [name_of(obj, obj["kind"]) for obj in result] or ["nothing"]
         return f"{self.method} {names[0]}" + (f" and {len(names) - 1} more" if names[1:] else "")
 
@@ -39,24 +45,73 @@ Intercept = Callable[[Call], Awaitable[object]]
 """Executes a call of the scenario, in the cluster's event loop."""
 
 
-class ClusterCopy(Protocol):
-    """A copy of the user's cluster, with its own event loop."""
+class ClusterCopy(LocalCluster):
+    """A copy of the user's cluster: it has the arguments of the original, and a snapshot's objects and time."""
+
+    def __init__(
+        self,
+        original: LocalCluster,
+        snapshot: ClusterSnapshot,
+        *,
+        enforces_rbac: bool,
+    ) -> None:
+        arguments = original._arguments
+        changes: dict[str, Any] = {
+            "seed": arguments.get("seed") or 0,
+            "tls": True,  # clients send no credentials otherwise
+            # The original holds its ports and sockets, and the snapshot has the objects of `apply`.
+            "port": 0,
+            "store_port": None,
+            "socket_dir": None,
+            "apply": (),
+        }
+        super().__init__(**{**arguments, **changes})
+        self._snapshot = snapshot._replace(server=snapshot.server._replace(routes={}))
+        self._enforces_rbac = enforces_rbac
+
+    async def _start(self) -> None:
+        """Makes the snapshot the baseline, once the controllers have adapted it, for example to this cluster's CA."""
+        await super()._start()
+        await self._inner.restore(self._snapshot)
+        if self._enforces_rbac:  # otherwise each run would create the default roles
+            await self._inner.enforce_rbac()
+        await self._inner.settle_briefly()
+        await self._inner.set_baseline()
 
     @property
-    def backend(self) -> InProcessCluster:
-        """The cluster itself, for functions that `submit` runs. Its calls are not intercepted."""
+    def backend(self) -> AsyncLocalCluster:
+        return self._inner
 
     @property
-    def commands(self) -> Any:
-        """The coroutine functions behind `apply`, `patch` and the other steps. Their calls are not intercepted."""
+    def commands(self) -> ObjectCommands:
+        return self._inner.objects
 
     def submit(self, function: Callable[[], Awaitable[Result]]) -> Future[Result]:
-        """Starts a coroutine function in the cluster's event loop."""
+        return self._thread.submit(function)
 
-    def play(self, scenario: Callable[[Any], object], intercept: Intercept) -> None:
-        """Calls a scenario with a new view of the cluster, all of whose calls go to `intercept`."""
+    def play(self, scenario: Callable[[LocalCluster], object], intercept: Intercept) -> None:
+        # The view lacks only `explore` and `run_operator`, so scenarios can share helpers with ordinary tests.
+        scenario(cast(LocalCluster, _ScenarioView(self._thread, self._inner, intercept)))
 
-    def start(self) -> None:
-        """Starts the cluster. Its baseline is the state of the original."""
 
-    def stop(self) -> None: ...
+class _ScenarioView(FakeCluster):
+    """The cluster as one run's scenario sees it. A thread that outlives the run keeps this view, and cannot reach the next."""
+
+    _environment_lock = threading.RLock()
+
+    def __init__(self, thread: LoopThread, inner: AsyncLocalCluster, intercept: Intercept) -> None:
+        super().__init__(thread, inner)
+        self._intercept = intercept
+
+    def _call(self, function: Callable[..., object], *arguments: object, **options: object) -> object:
+        call = Call(function.__name__, effect_of(function), partial(function, *arguments), arguments[1:], options)
+        return self._convert(function, self._thread.run(self._intercept, call))
+
+    def restart(self) -> None:
+        """The step `restart: operator`."""
+        self._thread.run(self._intercept, Call(RESTART, Effect.WRITES, lambda: None, ("operator",), {}))
+
+    @contextmanager
+    def env(self, *, service_account: str | None = None) -> Iterator[Path]:
+        with self._environment_lock, super().env(service_account=service_account) as path:  # all runs share os.environ
+            yield path

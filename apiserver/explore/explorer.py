@@ -19,16 +19,15 @@ from apiserver.explore.reporting.artifacts import Artifacts
 from apiserver.explore.reporting.conclusion import conclude, conclude_plan
 from apiserver.explore.reporting.layout import pluralize
 from apiserver.explore.reporting.progress import Progress, show_progress
+from apiserver.explore.reporting.slow_timers import suggest_faster_clock
 from apiserver.explore.results import Exploration, ExplorationError, LeftOut, Omission, PlannedFault, Run
 from apiserver.explore.running.baseline import REFERENCES, Baseline, Reference
-from apiserver.explore.running.faster_clock import find_faster_clock, suggest_faster_clock
-from apiserver.explore.running.pod.operator_pod import describe_limitations
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.runs import ReferenceRun, Subject
 from apiserver.explore.running.schedule import Schedule
-from apiserver.explore.running.supervisor import Command
 from apiserver.explore.steps import build_scenario
-from kvcluster.support.security.pki import make_kubeconfig_key
+from apiserver.testing.operator.pod.operator_pod import describe_limitations
+from apiserver.testing.operator.supervisor import build_command
 
 
 def explore(
@@ -114,18 +113,6 @@ def explore(
         obstacle=obstacle,
         artifacts=subject.artifacts,
     )
-
-
-def build_command(
-    operator: Sequence[str | os.PathLike[str]], env: Mapping[str, str], clock_rate: float = 1.0
-) -> Command:
-    """Returns how to start an operator. Raises TypeError or ValueError."""
-    if not isinstance(operator, list | tuple) or not operator:
-        raise TypeError(
-            f'operator {operator!r}: expected an executable and its arguments, such as ["python", "main.py"]'
-        )
-    arguments, variables = [*map(str, operator)], {name: str(value) for name, value in env.items()}
-    return Command(arguments, variables, make_kubeconfig_key(), find_faster_clock(clock_rate, arguments))
 
 
 def _check_limits(jobs: int | None, patience_s: float, budget_s: float | None) -> None:

@@ -47,9 +47,6 @@ WARNINGS: tuple[Verdict, ...] = ("unconfirmed", "also without a fault", "transie
 Omission = Literal["interrupted", "over budget", "other shard", "skipped", "not selected", "equal write"]
 """Why a fault or a check got no run."""
 
-LOG_LINES = 30
-"""The lines of the operator's output that a run keeps. Go's loggers print a stack trace below each error."""
-
 _SENTENCES: dict[FaultKind, str] = {
     "kill": "killed after: {at}",
     "lost-response": "response lost: {at}",

@@ -12,7 +12,7 @@ test_api          the methods of LocalCluster over HTTP, for tests in other lang
 objects           the kubectl-like commands, such as apply, patch and wait
 installation      applies an operator's manifests without what they presuppose
 cert_manager      issues their certificates
-operators         runs an operator as a process during a test
+operator/         runs an operator as a process, in the place of its pod
 states            the states that `wait` accepts
 waiting           waits until applied workloads have their pods
 pod_logs          chooses a container, and reads its log

@@ -52,7 +52,7 @@ from kvcluster.support.timing.virtual_clock import Time
 
 if TYPE_CHECKING:
     from apiserver.diagnosis.history import History
-    from apiserver.testing.operators import OperatorRunner
+    from apiserver.testing.operator.runner import OperatorRunner
 
 log = logging.getLogger(__name__)
 

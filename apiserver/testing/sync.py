@@ -8,36 +8,29 @@ controllers and nodes.
 from __future__ import annotations
 
 import asyncio
-import inspect
 import os
-import threading
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from concurrent.futures import Future
-from contextlib import contextmanager
-from functools import partial
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
+from apiserver.applications import load_hook
 from apiserver.client import Manifests
-from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.config import PATIENCE_S
-from apiserver.explore.cluster_copy import RESTART, Call, Intercept, Result
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.handles import Requests
 from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
-from apiserver.testing.objects import WAIT_S, ObjectCommands
+from apiserver.testing.objects import WAIT_S
 from kvcluster.support.configuration.arguments import with_arguments_of
 from kvcluster.support.faults.handles import FacadeWithFaults, Fault
 from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.lazy import lazy_mixin
-from kvcluster.support.process.loop_thread import Effect, LoopThread, blocking, effect_of
+from kvcluster.support.process.loop_thread import Effect, LoopThread, blocking
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, build_clock
 
 if TYPE_CHECKING:
     from apiserver.explore.results import Exploration, FaultKind, Property
     from apiserver.testing.node_handles import NodeMethods
-    from apiserver.testing.operators import AwaitableOperator, Operator, OperatorRunner
+    from apiserver.testing.operator.runner import AwaitableOperator, Operator, OperatorRunner
 else:
     NodeMethods = lazy_mixin("apiserver.testing.node_handles", "NodeMethods", ["node", "pods", "add_node"])
 
@@ -97,8 +90,8 @@ class FakeCluster(NodeMethods, KubeCluster, FacadeWithFaults):
         deployment: str | None,
         timeout_s: float,
     ) -> OperatorRunner:
-        from apiserver.explore.explorer import build_command  # noqa: PLC0415 - few tests run an operator
-        from apiserver.testing.operators import OperatorRunner  # noqa: PLC0415 - few tests run an operator
+        from apiserver.testing.operator.runner import OperatorRunner  # noqa: PLC0415 - few tests run an operator
+        from apiserver.testing.operator.supervisor import build_command  # noqa: PLC0415 - few tests run an operator
 
         self._check_started()
         self._check_simulated("run_operator")
@@ -218,7 +211,7 @@ class LocalCluster(FakeCluster):
             ValueError: It cannot be started, several Deployments could be the operator's, or the cluster has real nodes or
                 an external store.
         """
-        from apiserver.testing.operators import Operator  # noqa: PLC0415 - few tests run an operator
+        from apiserver.testing.operator.runner import Operator  # noqa: PLC0415 - few tests run an operator
 
         return Operator(self._thread, self._build_runner(command, env, deployment, timeout_s))
 
@@ -310,110 +303,13 @@ class LocalCluster(FakeCluster):
                 nodes or an external store.
         """
         __tracebackhide__ = True  # pytest shows the report without this source
-        from apiserver.explore.deployment import choose_deployment  # noqa: PLC0415 - few tests explore
-        from apiserver.explore.explorer import explore  # noqa: PLC0415 - few tests explore
-        from apiserver.explore.planning.selection import Selection  # noqa: PLC0415 - few tests explore
-        from apiserver.explore.properties.samples import read_samples  # noqa: PLC0415 - few tests explore
-
-        if scenario is None and not samples:
-            raise TypeError("explore needs samples, a scenario, or both")
-        if scenario is not None and (not callable(scenario) or inspect.iscoroutinefunction(scenario)):
-            raise TypeError(
-                "the scenario must be a plain function that takes the cluster, and not a coroutine function"
-            )
-        if scenario is not None and samples and faults is not None and not faults:
-            raise ValueError("a scenario is run only with faults, but none is selected")
-        self._check_simulated("explore")
-        selection = Selection(
-            faults=faults, properties=properties, has_samples=bool(samples), only=only, skip=skip, shard=shard,
-            all_writes=all_writes,
-        )  # fmt: skip
-        loaded = []
-        if samples:
-            namespaces = [namespace["metadata"]["name"] for namespace in self.list("namespaces")]
-            loaded = read_samples(samples, self.list("customresourcedefinitions"), namespaces)
-        snapshot = self.snapshot()
-        chosen = self._call(choose_deployment, self._inner.client(user_agent="test/kvcluster"), deployment)
-        notes = [*filter(None, [chosen.note]), *self._inner.notes]
-        create_copy = partial(_ClusterCopy, self, snapshot, enforces_rbac=chosen.deployment is not None)
+        explore: Callable[..., Exploration] = load_hook("explore")
         return explore(
-            create_copy, selection, operator=operator, env=env, masks=masks, jobs=jobs, patience_s=patience_s,
-            budget_s=budget_s, clock_rate=clock_rate, list_only=list_only, accepted=accepted, strict=strict,
-            artifacts=artifacts, check=check, deployment=chosen.deployment, notes=notes, scenario=scenario,
-            samples=loaded, all_fields=all_fields,
+            self, scenario, operator=operator, samples=samples, properties=properties, all_fields=all_fields, env=env,
+            deployment=deployment, faults=faults, masks=masks, only=only, skip=skip, all_writes=all_writes, shard=shard,
+            budget_s=budget_s, list_only=list_only, jobs=jobs, patience_s=patience_s, clock_rate=clock_rate,
+            accepted=accepted, strict=strict, artifacts=artifacts, check=check,
         )  # fmt: skip
-
-
-class _ClusterCopy(LocalCluster):
-    """The `ClusterCopy` for `explore`: it has the arguments of another cluster, and a snapshot's objects and time."""
-
-    def __init__(
-        self,
-        original: LocalCluster,
-        snapshot: ClusterSnapshot,
-        *,
-        enforces_rbac: bool,
-    ) -> None:
-        arguments = original._arguments
-        changes: dict[str, Any] = {
-            "seed": arguments.get("seed") or 0,
-            "tls": True,  # clients send no credentials otherwise
-            # The original holds its ports and sockets, and the snapshot has the objects of `apply`.
-            "port": 0,
-            "store_port": None,
-            "socket_dir": None,
-            "apply": (),
-        }
-        super().__init__(**{**arguments, **changes})
-        self._snapshot = snapshot._replace(server=snapshot.server._replace(routes={}))
-        self._enforces_rbac = enforces_rbac
-
-    async def _start(self) -> None:
-        """Makes the snapshot the baseline, once the controllers have adapted it, for example to this cluster's CA."""
-        await super()._start()
-        await self._inner.restore(self._snapshot)
-        if self._enforces_rbac:  # otherwise each run would create the default roles
-            await self._inner.enforce_rbac()
-        await self._inner.settle_briefly()
-        await self._inner.set_baseline()
-
-    @property
-    def backend(self) -> AsyncLocalCluster:
-        return self._inner
-
-    @property
-    def commands(self) -> ObjectCommands:
-        return self._inner.objects
-
-    def submit(self, function: Callable[[], Awaitable[Result]]) -> Future[Result]:
-        return self._thread.submit(function)
-
-    def play(self, scenario: Callable[[LocalCluster], object], intercept: Intercept) -> None:
-        # The view lacks only `explore` and `run_operator`, so scenarios can share helpers with ordinary tests.
-        scenario(cast(LocalCluster, _ScenarioView(self._thread, self._inner, intercept)))
-
-
-class _ScenarioView(FakeCluster):
-    """The cluster as one run's scenario sees it. A thread that outlives the run keeps this view, and cannot reach the next."""
-
-    _environment_lock = threading.RLock()
-
-    def __init__(self, thread: LoopThread, inner: AsyncLocalCluster, intercept: Intercept) -> None:
-        super().__init__(thread, inner)
-        self._intercept = intercept
-
-    def _call(self, function: Callable[..., object], *arguments: object, **options: object) -> object:
-        call = Call(function.__name__, effect_of(function), partial(function, *arguments), arguments[1:], options)
-        return self._convert(function, self._thread.run(self._intercept, call))
-
-    def restart(self) -> None:
-        """The step `restart: operator`."""
-        self._thread.run(self._intercept, Call(RESTART, Effect.WRITES, lambda: None, ("operator",), {}))
-
-    @contextmanager
-    def env(self, *, service_account: str | None = None) -> Iterator[Path]:
-        with self._environment_lock, super().env(service_account=service_account) as path:  # all runs share os.environ
-            yield path
 
 
 class AwaitableLocalCluster(FakeCluster, AwaitableKubeCluster):
@@ -446,6 +342,6 @@ class AwaitableLocalCluster(FakeCluster, AwaitableKubeCluster):
         Returns:
             The operator, whose methods are coroutines.
         """
-        from apiserver.testing.operators import AwaitableOperator  # noqa: PLC0415 - few tests run an operator
+        from apiserver.testing.operator.runner import AwaitableOperator  # noqa: PLC0415 - few tests run an operator
 
         return AwaitableOperator(self._thread, self._build_runner(command, env, deployment, timeout_s))

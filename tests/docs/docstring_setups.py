@@ -50,7 +50,7 @@ kube = stack.enter_context(apiserver.LocalCluster(time="manual", devices="h100")
 """
 OPERATOR = """
 import pathlib, shlex
-from tests.apiserver.explore.installations import mirror
+from tests.apiserver.testing.installations import mirror
 manager = pathlib.Path("bin/manager")
 manager.parent.mkdir()
 manager.write_text(f"#!/bin/sh\\nexec {shlex.join(mirror())}")
@@ -74,7 +74,7 @@ SETUPS = {
     "apiserver.client.work_queue": "from apiserver.client import LoopClock",
     "apiserver.testing.kube": SITE,
     "apiserver.testing.objects": CLUSTER,
-    "apiserver.testing.operators": HANDLES + SITE + OPERATOR,
+    "apiserver.testing.operator.runner": HANDLES + SITE + OPERATOR,
     "apiserver.testing.sync": SITE,
     "apiserver.controllers.manager": CLUSTER,
     "apiserver.diagnosis.changes": CLUSTER + "await fleet.node('node-0').cordon()",

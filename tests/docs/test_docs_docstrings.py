@@ -30,7 +30,7 @@ STATEMENT = re.compile(r"^ *(await |async (with|for) |(with|while) [\w.]+\(|from
 """Recognizes an example also if it has a syntax error."""
 STARTS_A_LOOP = re.compile(r"asyncio\.(run|Runner)\(")
 STARTS_PROCESSES = {
-    "apiserver.testing.operators",
+    "apiserver.testing.operator.runner",
     "kvcluster.bench",
     "kvcluster.bench.workers",
     "kvcluster.cluster.processes.cluster",

@@ -10,17 +10,17 @@ import pytest
 from tests.processes import RUN_PYTEST
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
+NEED_EXPLORE = ["faulty_operators", "website_operator"]
+"""The examples that tests/apiserver/explore/test_explore_examples.py runs."""
+
+
+def run_examples(*arguments: str) -> None:
+    run = subprocess.run([*RUN_PYTEST, *arguments], cwd=EXAMPLES, capture_output=True, text=True)
+    assert run.returncode == 0, run.stdout + run.stderr
 
 
 @pytest.mark.process
 @pytest.mark.timeout(900)  # a whole suite in one test: with 16 workers on two cores, it takes more than 300 s
 @pytest.mark.parametrize("options", [[], ["-m", "alone", "clients"]])
 def test_the_examples_pass(options: list[str]):
-    run = subprocess.run([*RUN_PYTEST, *options], cwd=EXAMPLES, capture_output=True, text=True)
-    assert run.returncode == 0, run.stdout + run.stderr
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(1800)
-def test_the_slow_examples_pass():
-    test_the_examples_pass(["-m", "slow"])
+    run_examples(*options, *(f"--ignore={directory}" for directory in NEED_EXPLORE))

@@ -15,8 +15,6 @@ import pytest
 import yaml
 
 from apiserver.cli.app import app as apiserver_app
-from apiserver.explore.reporting.accepted import KEYS as ACCEPTED_KEYS
-from apiserver.explore.steps import KEYS as STEP_KEYS
 from kvcluster.cli.app import app as kvcluster_app
 from kvcluster.cli.serving import main_serve
 from tests.processes import RUN_PYTEST
@@ -127,9 +125,10 @@ def test_snippets_with_thousands_of_nodes_pass(tmp_path: Path):
 @pytest.mark.parametrize("text", snippets("yaml"))
 def test_yaml_snippets_are_valid(text: str):
     documents = list(yaml.safe_load_all(text))
-    if isinstance(documents[0], list):  # a scenario of `apiserver explore`, or its accepted alarms
+    if isinstance(
+        documents[0], list
+    ):  # a scenario of `apiserver explore`, or its accepted alarms; its tests check the keys
         documents = documents[0]
-        assert all(item.keys() & STEP_KEYS or tuple(item) == ACCEPTED_KEYS for item in documents)
     assert all(isinstance(document, dict) for document in documents)
     for document in documents:
         if document.get("kind") == "KubeSchedulerConfiguration":

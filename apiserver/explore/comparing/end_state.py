@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
-import re
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -27,6 +26,7 @@ from apiserver.explore.comparing.pod_inputs import ContainerStart, update_starts
 from apiserver.explore.comparing.times import Period
 from apiserver.explore.differences import ObjectName
 from apiserver.objects.kinds import Resource
+from apiserver.testing.operator.redaction import REDACTED, choose_hidden_values, list_secret_values, redact
 from kvcluster.client import Event, Watcher
 
 if TYPE_CHECKING:
@@ -39,11 +39,6 @@ IGNORED_KINDS = frozenset(
      ("zalando.org", "KopfPeering"), ("zalando.org", "ClusterKopfPeering")]
 )  # fmt: skip
 """The groups and kinds that only record activity or liveness. They are not part of the state."""
-MIN_SECRET_CHARS = 4
-"""Shorter values of Secrets are not redacted in other strings, where they would match by chance."""
-LONG_SECRET_CHARS = 8
-"""A value or line of this length is redacted even inside a word."""
-REDACTED = "<secret>"
 
 
 class Change(NamedTuple):
@@ -88,21 +83,12 @@ class EndState:
         yield from self.objects.items()
 
     def redact(self, text: str) -> str:
-        """Replaces the values of this run's Secrets in a string. A short value must be a whole word.
-
-        A value that is also the name of an object, as the name of a database often is, is not treated as a secret.
-        """
-        for secret in self._hidden_values:
-            if secret in text:
-                pattern = (
-                    re.escape(secret) if len(secret) >= LONG_SECRET_CHARS else rf"(?<!\w){re.escape(secret)}(?!\w)"
-                )
-                text = re.sub(pattern, REDACTED, text)
-        return text
+        """Replaces the values of this run's Secrets in a string."""
+        return redact(text, self._hidden_values)
 
     @cached_property
     def _hidden_values(self) -> list[str]:
-        return sorted(self.secrets - {name.name for name, _ in self.all_objects()}, key=len, reverse=True)
+        return choose_hidden_values(self.secrets, {name.name for name, _ in self.all_objects()})
 
     def to_json(self) -> dict[str, Any]:
         """Returns the objects that the run has written, without the values of Secrets."""
@@ -125,14 +111,6 @@ class EndState:
         if isinstance(value, list):
             return [self._redact_strings(item) for item in value]
         return self.redact(value) if isinstance(value, str) else value
-
-
-def decode_secret(value: str) -> str:
-    """Decodes a value in the `data` of a Secret. Binary data stays in base64."""
-    try:
-        return base64.b64decode(value).decode()
-    except ValueError:
-        return value
 
 
 class StateRecorder:
@@ -235,10 +213,7 @@ class StateRecorder:
             uid = obj["metadata"]["uid"]
             state.starts[uid] = update_starts(state.starts.get(uid, {}), obj, state.objects)
         elif name.group_kind == SECRET:
-            for encoded in (obj.get("data") or {}).values():
-                if len(value := decode_secret(encoded).strip()) >= MIN_SECRET_CHARS:
-                    lines = [line for line in value.splitlines() if len(line) >= LONG_SECRET_CHARS]
-                    state.secrets.update([encoded, value, *lines])
+            state.secrets.update(list_secret_values(obj))
 
 
 def _find_own_values(cluster: InProcessCluster) -> dict[str, str]:

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from apiserver.client import Object
 from apiserver.diagnosis.differences import join_path
-from apiserver.explore.comparing.end_state import SECRET, EndState, decode_secret
+from apiserver.explore.comparing.end_state import SECRET, EndState
 from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.comparing.names import NamePatterns, StableNames
 from apiserver.explore.comparing.times import Period
@@ -25,6 +25,7 @@ from apiserver.explore.comparing.tokens import Token, Tokenizer, is_terminating_
 from apiserver.explore.differences import ObjectName
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Type, canonical_quantity
+from apiserver.testing.operator.redaction import decode_secret
 
 LIST_KEYS = ("name", "type")
 ROLLOUT_HISTORY = "it only records a rollout"

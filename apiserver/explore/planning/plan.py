@@ -6,30 +6,16 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any
 
 from apiserver.explore.planning.points import Trace, find_points
-from apiserver.explore.planning.tracker import NO_EFFECT, READS, UPDATES, is_write
+from apiserver.explore.planning.tracker import NO_EFFECT, READS, UPDATES
 from apiserver.explore.results import FaultKind, PlannedFault, Point
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.server.fault_injection.matching import is_builtin_component
+from apiserver.testing.operator.writes import ChangeFilter, is_write
 
 COMMANDS_CLIENT = "test"
 """The client of the scenario's commands. It has the user agent of a built-in component, so that faults spare it."""
 
 Points = Mapping[LoggedRequest, Point]
-
-
-class ChangeFilter:
-    """Distinguishes the writes that changed an object from those that failed or had no effect. Pass it each request once."""
-
-    def __init__(self) -> None:
-        self._versions: set[str] = set()
-
-    def __call__(self, request: LoggedRequest) -> bool:
-        if not is_write(request) or not 200 <= request.status < 300:
-            return False
-        version = request.written.get("resourceVersion", "")
-        is_new = request.verb == "delete" or version not in self._versions
-        self._versions.add(version)
-        return is_new
 
 
 def plan_faults(traces: Sequence[Trace]) -> dict[PlannedFault, Hashable]:

@@ -18,12 +18,10 @@ from apiserver.server.fault_injection import ApiFaultInjector, FaultMatch, Logge
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.server.fault_injection.contents import object_name, read_body, sent_name
 from apiserver.server.http import Request, Response, Serve, decode_content, error_response
+from apiserver.testing.operator.writes import is_write
 
 READS = ("get", "list")
 UPDATES = ("update", "patch")
-WRITES = ("create", *UPDATES, "delete", "deletecollection")
-REVIEW_GROUPS = ("authentication.k8s.io", "authorization.k8s.io")
-"""The API groups of TokenReviews and access reviews, whose create requests persist nothing."""
 OBSERVER = User("explore", groups=(MASTERS,))
 """Reads an object before a request. An operator may be allowed to patch what it may not get, such as a status."""
 
@@ -37,17 +35,6 @@ CREATES = "creates"
 """The effect of an update or patch that creates its object, as a server-side apply may."""
 CONFLICT = "conflict"
 """The effect of an update or patch from an outdated version. That depends on timing, so it is never a point."""
-
-
-def is_write(request: Request | LoggedRequest) -> bool:
-    """Returns whether a request tries to change an object that is part of the state."""
-    info = request.info
-    return (
-        info.verb in WRITES
-        and info.resource not in ("", *ROUTINE_RESOURCES)
-        and info.group not in REVIEW_GROUPS
-        and "dryRun" not in request.query
-    )
 
 
 def _is_read(request: Request) -> bool:

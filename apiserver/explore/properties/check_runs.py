@@ -14,14 +14,14 @@ from typing import NamedTuple
 
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import VALUE_VARIES, Difference, NotCompared
-from apiserver.explore.planning.tracker import is_write
 from apiserver.explore.properties.goals import Judge, Start, Target, has_stuck_pod
 from apiserver.explore.properties.sample_runs import STEP_ERRORS, SampleRun
 from apiserver.explore.properties.scripts import Goal, Script, Stage
 from apiserver.explore.properties.wording import build_wait, complain, drop_consequences, format_steps
 from apiserver.explore.results import FAILURES, Run, Verdict
-from apiserver.explore.running.durations import QUIET_S, SLEEP_S
 from apiserver.explore.running.runs import Subject
+from apiserver.testing.operator.durations import QUIET_S, SLEEP_S
+from apiserver.testing.operator.writes import is_write
 
 INCOMPLETE = "in this run, the sample did not reach the state that it has in the references"
 LEASE_LOST = "leader election lost"

@@ -18,7 +18,6 @@ from apiserver.explore.cluster_copy import RESTART
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.differences import ObjectName
-from apiserver.explore.planning.tracker import is_write
 from apiserver.explore.properties.changes import REJECTIONS
 from apiserver.explore.properties.contacts import find_contact
 from apiserver.explore.properties.goals import compare_with_times, compare_within_run, is_warming_up
@@ -26,14 +25,16 @@ from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.properties.wording import format_steps
 from apiserver.explore.results import ExplorationError, Run, Verdict
 from apiserver.explore.running.checked_runs import LOOP_RATE
-from apiserver.explore.running.durations import QUIET_S, SLEEP_S, START_S
+from apiserver.explore.running.durations import START_S
 from apiserver.explore.running.kopf_retries import find_failing_handler
 from apiserver.explore.running.runs import BaseRun, RejectedSampleError, Result, Subject
 from apiserver.explore.running.scenario import is_webhook_down
 from apiserver.explore.running.states import State
-from apiserver.explore.running.supervisor import Habits
 from apiserver.explore.steps import parse_step
 from apiserver.server.fault_injection import LoggedRequest
+from apiserver.testing.operator.durations import QUIET_S, SLEEP_S
+from apiserver.testing.operator.supervisor import Habits
+from apiserver.testing.operator.writes import is_write
 
 HOT_WRITES = 200
 """So many writes of one object after one step are a hot loop. The status of a rollout of 50 pods needs fewer."""

@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from apiserver.explore.comparing.masks import Masks
-from apiserver.explore.planning.tracker import is_write
 from apiserver.explore.properties.check_runs import Attempt, CheckRun, Queue, Task
 from apiserver.explore.properties.dependents import derive_drifts
 from apiserver.explore.properties.goals import Judge, Target, has_stuck_pod
@@ -25,6 +24,7 @@ from apiserver.explore.running.baseline import REFERENCES
 from apiserver.explore.running.pool import AnyRun, ClusterPool
 from apiserver.explore.running.runs import RejectedSampleError, Subject
 from apiserver.server.fault_injection import LoggedRequest
+from apiserver.testing.operator.writes import is_write
 
 CHECKS_PER_SERIES = 3
 """Another series starts when so many checks wait for each. Fewer are over before a new operator has created the sample."""

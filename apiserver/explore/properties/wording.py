@@ -7,13 +7,14 @@ from typing import Any
 
 from apiserver.client import Object
 from apiserver.diagnosis.differences import join_path
-from apiserver.explore.comparing.end_state import REDACTED, SECRET, EndState
+from apiserver.explore.comparing.end_state import SECRET, EndState
 from apiserver.explore.differences import Difference
 from apiserver.explore.properties.goals import Judge, overlaps
 from apiserver.explore.properties.samples import Sample, identify, name_in_step
 from apiserver.explore.properties.scripts import Goal, Script, Stage
 from apiserver.explore.reporting.layout import limit
 from apiserver.objects.meta import encode_yaml
+from apiserver.testing.operator.redaction import REDACTED
 
 MAX_NAMES = 2
 """The objects that one sentence names. The differences follow it anyway."""

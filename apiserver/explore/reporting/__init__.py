@@ -3,6 +3,8 @@
 conclusion        decides the outcome: alarms, warnings, or an error if nothing was tested
 accepted          the file of accepted alarms
 causes            groups the failed runs by their probable cause
+denials           the verdict for a run in which RBAC has denied a request
+slow_timers       suggests a faster clock
 progress          the progress bar, or a line for each result
 report            the result as text, with the help of `layout`
 layout            the indentation and the columns of the text

@@ -21,9 +21,9 @@ import re
 from collections.abc import Hashable, Sequence
 from typing import NamedTuple
 
-from apiserver.explore.permissions import READS
 from apiserver.explore.results import Alarm, Run
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from apiserver.testing.operator.permissions import READS
 
 
 class _Damage(NamedTuple):

@@ -8,10 +8,10 @@ import warnings
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 
-from apiserver.explore.permissions import blame_missing_rules, list_missing_rules
 from apiserver.explore.reporting.accepted import Acceptance, find_reason
 from apiserver.explore.reporting.artifacts import Artifacts
 from apiserver.explore.reporting.causes import group_by_cause
+from apiserver.explore.reporting.denials import blame_missing_rules
 from apiserver.explore.reporting.report import format_plan, format_report
 from apiserver.explore.results import (
     FAILURES,
@@ -24,6 +24,7 @@ from apiserver.explore.results import (
     ExplorationWarning,
     Run,
 )
+from apiserver.testing.operator.permissions import list_missing_rules
 from kvcluster.support.terminal import echo
 
 

@@ -7,11 +7,12 @@ from fnmatch import fnmatchcase
 from itertools import groupby
 
 from apiserver.explore.differences import Difference
-from apiserver.explore.permissions import READS, find_missing_rule, list_missing_rules
 from apiserver.explore.reporting.layout import align, pluralize, section
-from apiserver.explore.results import LOG_LINES, Run
+from apiserver.explore.results import Run
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from apiserver.testing.operator.permissions import READS, find_missing_rule, list_missing_rules
+from apiserver.testing.operator.supervisor import LOG_LINES
 from kvcluster.support.terminal import sanitize
 
 REQUESTS_BEFORE, REQUESTS_AFTER = 3, 6

@@ -9,10 +9,10 @@ from apiserver.explore.comparing.comparison import ExpectedState, ReferencesDisa
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.differences import NotCompared
-from apiserver.explore.permissions import list_missing_rules
 from apiserver.explore.planning.points import Trace
-from apiserver.explore.planning.tracker import is_write
 from apiserver.explore.results import ExplorationError, Run, Step
+from apiserver.testing.operator.permissions import list_missing_rules
+from apiserver.testing.operator.writes import is_write
 
 REFERENCES = 3
 """The number of runs that define what is right.

@@ -13,12 +13,13 @@ from apiserver.explore.differences import Difference
 from apiserver.explore.planning.selection import REQUEST_ERRORS
 from apiserver.explore.results import PlannedFault, Run, Step, Verdict
 from apiserver.explore.running.baseline import Baseline
-from apiserver.explore.running.durations import BACKOFF_S, QUIET_S, SETTLED_S, SLEEP_S, START_S, SUSPECT_SHARE
+from apiserver.explore.running.durations import START_S, SUSPECT_SHARE
 from apiserver.explore.running.kopf_retries import find_failing_handler
-from apiserver.explore.running.runs import POLL_S, BaseRun, Subject
+from apiserver.explore.running.runs import BaseRun, Subject
 from apiserver.explore.running.states import Event, State
-from apiserver.explore.running.supervisor import POLLING_ROUNDS, Habits
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from apiserver.testing.operator.durations import BACKOFF_S, POLL_S, QUIET_S, SETTLED_S, SLEEP_S
+from apiserver.testing.operator.supervisor import POLLING_ROUNDS, Habits
 from kvcluster.support.process.loop_thread import Effect
 
 HOT_REQUESTS = 500

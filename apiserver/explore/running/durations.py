@@ -1,4 +1,4 @@
-"""Every duration on which a verdict depends, with its reason.
+"""The durations on which a verdict depends, besides those that define idle (apiserver/testing/operator/durations.py).
 
 All are measured on the clock of a run, which stands still while the operator or its cluster waits for a CPU
 (`Supervisor.now_s`). Those that stand for a timer of the operator shrink with its faster clock (`Timers`).
@@ -8,29 +8,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-QUIET_S = 0.25
-"""A run with the expected state goes on after this much idleness.
+from apiserver.testing.operator.durations import BACKOFF_S, QUIET_S, SETTLED_S, SLEEP_S
 
-client-go checks every 0.1 s whether its caches are filled. An operator that pauses for longer between two writes does
-not have the expected state yet. No timer is shortened below this, because it also covers the latency of the host.
-"""
-SETTLED_S = 1.2
-"""A run without an expected state goes on after this much idleness, and a cache stays stale for as long.
-
-Many operators reconcile again after a second, without an event. A later write is missing from the expected state, unless
-the scenario waits for it.
-"""
-BACKOFF_S = 2.5
-"""An operator that is idle for longer is waiting for a timer. It covers a first backoff of one second, twice.
-
-So it is how long the operator gets to react to a failed request if the state is already right. A run that needs a longer
-wait has "recovered late".
-"""
-SLEEP_S = 10.0
-"""The longest interval of periodic work that is awaited: the sleep of an operator without watches, or a probe's period.
-
-It is the default period of a probe in Kubernetes. Each checkpoint of a reference may take this long.
-"""
 START_S = 30.0
 """How long an operator may take to start. Operators start within seconds, but `go run` compiles first."""
 SUSPECT_SHARE = 1 / 15

@@ -12,9 +12,9 @@ from typing import Any
 
 from apiserver.explore.planning.tracker import PointTracker, in_any_group
 from apiserver.explore.results import PlannedFault, Point, Step
-from apiserver.explore.running.durations import QUIET_S, SETTLED_S
-from apiserver.explore.running.supervisor import Supervisor
 from apiserver.server.fault_injection import ApiFaults, FaultMatch
+from apiserver.testing.operator.durations import QUIET_S, SETTLED_S
+from apiserver.testing.operator.supervisor import Supervisor
 from kvcluster.support.faults.rules import FaultRule
 
 RETRY_AFTER_S = 1

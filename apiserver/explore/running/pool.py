@@ -10,15 +10,9 @@ from functools import partial
 from typing import Any
 
 from apiserver.explore.cluster_copy import ClusterCopy
-from apiserver.explore.running.runs import (
-    POLL_S,
-    BaseRun,
-    InterferenceError,
-    RejectedSampleError,
-    Seat,
-    SharedPortError,
-)
+from apiserver.explore.running.runs import BaseRun, InterferenceError, RejectedSampleError, Seat, SharedPortError
 from apiserver.explore.running.states import State
+from apiserver.testing.operator.durations import POLL_S
 
 MAX_WAITING = 24
 """How many runs may wait at once, each with a cluster and an operator. Further runs start later.

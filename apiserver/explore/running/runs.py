@@ -18,24 +18,22 @@ from apiserver.explore.planning.points import Trace
 from apiserver.explore.planning.tracker import PointTracker
 from apiserver.explore.reporting.artifacts import Artifacts
 from apiserver.explore.reporting.evidence import describe_failure
-from apiserver.explore.results import LOG_LINES, ExplorationError, PlannedFault, Run, Verdict
+from apiserver.explore.results import ExplorationError, PlannedFault, Run, Verdict
 from apiserver.explore.running.baseline import Checkpoint, Pace, Reference
-from apiserver.explore.running.durations import QUIET_S, SETTLED_S, START_S, Timers
-from apiserver.explore.running.faster_clock import set_cluster_rate
+from apiserver.explore.running.durations import START_S, Timers
 from apiserver.explore.running.injections import inject
 from apiserver.explore.running.scenario import Scenario, describe_error
 from apiserver.explore.running.states import TRANSITIONS, Event, State, find_next_state
-from apiserver.explore.running.supervisor import Command, Habits, Supervisor
 from apiserver.explore.running.variation import reset_varied
+from apiserver.testing.operator.durations import MAX_DELAY_S, POLL_S, QUIET_S, SETTLED_S
+from apiserver.testing.operator.errors import OperatorStartError
+from apiserver.testing.operator.faster_clock import set_cluster_rate
+from apiserver.testing.operator.supervisor import LOG_LINES, Command, Habits, Supervisor
 from kvcluster.support.errors import UnusedFaultError
 from kvcluster.support.process.loop_thread import Effect
 
-POLL_S = QUIET_S / 6
-"""The sampling interval. The shortest idleness thus rests on several samples; each costs CPU time in every run."""
 SLOW_POLL_S = 0.2
 """The sampling interval of a run that waits for a timer. Dozens may do so at once, beside the active ones."""
-MAX_DELAY_S = POLL_S / 2
-"""A sample that comes later than this shows that the cluster waits for a CPU. The run's clock omits the rest."""
 ASSUMED_WEBHOOKS_S = 3.0
 """Without a Deployment, how long after the operator's first request a scenario waits for webhooks.
 
@@ -134,6 +132,8 @@ class BaseRun(Generic[Result]):
                     if self._operator.pod.needs_host_port and not seat.is_alone:
                         raise SharedPortError("the webhooks need a port of the host")
                     return await self._drive()
+                except OperatorStartError as error:
+                    raise ExplorationError(str(error)) from None
                 finally:
                     self._faults.rules.waive()
                     self._save_artifacts()

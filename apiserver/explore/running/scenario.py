@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from apiserver.errors import StatusError
 from apiserver.explore.cluster_copy import RESTART, Call, ClusterCopy
 from apiserver.explore.results import Step
-from apiserver.explore.running.durations import QUIET_S
+from apiserver.testing.operator.durations import QUIET_S
 from kvcluster.support.process.loop_thread import Effect
 
 

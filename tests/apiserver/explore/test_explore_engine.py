@@ -20,7 +20,7 @@ from apiserver.explore.explorer import REFERENCES
 from apiserver.explore.reporting.progress import Lines
 from apiserver.explore.running.checked_runs import ControlRun
 from apiserver.explore.running.states import Event
-from tests.apiserver.explore.installations import BLOG, mirror
+from tests.apiserver.testing.installations import BLOG, mirror
 from tests.waiting import WAIT_S
 
 slow = pytest.mark.slow

@@ -9,14 +9,14 @@ import pytest
 
 from apiserver import ExplorationError, LocalCluster
 from apiserver.explore.rbac import format_roles
-from tests.apiserver.explore.installations import BLOG, deployment, installation, mirror
+from tests.apiserver.testing.installations import BLOG, MIRROR_OPERATOR, deployment, installation, mirror
 
 EVENTS = 'missing RBAC rule in the namespace default: {apiGroups: [""], resources: [events], verbs: [create]}'
 PODS = 'missing RBAC rule in the namespace default: {apiGroups: [""], resources: [pods], verbs: [list]}'
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples/faulty_operators"
 SITE_OPERATOR = f"""
 import http.client, json, sys
-sys.path.insert(0, {str(Path(__file__).parent)!r})
+sys.path.insert(0, {str(MIRROR_OPERATOR.parent)!r})
 from mirror_operator import CLUSTER, HEADERS, TLS, send
 
 connection = http.client.HTTPSConnection(CLUSTER["server"].removeprefix("https://"), context=TLS)

@@ -18,6 +18,7 @@ from apiserver.explore.properties import checker, sample_runs
 from apiserver.explore.properties.samples import read_samples
 from apiserver.explore.running import runs
 from apiserver.explore.steps import read_scenario
+from tests.apiserver.testing.installations import MIRROR_OPERATOR
 
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples/faulty_operators"
 SAMPLE = EXAMPLES / "site.yaml"
@@ -105,7 +106,7 @@ def test_a_violation_is_reported_with_steps_that_reproduce_it(kube: LocalCluster
 
 @pytest.mark.slow
 def test_a_sample_that_the_operator_ignores_is_an_error(kube: LocalCluster):
-    mirror = [sys.executable, str(Path(__file__).with_name("mirror_operator.py"))]
+    mirror = [sys.executable, str(MIRROR_OPERATOR)]
     with pytest.raises(ExplorationError, match="the operator ignores the sample site/blog"):
         kube.explore(samples=SAMPLE, operator=mirror)
 

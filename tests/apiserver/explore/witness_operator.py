@@ -7,10 +7,12 @@ if it cannot create it, so one exploration can reach every verdict.
 import http.client
 import json
 import os
+import sys
 import threading
 import time
 
-from mirror_operator import CLUSTER, TLS
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), os.pardir, "testing"))
+from mirror_operator import CLUSTER, TLS  # noqa: E402 - its directory must be on the path first
 
 SECRETS = ("retry", "retry-late", "skip", "skip-required", "skip-once", "probe", "recreate", "loop")
 LATE_S = 8

@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 from apiserver import Device, Fault, LocalCluster, Node, Pods, Requests, Rule, StatusError
 from apiserver.client import find_kubectl
-from tests.apiserver.explore.installations import installation, mirror
+from tests.apiserver.testing.installations import installation, mirror
 from tests.builders import config_map, deployment, pod
 
 Call = Callable[[LocalCluster], object]

@@ -168,7 +168,7 @@ def test_cause(kube):
 @pytest.mark.process
 def test_the_report_of_a_failed_test_has_the_log_of_its_operator(tmp_path: Path):
     suite = """
-from tests.apiserver.explore.installations import installation, mirror
+from tests.apiserver.testing.installations import installation, mirror
 
 def test_operator(kube):
     kube.apply(installation())

@@ -13,7 +13,7 @@ from cryptography import x509
 from apiserver import LocalCluster, StatusError
 from apiserver.client import ManifestError
 from apiserver.testing.installation import OperatorSetup
-from tests.apiserver.explore.installations import deployment, installation
+from tests.apiserver.testing.installations import deployment, installation
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 WEBHOOKS = """

@@ -9,7 +9,7 @@ from contextlib import nullcontext, suppress
 import pytest
 
 from apiserver import LocalCluster
-from tests.apiserver.explore.installations import BLOG, deployment, installation, mirror
+from tests.apiserver.testing.installations import BLOG, deployment, installation, mirror
 
 pytestmark = pytest.mark.process
 ACCOUNT = "system:serviceaccount:ops:mirror"

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, nullcontext
 from fnmatch import fnmatchcase
 from itertools import product
@@ -33,7 +33,9 @@ from apiserver.explore.results import Point
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from kvcluster.support.faults.rules import FaultRule
-from kvcluster.support.timing.virtual_clock import VirtualClock
+from tests.apiserver.cluster.manual_cluster import RECOVERY_S
+from tests.apiserver.cluster.manual_cluster import cluster as cluster
+from tests.apiserver.cluster.manual_cluster import runner as runner
 from tests.apiserver.cluster.outages import OUTAGES
 from tests.apiserver.cluster.scenarios import (
     DEPLOYMENT,
@@ -46,7 +48,6 @@ from tests.apiserver.cluster.scenarios import (
     job,
     lost_node,
     rollout,
-    running,
 )
 
 FAULTS = ("rejected", "delayed", "cut", "watches break", "watches expire")
@@ -60,8 +61,6 @@ RETRY_S = {autoscaling: 15.0, devices: 10.0}
 REPAIR_S = 30.0
 """How long after its goal a scenario is compared."""
 OUTAGES_S = (60.0, 600.0)
-RECOVERY_S = 90.0
-"""How long the cluster may need to recover from an outage. Informers back off for up to a minute."""
 
 STATEFUL_SET = (
     DEPLOYMENT.replace("Deployment", "StatefulSet")
@@ -209,28 +208,6 @@ async def find_damage(cluster: AsyncLocalCluster, scenario: Scenario, usual: Out
     return compare_states(usual, found)
 
 
-@pytest.fixture(scope="module")
-def runner() -> Iterator[asyncio.Runner]:
-    with asyncio.Runner(loop_factory=CLOCK.new_event_loop) as runner:
-        yield runner
-
-
-@pytest.fixture(scope="module")
-def cluster(runner: asyncio.Runner) -> Iterator[AsyncLocalCluster]:
-    async def start() -> AsyncLocalCluster:
-        cluster = AsyncLocalCluster(nodes=2, devices="h100", time=CLOCK, seed=1)
-        await cluster.start()
-        await cluster.wait_ready()
-        await cluster.set_baseline()
-        return cluster
-
-    cluster = runner.run(start())
-    yield cluster
-    runner.run(cluster.stop())
-
-
-CLOCK = VirtualClock("manual", start_s=1_800_000_056)
-"""A fixed start puts each scenario between two heartbeats of the nodes, so that its runs are equal up to the fault."""
 SLOW = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
 
@@ -326,69 +303,6 @@ def test_a_rejected_taint_is_retried_without_waiting_for_the_rate_limit(
         )
 
     assert runner.run(compare()) == ""
-
-
-@pytest.mark.parametrize("outage", OUTAGES)
-def test_running_pods_are_ready_after_an_outage(runner: asyncio.Runner, cluster: AsyncLocalCluster, outage: str):
-    """Only an outage of the nodes themselves may make them unready for a while."""
-
-    async def check() -> None:
-        await cluster.reset()
-        world = World(cluster)
-        await world.apply(DEPLOYMENT)
-        await world.until("pods", running(3))
-        async with OUTAGES[outage](cluster):
-            await cluster.clock.advance(65)
-        await cluster.clock.advance(RECOVERY_S)
-        assert running(3)(await cluster.objects.list("pods"))
-        reasons = {event["reason"] for event in await cluster.objects.list("events")}
-        assert ("NodeNotReady" in reasons) == outage.startswith("nodes")
-
-    runner.run(check())
-
-
-@pytest.mark.parametrize("code", [404, 409])
-def test_nodes_retry_writes_that_fail_as_if_the_object_were_gone(
-    runner: asyncio.Runner, cluster: AsyncLocalCluster, code: int
-):
-    async def check() -> None:
-        await cluster.reset()
-        faults = cluster.fault_injector.faults
-        with faults.fail(code, user_agent="kubelet", resource="pods/status"):
-            await World(cluster).apply(DEPLOYMENT)
-            await cluster.clock.advance(5)
-        await cluster.clock.advance(RECOVERY_S)
-        assert running(3)(await cluster.objects.list("pods"))
-
-        with faults.fail(code, user_agent="kubelet"):  # Leases and the status of nodes too
-            await cluster.clock.advance(120)
-        await cluster.clock.advance(RECOVERY_S)
-        pods = await cluster.objects.list("pods")
-        assert running(3)(pods)
-
-        deleted = pods[0]["metadata"]
-        with faults.fail(code, user_agent="kubelet", resource="pods"):
-            await World(cluster).delete("pods", deleted["name"])
-            await cluster.clock.advance(5)
-        await cluster.clock.advance(RECOVERY_S)
-        assert deleted["uid"] not in {pod["metadata"]["uid"] for pod in await cluster.objects.list("pods")}
-
-    runner.run(check())
-
-
-def test_controllers_resume_soon_however_long_their_backoff_has_grown(
-    runner: asyncio.Runner, cluster: AsyncLocalCluster
-):
-    async def check() -> None:
-        await cluster.reset()
-        await cluster.clock.advance(1)
-        async with OUTAGES["controllers failing"](cluster):
-            await World(cluster).apply(DEPLOYMENT)
-            await cluster.clock.advance(minutes=11)  # an exponential backoff would retry after 655 s and after 1,310 s
-        await cluster.clock.advance(RECOVERY_S)
-        assert running(3)(await cluster.objects.list("pods"))
-
-    runner.run(check())
 
 
 @pytest.mark.slow

@@ -23,9 +23,17 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from apiserver.client import Object
-from apiserver.explore.results import ExplorationError
-from apiserver.explore.running.faster_clock import FasterClock
-from apiserver.explore.running.pod.container import (
+from apiserver.nodes.pods import DownwardApiSource, File, build_environment
+from apiserver.nodes.pods.atomic_writer import write_files
+from apiserver.nodes.pods.hosts import ClusterDns, hostname_of, hosts_file
+from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.protocols.forwarding import forward, new_local_socket
+from apiserver.sandbox.host_pod import HostPod, find_host_pod_obstacle
+from apiserver.sandbox.host_pod_init import HostPodSpec
+from apiserver.server.assembly.tls import SERVICE_NAMES
+from apiserver.testing.operator.errors import OperatorStartError
+from apiserver.testing.operator.faster_clock import FasterClock
+from apiserver.testing.operator.pod.container import (
     ACCOUNT_DIR,
     automounts_token,
     choose_container,
@@ -36,18 +44,10 @@ from apiserver.explore.running.pod.container import (
     omit_leader_election,
     relocate,
 )
-from apiserver.explore.running.pod.environment import list_caches
-from apiserver.explore.running.pod.process import OperatorProcess
-from apiserver.explore.running.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, PodServices
-from apiserver.explore.running.pod.volumes import Mount, PodVolumes
-from apiserver.nodes.pods import DownwardApiSource, File, build_environment
-from apiserver.nodes.pods.atomic_writer import write_files
-from apiserver.nodes.pods.hosts import ClusterDns, hostname_of, hosts_file
-from apiserver.nodes.runtime import RuntimeFailure
-from apiserver.protocols.forwarding import forward, new_local_socket
-from apiserver.sandbox.host_pod import HostPod, find_host_pod_obstacle
-from apiserver.sandbox.host_pod_init import HostPodSpec
-from apiserver.server.assembly.tls import SERVICE_NAMES
+from apiserver.testing.operator.pod.environment import list_caches
+from apiserver.testing.operator.pod.process import OperatorProcess
+from apiserver.testing.operator.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, PodServices
+from apiserver.testing.operator.pod.volumes import Mount, PodVolumes
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
 
@@ -145,7 +145,7 @@ class OperatorPod:
         """Starts a process. `OperatorProcess` documents the arguments. The previous one must have been killed.
 
         Raises:
-            ExplorationError: There is no such executable, or an object that the container refers to is missing.
+            OperatorStartError: There is no such executable, or an object that the container refers to is missing.
         """
         services = self._services or await self._open()
         variables: dict[str, str] = {}
@@ -153,7 +153,7 @@ class OperatorPod:
             try:
                 command, variables = await self._prepare(self._volumes, command, env, kubeconfig)
             except RuntimeFailure as error:
-                raise ExplorationError(f"the operator's pod cannot start: {error.message}") from None
+                raise OperatorStartError(f"the operator's pod cannot start: {error.message}") from None
         self.has_webhooks = await self.serves_webhooks()
         self.process = OperatorProcess(
             command, env, kubeconfig, self._directory, self.log, clock=clock, now_s=self._cluster.clock.now_s(),
@@ -225,7 +225,7 @@ class OperatorPod:
             "serviceaccounts", pod["metadata"]["namespace"], pod["spec"]["serviceAccountName"]
         )
         if not (is_automounted := automounts_token(pod, account or {})) and not mounts_token(pod):
-            raise ExplorationError(
+            raise OperatorStartError(
                 "the operator's pod has no token: automountServiceAccountToken is false, and no volume provides one"
             )
         if self._is_isolated:

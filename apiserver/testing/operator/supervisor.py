@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import os
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from time import monotonic, thread_time
 from typing import TYPE_CHECKING, NamedTuple
 
 from apiserver.client import Object
-from apiserver.explore.deployment import find_service_account
-from apiserver.explore.planning.plan import ChangeFilter
-from apiserver.explore.planning.tracker import is_write
-from apiserver.explore.running.durations import QUIET_S, SLEEP_S
-from apiserver.explore.running.faster_clock import FasterClock
-from apiserver.explore.running.pod.operator_pod import OperatorPod
-from apiserver.explore.running.pod.process import OperatorProcess, read_all_lines, read_last_lines
 from apiserver.server.fault_injection import ClientActivity, LoggedRequest
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
-from kvcluster.support.security.pki import PrivateKey
+from apiserver.testing.operator.deployment import find_service_account
+from apiserver.testing.operator.durations import QUIET_S, SLEEP_S
+from apiserver.testing.operator.faster_clock import FasterClock, find_faster_clock
+from apiserver.testing.operator.pod.operator_pod import OperatorPod
+from apiserver.testing.operator.pod.process import OperatorProcess, read_all_lines, read_last_lines
+from apiserver.testing.operator.writes import ChangeFilter, is_write
+from kvcluster.support.security.pki import PrivateKey, make_kubeconfig_key
 from kvcluster.support.terminal import sanitize
 
 if TYPE_CHECKING:
@@ -35,6 +35,8 @@ POLLING_ROUNDS = 3
 
 Two can be a retry; each further round makes every run of a polling operator longer.
 """
+LOG_LINES = 30
+"""The lines of the operator's output that a report shows. Go's loggers print a stack trace below each error."""
 INVALID = (400, 422)
 """The statuses of a write that no retry repairs. Operators provoke 404 and 409 on purpose, and 403 has its own alarm."""
 
@@ -62,6 +64,18 @@ class Command(NamedTuple):
     def rate(self) -> float:
         """How much faster than real time the operator's clock runs."""
         return 1.0 if self.clock is None else self.clock.rate
+
+
+def build_command(
+    operator: Sequence[str | os.PathLike[str]], env: Mapping[str, str], clock_rate: float = 1.0
+) -> Command:
+    """Returns how to start an operator. Raises TypeError or ValueError."""
+    if not isinstance(operator, list | tuple) or not operator:
+        raise TypeError(
+            f'operator {operator!r}: expected an executable and its arguments, such as ["python", "main.py"]'
+        )
+    arguments, variables = [*map(str, operator)], {name: str(value) for name, value in env.items()}
+    return Command(arguments, variables, make_kubeconfig_key(), find_faster_clock(clock_rate, arguments))
 
 
 class Habits(NamedTuple):
@@ -163,7 +177,7 @@ class Supervisor:
     # ---- the process ----
 
     async def start(self) -> None:
-        """Starts a new process of the operator, unless one is running. Raises ExplorationError."""
+        """Starts a new process of the operator, unless one is running. Raises OperatorStartError."""
         async with self._switching:
             if self._process is not None:
                 return

@@ -24,7 +24,7 @@ from apiserver.features import RELEASES
 from tests.apiserver.cli.processes import ROOT, start
 from tests.builders import config_map, deployment
 
-MIRROR = [sys.executable, "-S", str(ROOT / "tests/apiserver/explore/mirror_operator.py")]
+MIRROR = [sys.executable, "-S", str(ROOT / "tests/apiserver/testing/mirror_operator.py")]
 STEPS = """
 - apply: {apiVersion: v1, kind: ConfigMap, metadata: {name: blog, labels: {mirror: "yes"}}}
 - wait: secret/blog-a

@@ -13,9 +13,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from apiserver.explore.results import ExplorationError
-from apiserver.explore.running.faster_clock import LEFTOVERS, FasterClock
-from apiserver.explore.running.pod.environment import build_environment
+from apiserver.testing.operator.errors import OperatorStartError
+from apiserver.testing.operator.faster_clock import LEFTOVERS, FasterClock
+from apiserver.testing.operator.pod.environment import build_environment
 from kvcluster.support.process import guard
 from kvcluster.support.process.listening import listen_tcp
 
@@ -46,7 +46,7 @@ class OperatorProcess:
         namespaces: The namespaces in which it runs, or None for those of the host.
 
     Raises:
-        ExplorationError: The executable cannot be started.
+        OperatorStartError: The executable cannot be started.
     """
 
     def __init__(
@@ -83,7 +83,7 @@ class OperatorProcess:
         if clock is not None:
             variables |= clock.build_variables(variables, now_s)
         if (executable := shutil.which(arguments[0], path=variables.get("PATH"))) is None:
-            raise ExplorationError(f"the operator cannot be started: there is no executable {arguments[0]!r}")
+            raise OperatorStartError(f"the operator cannot be started: there is no executable {arguments[0]!r}")
         self._cpu_waits_s: dict[str, float] = {}
         with log.open("ab") as output:
 

@@ -14,10 +14,9 @@ from typing import Any
 
 import pytest
 
-from apiserver.explore.results import Run
-from apiserver.explore.running.faster_clock import GO_MARKER, LEFTOVERS, find_faster_clock, suggest_faster_clock
-from apiserver.explore.running.pod.environment import build_environment
-from apiserver.explore.running.pod.process import OperatorProcess
+from apiserver.testing.operator.faster_clock import GO_MARKER, LEFTOVERS, find_faster_clock
+from apiserver.testing.operator.pod.environment import build_environment
+from apiserver.testing.operator.pod.process import OperatorProcess
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.waiting import WAIT_S
 
@@ -129,18 +128,6 @@ def test_the_clock_of_the_cluster_changes_its_rate_without_a_jump(monkeypatch: p
         runner.run(check())
 
 
-def test_a_faster_clock_is_suggested_after_long_timers_but_never_for_go(tmp_path: Path):
-    manager = tmp_path / "manager"
-    manager.write_bytes(b"\x7fELF" + GO_MARKER)
-    manager.chmod(0o755)
-    quick, late = Run(None, "passed", duration_s=2), Run(None, "recovered late", duration_s=62)
-    assert "--clock-rate 10" in (suggest_faster_clock([quick, late], 70, [sys.executable]) or "")
-    assert suggest_faster_clock([quick] * 35, 70, [sys.executable]) is None
-    assert suggest_faster_clock([quick, late], 70, [str(manager)]) is None
-    with pytest.raises(ValueError, match="is written in Go"):
-        find_faster_clock(10, [str(manager)])
-
-
 @pytest.mark.parametrize(
     ("rate", "message"), [(0.5, "from 1 to 100"), ("10", "from 1 to 100"), (10, "install faketime")]
 )
@@ -148,3 +135,11 @@ def test_a_rate_that_cannot_work_is_rejected(monkeypatch: pytest.MonkeyPatch, ra
     monkeypatch.setenv("PATH", "")
     with pytest.raises(ValueError, match=message):
         find_faster_clock(rate, [sys.executable])
+
+
+def test_a_faster_clock_is_rejected_for_go(tmp_path: Path):
+    manager = tmp_path / "manager"
+    manager.write_bytes(b"\x7fELF" + GO_MARKER)
+    manager.chmod(0o755)
+    with pytest.raises(ValueError, match="is written in Go"):
+        find_faster_clock(10, [str(manager)])

@@ -5,12 +5,13 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+MIRROR_OPERATOR = Path(__file__).with_name("mirror_operator.py")
 BLOG = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "blog", "labels": {"mirror": "yes"}}}
 RBAC = "rbac.authorization.k8s.io"
 
 
 def mirror(*flags: str) -> list[str]:
-    return [sys.executable, "-S", str(Path(__file__).with_name("mirror_operator.py")), *flags]
+    return [sys.executable, "-S", str(MIRROR_OPERATOR), *flags]
 
 
 def deployment(name: str, account: str = "default") -> dict:

@@ -14,7 +14,7 @@ import yaml
 
 from tests.processes import RUN_PYTEST
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 TUTORIAL, README = ((ROOT / page).read_text() for page in ("docs/explore.md", "README.md"))
 ENVIRONMENT = {**os.environ, "PATH": os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])}
 

@@ -13,15 +13,12 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING, Self
 
-from apiserver.explore.comparing.end_state import StateRecorder
-from apiserver.explore.deployment import choose_deployment
-from apiserver.explore.permissions import MissingRule, list_missing_rules
-from apiserver.explore.reporting.layout import section
-from apiserver.explore.results import LOG_LINES, ExplorationError
-from apiserver.explore.running.durations import BACKOFF_S, QUIET_S, SETTLED_S
-from apiserver.explore.running.runs import MAX_DELAY_S, POLL_S
-from apiserver.explore.running.supervisor import Command, Habits, Supervisor
 from apiserver.testing.objects import WAIT_S
+from apiserver.testing.operator.deployment import choose_deployment
+from apiserver.testing.operator.durations import BACKOFF_S, MAX_DELAY_S, POLL_S, QUIET_S, SETTLED_S
+from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
+from apiserver.testing.operator.redaction import read_hidden_values, redact
+from apiserver.testing.operator.supervisor import LOG_LINES, Command, Habits, Supervisor
 from kvcluster.support.process.loop_thread import AsyncFacade, SyncFacade, blocking
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.terminal import sanitize
@@ -119,10 +116,7 @@ class OperatorRunner:
     async def _start_process(self) -> None:
         supervisor = self.supervisor
         self._exit_message, self._is_exit_reported = "", False
-        try:
-            await supervisor.start()
-        except ExplorationError as error:
-            raise ValueError(str(error)) from None
+        await supervisor.start()
         watched, watched_since_s = supervisor.watched, supervisor.now_s
 
         def has_started() -> bool:
@@ -238,14 +232,15 @@ class OperatorRunner:
 
     async def describe(self) -> str:
         """Returns the operator's part of a failure report, without the values of Secrets."""
-        async with StateRecorder(self._cluster) as recorder:
-            redact = recorder.read_recorded().redact
-        lines = [
-            *self._notes,
-            *section("Denied requests of the operator:", [*map(str, self.list_missing_rules())]),
-            *section("Last lines of the operator's log:", self._read_log()[-LOG_LINES:] or ["no output"]),
-        ]
-        return sanitize(redact("\n".join(lines).strip()))
+        hidden_values = await read_hidden_values(self._cluster)
+        lines = list(self._notes)
+        if missing_rules := self.list_missing_rules():
+            lines += ["", "Denied requests of the operator:"]
+            lines += [f"    {rule}" for rule in missing_rules]
+        lines += ["", "Last lines of the operator's log:"]
+        for line in self._read_log()[-LOG_LINES:] or ["no output"]:
+            lines.append(f"    {line}".rstrip())
+        return sanitize(redact("\n".join(lines).strip(), hidden_values))
 
     async def _add_evidence(self, message: str) -> str:
         return f"{message}\n\n{await self.describe()}"

@@ -14,17 +14,11 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from apiserver.explore.results import Run
-
 if TYPE_CHECKING:
     from apiserver.cluster.in_process import InProcessCluster
 
 MAX_RATE = 100
 """At this rate, a client's timeout of ten seconds already expires during a short stall of the host."""
-SUGGESTED_RATE = 10
-"""The rate that was tried with kopf, whose verdicts stayed the same."""
-MIN_TIMER_S = 20.0
-"""Late runs of this length count as waits for a timer. It is below the usual retry timers of 30 and 60 s."""
 LEFTOVERS = ("/dev/shm/faketime_shm_{pid}", "/dev/shm/sem.faketime_sem_{pid}")
 """What libfaketime leaves behind if its process is killed. Its README says that a later process with that ID then fails."""
 GO_MARKER = b"\xff Go buildinf:"
@@ -56,7 +50,7 @@ def find_faster_clock(rate: float, operator: Sequence[str]) -> FasterClock | Non
         raise ValueError(f"clock_rate {rate!r}: it must be a number from 1 to {MAX_RATE}")
     if rate == 1:
         return None
-    if _is_go(operator[0]):
+    if is_go(operator[0]):
         raise ValueError(f"clock_rate {rate:g}: {operator[0]} is written in Go, whose clock libfaketime cannot change")
     if not (library := _find_library()):
         raise ValueError(
@@ -70,17 +64,6 @@ def set_cluster_rate(cluster: InProcessCluster, rate: float) -> None:
     cluster.clock.set_rate(rate)
 
 
-def suggest_faster_clock(runs: Sequence[Run], duration_s: float, operator: Sequence[str]) -> str | None:
-    """Returns a note if waiting for timers has taken most of an exploration, and a faster clock could work."""
-    waits_s = [run.duration_s for run in runs if run.verdict == "recovered late" and run.duration_s >= MIN_TIMER_S]
-    if sum(waits_s) < duration_s / 2 or not waits_s or _is_go(operator[0]):
-        return None
-    return (
-        f"Runs waited for up to {max(waits_s):.0f} s for the operator's timers. With libfaketime, "
-        f"clock_rate={SUGGESTED_RATE} (--clock-rate {SUGGESTED_RATE}) makes its clock {SUGGESTED_RATE} times as fast."
-    )
-
-
 def _find_library() -> str:
     """Asks the command `faketime` for its library for programs with threads. Returns "" if there is none."""
     if (command := shutil.which("faketime")) is None:
@@ -90,7 +73,7 @@ def _find_library() -> str:
     return subprocess.run(arguments, env=env, capture_output=True, text=True, check=False).stdout.strip()
 
 
-def _is_go(executable: str) -> bool:
+def is_go(executable: str) -> bool:
     """Returns whether an executable is a Go binary, as `go` itself is. A script that starts one is not recognized."""
     try:
         with open(shutil.which(executable) or "", "rb") as file:

@@ -22,7 +22,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Two runs of pip must not change one environment at the same time.
 .NOTPARALLEL:
 
-.PHONY: help up demo test integration fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-knee bench-large bench-ordinary bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
+.PHONY: help up demo test integration test-core fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-knee bench-large bench-ordinary bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -71,6 +71,17 @@ test: $(TEST_STAMP)  ## Test the core, and each application once, on all cores (
 
 integration: $(INTEGRATION_STAMP)  ## Run the tests that `make test` leaves out, except the slow ones (ARGS='tests/docs' for a part)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m 'integration and not slow' -n auto --dist worksteal $(ARGS)
+
+APPLICATIONS := kvcluster/bench apiserver/dashboard apiserver/explore apiserver/manifest_check apiserver/real_nodes
+
+# The copy installs an environment of its own, so that no import can find an application in this checkout.
+test-core:  ## Run `make test` in a copy of the checkout from which the applications and their tests are deleted
+	rm -rf build/core
+	mkdir -p build/core
+	git ls-files -z | tar --null --files-from - --create --file - | tar --extract --file - --directory build/core
+	cd build/core && rm -r $(APPLICATIONS) $(APPLICATIONS:%=tests/%)
+	cd build/core && git init --quiet && git add --all  # some tests ask git for the list of files
+	$(MAKE) --directory build/core test
 
 # The compiled packages are installed there; the source stays as it is, so that an edit always counts in all other targets.
 fast:  ## Compile the packages with most of the work, and install all in build/fast (docs/fast.md)

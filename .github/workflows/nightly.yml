@@ -22,12 +22,13 @@ jobs:
       matrix:
         target:
           - slow
+          - test-core
           - sim
           - torture
           - differential
           - dist VERSIONS=newest EXTRAS=plots,dask,explain
           - dist VERSIONS=lowest EXTRAS=plots,dask,explain
-          - constraints test # the tests with the newest versions
+          - constraints test integration # the tests with the newest versions
     steps:
       - uses: actions/checkout@v5
         with:

@@ -12,7 +12,7 @@ from apiserver import Exploration, LocalCluster
 from tests.builders import job, pvc, workload
 from tests.processes import find_binary
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]  # a test starts its controller up to 120 times
+pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(1800)]
 
 KOPF_EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "kopf_operator"
 CONTROLLER_MANAGER = find_binary("kube-controller-manager")

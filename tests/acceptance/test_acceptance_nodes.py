@@ -9,6 +9,8 @@ from tests.acceptance.conftest import Kubectl
 from tests.acceptance.player import play_all
 from tests.acceptance.script import load_scenarios
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.process
 @pytest.mark.timeout(900)

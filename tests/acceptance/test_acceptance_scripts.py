@@ -44,6 +44,7 @@ async def test_kubectl_does_not_notice_new_leaders(open_cluster, tmp_path):
                 await store.restart_member(leader)
 
 
+@pytest.mark.integration
 @pytest.mark.timeout(900)
 async def test_kubectl_1_20_runs_the_old_scenarios(open_cluster, tmp_path):
     if find_binary("kubectl-1.20") is None:

@@ -9,6 +9,8 @@ import pytest
 
 from tests.processes import RUN_PYTEST
 
+pytestmark = pytest.mark.integration
+
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 NEED_EXPLORE = ["faulty_operators", "website_operator"]
 """The examples that tests/apiserver/explore/test_explore_examples.py runs."""

@@ -12,7 +12,7 @@ from benchmarks.scale import kubernetes_with
 from tests.processes import RUN_PYTEST, find_binary, kubectl_command
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.integration
+
 ROOT = Path(__file__).resolve().parents[2]
 WORD = re.compile(r"(?<![\w/.:~$}>*…@+-])\w[\w.-]*(?:/[\w.-]*\w)*/?(?![\w.-]*[*{<…])")
 """A word or a relative path, but no part of a URL, an absolute path or a pattern."""

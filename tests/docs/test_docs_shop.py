@@ -14,6 +14,8 @@ import pytest
 
 from apiserver.real_nodes.runtimes.requirements import missing_packages
 
+pytestmark = pytest.mark.integration
+
 ROOT = Path(__file__).resolve().parents[2]
 
 

@@ -67,6 +67,7 @@ sys.exit(f"failed: {failed}" if failed else 0)
 """Runs each script in a fork of one process, because loading the modules takes longer than the scripts."""
 
 
+@pytest.mark.integration
 @pytest.mark.process
 def test_python_snippets_run(tmp_path: Path):
     files = []
@@ -96,6 +97,7 @@ def list_test_files() -> dict[str, dict[str, str]]:
     return found
 
 
+@pytest.mark.integration
 @pytest.mark.process
 def test_snippets_with_tests_pass(tmp_path: Path):
     """In a new directory without settings of pytest, as for a reader."""

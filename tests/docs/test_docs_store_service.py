@@ -22,6 +22,8 @@ from tests.ports import free_ports
 from tests.processes import run_process
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 PAGE = (Path(__file__).resolve().parents[2] / "docs/store-service.md").read_text()
 ONE_MEMBER, UNIT, THREE_MEMBERS, JOB = re.findall(r"^```\w+\n(.*?)^```", PAGE, re.M | re.S)
 BIN = Path(sys.executable).parent

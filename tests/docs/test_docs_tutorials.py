@@ -17,6 +17,8 @@ from apiserver.real_nodes.runtimes.node_network import open_node
 from tests.processes import find_binary, run_etcd
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 ROOT = Path(__file__).resolve().parents[2]
 
 

@@ -15,6 +15,8 @@ from benchmarks.custom_resources import measure_server
 from benchmarks.servers import Server
 from kvcluster import AsyncCluster
 
+pytestmark = pytest.mark.integration
+
 ROOT = Path(__file__).parents[3]
 
 MEASURE = """

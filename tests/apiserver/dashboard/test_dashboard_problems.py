@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from apiserver.dashboard.problems import MAX_ROWS, summarize_problems
 from apiserver.diagnosis.verdicts import Obstacle, Problem, Severity
 from tests.builders import pod
+
+pytestmark = pytest.mark.integration
 
 
 def build_problem(name: str, detail: str, severity: Severity = Severity.PROBLEM) -> Problem:

@@ -13,6 +13,8 @@ from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.protocols.forwarding import POD_CLIENTS
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 JSON = {"Content-Type": "application/json"}
 DELETE = json.dumps({"key": "ConfigMap/default/kube-root-ca.crt", "label": "Delete"})
 

@@ -7,7 +7,11 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from apiserver.dashboard.view_model import WATCHED, ViewModel, read_columns
+
+pytestmark = pytest.mark.integration
 
 GOLDEN = Path(__file__).parents[1] / "objects/kinds/testdata/golden_defaults.json"
 

@@ -16,7 +16,7 @@ from apiserver.explore.running import runs
 from apiserver.testing.operator import supervisor
 from apiserver.testing.operator.pod.process import OperatorProcess
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "faulty_operators"
 

@@ -17,6 +17,8 @@ from tests.apiserver.differential.choices import Choices
 from tests.apiserver.differential.crds.objects import Values
 from tests.apiserver.differential.crds.schemas import Schemas
 
+pytestmark = pytest.mark.integration
+
 ANY = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
 STRING, INTEGER, BOOLEAN = ({"type": name} for name in ("string", "integer", "boolean"))
 STRING_MAP = {"type": "object", "additionalProperties": STRING}

@@ -24,6 +24,8 @@ from apiserver.features import RELEASES
 from tests.apiserver.cli.processes import ROOT, start
 from tests.builders import config_map, deployment
 
+pytestmark = pytest.mark.integration
+
 MIRROR = [sys.executable, "-S", str(ROOT / "tests/apiserver/testing/mirror_operator.py")]
 STEPS = """
 - apply: {apiVersion: v1, kind: ConfigMap, metadata: {name: blog, labels: {mirror: "yes"}}}

@@ -27,6 +27,8 @@ from tests.apiserver.explore.recorded_states import (
 )
 from tests.builders import config_map, container, deployment, job, pod, service
 
+pytestmark = pytest.mark.integration
+
 EQUAL = Comparison([], [], [])
 BACKUP = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "backup-"}}
 

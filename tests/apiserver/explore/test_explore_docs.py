@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parents[3]
 TUTORIAL, README = ((ROOT / page).read_text() for page in ("docs/explore.md", "README.md"))
 ENVIRONMENT = {**os.environ, "PATH": os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])}
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(900)]
 
 
 def blocks(page: str, opening: str) -> list[str]:

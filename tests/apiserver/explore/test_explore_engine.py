@@ -23,6 +23,8 @@ from apiserver.explore.running.states import Event
 from tests.apiserver.testing.installations import BLOG, mirror
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 slow = pytest.mark.slow
 AFTER_FIRST = "kill:create:secrets:blog-a:1"
 

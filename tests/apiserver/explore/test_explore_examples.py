@@ -6,6 +6,8 @@ import pytest
 
 from tests.docs.test_docs_examples import NEED_EXPLORE, run_examples
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.process
 @pytest.mark.timeout(900)

@@ -12,7 +12,7 @@ from apiserver import Exploration, ExplorationError, LocalCluster
 from apiserver.explore.results import FAULT_KINDS, Run, Verdict
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 WITNESS = [sys.executable, "-S", Path(__file__).with_name("witness_operator.py")]
 STALE = "misses its own update"

@@ -16,6 +16,8 @@ from apiserver.explore.properties.scripts import Goal
 from apiserver.explore.running.kopf_retries import find_failing_handler
 from tests.apiserver.explore.recorded_states import Play, manifest, player, site
 
+pytestmark = pytest.mark.integration
+
 SAMPLE = Sample("site/blog", site({"namespace": "default"}), "sites", {}, [])
 RETRY = {"delayed": "2026-01-01T00:01:00", "retries": 1, "success": False, "failure": False, "message": "no license"}
 

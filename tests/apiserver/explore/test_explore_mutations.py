@@ -21,6 +21,8 @@ from apiserver.explore.differences import DERIVED_KINDS, ObjectName
 from tests.apiserver.explore.recorded_states import network_policy, player, random_word, role, secret, site
 from tests.builders import config_map, container, deployment, job, pvc, service
 
+pytestmark = pytest.mark.integration
+
 Keys = tuple[str | int, ...]
 IDENTITY = [("apiVersion",), ("kind",), ("metadata", "name"), ("metadata", "namespace")]
 """The fields that are part of an object's name. To change one is to remove the object, and to add another."""

@@ -11,6 +11,8 @@ from apiserver import ExplorationError, LocalCluster
 from apiserver.explore.rbac import format_roles
 from tests.apiserver.testing.installations import BLOG, MIRROR_OPERATOR, deployment, installation, mirror
 
+pytestmark = pytest.mark.integration
+
 EVENTS = 'missing RBAC rule in the namespace default: {apiGroups: [""], resources: [events], verbs: [create]}'
 PODS = 'missing RBAC rule in the namespace default: {apiGroups: [""], resources: [pods], verbs: [list]}'
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples/faulty_operators"

@@ -19,6 +19,8 @@ from apiserver.explore.planning.tracker import PointTracker
 from apiserver.explore.results import Point, Step
 from apiserver.server.fault_injection import LoggedRequest
 
+pytestmark = pytest.mark.integration
+
 REPLICA_SETS = ResourceName("apps", "v1", "replicasets")
 Behavior = Callable[[], Awaitable[object]]
 

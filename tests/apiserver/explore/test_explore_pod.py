@@ -16,7 +16,7 @@ from tests.apiserver.testing.operator_pods import free_port as free_port
 from tests.apiserver.testing.operator_pods import manager as manager
 from tests.apiserver.testing.operator_pods import namespaces as namespaces
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 def test_runs_stay_parallel_and_a_webhook_responds_while_its_operator_is_down(

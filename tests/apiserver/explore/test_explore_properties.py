@@ -29,7 +29,7 @@ DRIFT = "drift:site/blog:delete:configmap/blog"
 CHANGE = "path-independence:site/blog:value:spec.image"
 KILL = "kill:create:secrets:blog:1"
 
-pytestmark = pytest.mark.kube(apply=[EXAMPLES / "site-crd.yaml"])
+pytestmark = [pytest.mark.integration, pytest.mark.kube(apply=[EXAMPLES / "site-crd.yaml"])]
 
 
 def explore_source(kube: LocalCluster, source: str, **options) -> Exploration:

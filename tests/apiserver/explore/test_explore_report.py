@@ -39,6 +39,8 @@ from apiserver.explore.reporting.progress import HEARTBEAT_S, Lines, show_progre
 from apiserver.explore.results import WARNINGS
 from tests.builders import config_map
 
+pytestmark = pytest.mark.integration
+
 PASSWORD = 'corr"ect horse'
 
 

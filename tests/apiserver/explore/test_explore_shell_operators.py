@@ -10,7 +10,11 @@ import pytest
 from apiserver import ExplorationError, LocalCluster
 from tests.waiting import WAIT_S
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(shutil.which("kubectl") is None, reason="kubectl is not installed")]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.slow,
+    pytest.mark.skipif(shutil.which("kubectl") is None, reason="kubectl is not installed"),
+]
 
 
 def on_each_site(script: str, before: str = "") -> list[str]:

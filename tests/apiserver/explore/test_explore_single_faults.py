@@ -50,6 +50,8 @@ from tests.apiserver.cluster.scenarios import (
     rollout,
 )
 
+pytestmark = pytest.mark.integration
+
 FAULTS = ("rejected", "delayed", "cut", "watches break", "watches expire")
 OWN = "kube*"
 """The user agents of the scheduler, the controllers and the nodes."""

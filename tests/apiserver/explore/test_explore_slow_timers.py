@@ -5,9 +5,13 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+import pytest
+
 from apiserver.explore.reporting.slow_timers import suggest_faster_clock
 from apiserver.explore.results import Run
 from apiserver.testing.operator.faster_clock import GO_MARKER
+
+pytestmark = pytest.mark.integration
 
 
 def test_a_faster_clock_is_suggested_after_long_timers_but_never_for_go(tmp_path: Path):

@@ -9,6 +9,8 @@ from apiserver.explore.reporting.accepted import KEYS as ACCEPTED_KEYS
 from apiserver.explore.steps import KEYS as STEP_KEYS
 from tests.docs.test_docs_snippets import snippets
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.parametrize("text", snippets("yaml"))
 def test_a_list_in_a_yaml_snippet_has_steps_or_accepted_alarms(text: str):

@@ -10,6 +10,8 @@ from apiserver.explore.running.checked_runs import Outcome, Symptoms
 from apiserver.explore.running.confirmation import ATTEMPTS, Case
 from apiserver.explore.running.states import TRANSITIONS, Event, State, find_next_state
 
+pytestmark = pytest.mark.integration
+
 FAULT = PlannedFault("kill", Point("create", "secrets", "a"))
 
 

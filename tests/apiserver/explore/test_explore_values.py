@@ -17,6 +17,8 @@ from apiserver.explore.differences import ObjectName
 from tests.apiserver.explore.recorded_states import site
 from tests.builders import node
 
+pytestmark = pytest.mark.integration
+
 START_S = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC).timestamp()
 LATER_S = START_S + 600
 

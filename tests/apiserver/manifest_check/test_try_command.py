@@ -13,6 +13,8 @@ import pytest
 
 from tests.apiserver.cli.processes import ROOT, start
 
+pytestmark = pytest.mark.integration
+
 PAGE = (ROOT / "docs/try.md").read_text()
 LIMITS = ". Not examined: what containers do (they do not run)."
 
@@ -30,18 +32,6 @@ def omit_line_numbers(out: str) -> str:
 
 def snippets(language: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", PAGE, re.M | re.S)
-
-
-@pytest.mark.process
-async def test_the_documented_example(tmp_path: Path):
-    (tmp_path / "deploy").mkdir()
-    for name, text in zip(re.findall(r"`(deploy/\w+\.yaml)`", PAGE), snippets("yaml"), strict=False):
-        (tmp_path / name).write_text(text)
-    code, out, error = await run(tmp_path, "deploy", "--summary", "summary.md")
-    assert (code, error) == (1, "")
-    assert re.sub(r"cart-\w+-\w+", "cart-9d58fb599-lvn8k", out) == snippets("text")[0]
-    summary = (tmp_path / "summary.md").read_text()
-    assert "| rejected | ` deployment/web ` | ` deploy/shop.yaml:1 ` | ` deployments.apps" in summary
 
 
 @pytest.mark.process

@@ -11,7 +11,7 @@ import pytest
 from tests.apiserver.cli.processes import start
 from tests.processes import find_binary
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 LIMITS = "Not examined: what containers do (they do not run)."

@@ -13,6 +13,8 @@ from apiserver.cli.app import app
 from apiserver.client import ManifestError, Object, load_manifests
 from tests.builders import container, deployment, job, pod, pvc
 
+pytestmark = pytest.mark.integration
+
 MAP = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\n"
 LIST = """\
 apiVersion: v1

@@ -16,7 +16,7 @@ from tests import builders
 from tests.apiserver.pytest_plugin.real_runs import BUILDERS, THEIRS, list_objects, run_on
 from tests.apiserver.pytest_plugin.runs import PRELUDE, SETTINGS
 
-pytestmark = pytest.mark.kube(authorization="RBAC", nodes=0)
+pytestmark = [pytest.mark.integration, pytest.mark.kube(authorization="RBAC", nodes=0)]
 
 RUN_LABEL = "pytest.kvcluster/run"
 ADMISSION = """

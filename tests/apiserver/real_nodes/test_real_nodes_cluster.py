@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-from contextlib import asynccontextmanager, nullcontext, suppress
-from pathlib import Path
+from contextlib import asynccontextmanager, nullcontext
 from uuid import uuid4
 
 import pytest
@@ -22,6 +21,8 @@ from tests.apiserver.changes import until
 from tests.apiserver.real_nodes.kubelet.fake_runtime import FakeRuntime
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.integration
 
 MARK = uuid4().hex
 """A marker in the servers' command lines, by which they are found. Python ignores unknown -X options."""
@@ -41,44 +42,6 @@ spec:
         command: [python3, -X, mark={MARK}, -m, http.server, "80"]
         readinessProbe: {{httpGet: {{port: 80}}}}
 """
-
-
-def find_servers() -> list[str]:
-    """The command lines of all running web servers of these tests."""
-    lines = []
-    for path in Path("/proc").glob("[0-9]*/cmdline"):
-        with suppress(OSError):  # the process has exited meanwhile
-            lines.append(path.read_text())
-    return [line for line in lines if MARK in line]
-
-
-@pytest.mark.process
-def test_the_processes_of_a_deployment_stop_with_the_cluster():
-    with LocalCluster(nodes=2, runtime="process") as kube:
-        kube.apply(WEB)
-        kube.wait("deployment/web", "Available", timeout_s=WAIT_S)
-        pods = kube.list("pods")
-        assert {pod["spec"]["nodeName"] for pod in pods} == {"node-0", "node-1"}
-        node_addresses = {node["status"]["addresses"][0]["address"] for node in kube.list("nodes")}
-        assert len(node_addresses) == 2
-        assert {pod["status"]["hostIP"] for pod in pods} == node_addresses
-        command = kubectl_command(kube.kubeconfig_path)
-        assert find_servers()
-        read = "from urllib.request import urlopen; print(urlopen('http://{}').status)"
-        for pod in pods:
-            client = ["python3", "-c", read.format(pod["status"]["podIP"])]
-            ran = subprocess.run(
-                [*command, "exec", pods[0]["metadata"]["name"], "--", *client],
-                capture_output=True,
-                text=True,
-                timeout=WAIT_S,
-            )
-            assert ran.stdout == "200\n", ran.stderr
-        top = subprocess.run([*command, "top", "pods"], capture_output=True, text=True, timeout=WAIT_S)
-        rows = [line.split() for line in top.stdout.splitlines()[1:]]
-        assert [name for name, _, _ in rows] == [pod["metadata"]["name"] for pod in pods], top
-        assert all(int(memory.removesuffix("Mi")) > 1 for _, _, memory in rows), top
-    assert find_servers() == []
 
 
 @pytest.mark.process

@@ -13,6 +13,8 @@ from tests.apiserver.real_nodes.runtimes.containers import write_busybox
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 WEB = """
 apiVersion: apps/v1
 kind: Deployment

@@ -20,6 +20,8 @@ from tests.apiserver.real_nodes.runtimes.containers import write_busybox
 from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 EXAMPLE = Path(__file__).resolve().parents[3] / "examples" / "device_driver"
 
 

@@ -16,6 +16,8 @@ from apiserver.real_nodes.runtimes.cri.archives import ENGINES, find_engine, wri
 from apiserver.real_nodes.runtimes.requirements import find_busybox, missing_packages
 from tests.apiserver.cli.processes import start
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def run(tmp_path, monkeypatch):

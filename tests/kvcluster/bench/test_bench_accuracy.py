@@ -15,6 +15,8 @@ from kvcluster.bench import Plan, Result, Sweep, run_plan, run_sweep
 from kvcluster.bench.report import build_text
 from tests.kvcluster.bench.stub import LocalChannel, Queue, Stub, in_virtual_time, run_workers
 
+pytestmark = pytest.mark.integration
+
 PLAN = Plan(workload="put", duration_s=3, warm_up_s=0.5, streams=2, watch_per_stream=2, key_space_size=2, leases=1)
 WATCHERS = 4
 TIMER_MS = 1.5

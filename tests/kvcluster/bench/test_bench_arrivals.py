@@ -5,9 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from kvcluster.bench.arrivals import NOT_SENT, ClosedLoop, OpenLoop
 from kvcluster.bench.recorder import Recorder
 from kvcluster.wire import Outcome
+
+pytestmark = pytest.mark.integration
 
 RESPONSE = Outcome(0, "", b"response")
 

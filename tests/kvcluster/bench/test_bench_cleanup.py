@@ -7,6 +7,8 @@ import pytest
 from kvcluster import AsyncCluster
 from kvcluster.bench import LoadError, Plan, cleanup, delete_keys
 
+pytestmark = pytest.mark.integration
+
 BENCH_KEYS = [b"bench/0000000001", b"bench/0000000002", b"bench/0000000002/0", b"bench/0000000009",
             b"bench/new/123456789/000/000000000007"]  # fmt: skip
 OTHER_KEYS = [b"bench/0000000005.txt", b"bench/7", b"bench/notes", b"bench0000000001"]

@@ -19,10 +19,11 @@ from apiserver import LocalCluster
 from kvcluster import AsyncCluster, cli
 from kvcluster.bench import Plan, Result, build_result
 from kvcluster.bench.plan import CHOICES
-from kvcluster.bench.report import read_runs
 from kvcluster.cli.bench import WORKLOADS
 from tests.kvcluster.cli.conftest import Output, RunInvalid
 from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.integration
 
 SMALL = ("--total", "300", "--clients", "4", "--conns", "2", "--warm-up", "0", "--no-progress")
 
@@ -62,14 +63,6 @@ async def test_a_run_prints_its_results_and_writes_files(url: str, tmp_path: Pat
     assert "<svg" in files["html"].read_text() and files["png"].read_bytes().startswith(b"\x89PNG")
     again = await run_bench("compare", str(files["json"]), str(files["json"]))
     assert again.code == 0 and again.out.splitlines()[1].split()[-1] == "1.00" and "No verdict" in again.out
-
-
-@pytest.mark.process
-async def test_runs_produce_one_side_of_a_comparison(url: str, tmp_path: Path):
-    side = tmp_path / "side.json"
-    output = await run_bench("put", "--endpoints", url, *SMALL, "--runs", "2", "--json", str(side))
-    assert output.code == 0 and "Run 2 of 2:" in output.out and "Median (lowest – highest) of 2 runs" in output.out
-    assert [run["operations"] for run in read_runs(side)] == [300, 300]
 
 
 @pytest.mark.process

@@ -13,6 +13,8 @@ from kvcluster.bench import Plan, build_result
 from kvcluster.bench.report import encode_json
 from tests.kvcluster.cli.conftest import Output
 
+pytestmark = pytest.mark.integration
+
 Runs = list[dict[str, Any]]
 Compare = Callable[..., Output]
 

@@ -15,6 +15,8 @@ from kvcluster.bench import Plan, Result, build_result, usage
 from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.report import build_csv, build_html, build_text, parse_condition, plots, spread_text
 
+pytestmark = pytest.mark.integration
+
 EMPTY = build_result(Plan(workload="put"), [])
 HOST = {"system": "Linux", "python": "3.11", "load": [0, 0], "cpus": 2, "usable_cpus": 2}
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")

@@ -13,6 +13,8 @@ from kvcluster import cli
 from kvcluster.bench import LoadError, Plan
 from tests.kvcluster.cli.conftest import RunInvalid
 
+pytestmark = pytest.mark.integration
+
 PlanOf = Callable[[str], Plan]
 
 RUNS: dict[str, dict[str, Any]] = {

@@ -20,6 +20,8 @@ from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.watching import BatchCache, Deliveries, Watchers, format_header
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 SMALL = Plan(
     workload="kube-watch", clients=3, informers=5, workers=2, objects=4, put_total=40, val_size=20, warm_up_s=0.0,
     timeout_s=WAIT_S,

@@ -8,6 +8,8 @@ import pytest
 
 from benchmarks.large_requests import Attempt, Silence, list_problems, main
 
+pytestmark = pytest.mark.integration
+
 CALM = Silence(begin_s=0, end_s=1, cpu_s=0, term=2, leader=7)
 ON_LEADER = Attempt("range", "leader", begin_s=0, end_s=1, error="")
 ON_BOTH = [ON_LEADER, ON_LEADER._replace(role="follower")]

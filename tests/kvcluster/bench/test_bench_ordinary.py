@@ -12,6 +12,8 @@ import pytest
 from benchmarks import ordinary
 from benchmarks.servers import Server
 
+pytestmark = pytest.mark.integration
+
 
 def test_both_tables_have_every_phase_with_the_median_of_its_ratios():
     phases = re.findall(r'phase\("(.+?)"', Path(ordinary.__file__).with_suffix(".go").read_text())

@@ -10,6 +10,8 @@ from hypothesis import strategies as st
 
 from kvcluster.bench import Plan, PlanError
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.parametrize(
     ("fields", "message"),

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvcluster.bench.recorder import HIGHEST_US, MAX_ERROR_MESSAGES, OTHER_ERRORS, Recorder, decode_histogram, merge
+
+pytestmark = pytest.mark.integration
 
 LATENCIES = st.lists(st.integers(1, HIGHEST_US), max_size=200)
 

@@ -22,6 +22,8 @@ from kvcluster.bench.report import (
 )
 from kvcluster.errors import ConfigError
 
+pytestmark = pytest.mark.integration
+
 
 def make_result(*, workload: str = "put", slowness: int = 1, errors: int = 0, interrupted: str | None = None) -> Any:
     """The result of three seconds with 1,000 operations each, which take 1 to 1000 µs times `slowness`."""

@@ -14,6 +14,8 @@ from kvcluster.bench.plan import WorkloadName
 from tests.kvcluster.client.proxy import Proxy
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 PLAN = Plan(
     workload="put", prefix="k", key_size=2, val_size=0, key_space_size=1, total=100, put_total=5, warm_up_s=0,
     timeout_s=WAIT_S,

@@ -25,6 +25,8 @@ from kvcluster.bench.workers import BenchRun, Worker, receive_in_thread
 from kvcluster.bench.workloads import WorkerContext, import_workload
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 SMALL = Plan(
     workload="put", conns=2, clients=4, total=400, warm_up_s=0.0, key_space_size=50, val_size=32, timeout_s=WAIT_S
 )

@@ -31,7 +31,7 @@ from tests.ports import free_ports
 from tests.processes import etcd_command, run_process
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 PASSWORD = "s3cret:Zq7"

@@ -9,6 +9,8 @@ import pytest
 from benchmarks import pairs, servers, store
 from benchmarks.store import Figure
 
+pytestmark = pytest.mark.integration
+
 PAIRS = [(Figure(1), Figure(4)), (Figure(9), Figure(1)), (Figure(2), Figure(4))]
 
 

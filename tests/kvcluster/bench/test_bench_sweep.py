@@ -12,6 +12,8 @@ from kvcluster.bench import Curve, LoadError, Plan, PlanError, Result, Sweep, bu
 from kvcluster.bench.arrivals import NOT_SENT
 from kvcluster.bench.report import build_sweep_csv, build_sweep_html, build_sweep_text, draw_knee_svg
 
+pytestmark = pytest.mark.integration
+
 WATCH = Plan(workload="watch")
 EMPTY = build_result(WATCH, [])
 BUSY = {"system": "", "python": "", "load": [0, 0], "cpus": 2, "usable_cpus": 2, "idle_cores": 0, "other_cores": 1}

@@ -8,6 +8,8 @@ from kvcluster import pb
 from kvcluster.bench.tokens import AUTHENTICATE, AuthenticatedConnection, Done, Token
 from kvcluster.wire import Outcome
 
+pytestmark = pytest.mark.integration
+
 
 class RejectingConnection:
     """Rejects calls without the token that it issues."""

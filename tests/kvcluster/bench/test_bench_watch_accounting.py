@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from kvcluster import pb
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.watching.batch import BatchCache
@@ -13,6 +15,8 @@ from kvcluster.bench.watching.payload import batch_from_response, make_receiver,
 from kvcluster.bench.watching.selection import KeySelection
 from kvcluster.bench.watching.value_header import decode_header, encode_value, format_header, parse_header
 from tests.call_counter import CountedCalls
+
+pytestmark = pytest.mark.integration
 
 MS = 1_000_000
 HEADER = pb.ResponseHeader(cluster_id=2**63 + 5, member_id=2**63 + 9, revision=4711, raft_term=2)

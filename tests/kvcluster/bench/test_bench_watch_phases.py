@@ -7,6 +7,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from itertools import pairwise
 
+import pytest
+
 from kvcluster.bench import Plan
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.watching import (
@@ -21,6 +23,8 @@ from kvcluster.bench.watching import (
 )
 from kvcluster.bench.workloads import WorkerContext
 from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.integration
 
 PLAN = Plan(workload="watch", clients=3, put_total=20, warm_up_s=0.0, timeout_s=WAIT_S)
 

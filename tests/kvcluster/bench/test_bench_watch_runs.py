@@ -13,7 +13,7 @@ from kvcluster.bench.report import build_text
 from kvcluster.client import connect, prefix_end
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 SMALL = Plan(

@@ -22,6 +22,8 @@ from tests.kvcluster.bench.stub import LocalChannel, run_workers
 from tests.processes import run_etcd
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 PUTS, WATCHERS = 80, 6
 PLAN = Plan(
     workload="watch", conns=2, streams=2, watch_per_stream=3, put_total=PUTS, watched_keys=4, warm_up_s=0.0, val_size=32,

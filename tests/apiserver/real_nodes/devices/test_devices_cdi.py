@@ -11,6 +11,8 @@ import pytest
 from apiserver.nodes.runtime import DeviceNode, Mount
 from apiserver.real_nodes.devices.cdi import CdiError, find_edits
 
+pytestmark = pytest.mark.integration
+
 GPUS = """
 cdiVersion: 0.6.0
 kind: example.com/gpu

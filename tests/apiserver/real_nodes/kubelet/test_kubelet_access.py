@@ -18,7 +18,7 @@ from tests.apiserver.real_nodes.markers import needs_nftables
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 SERVER = "import http.server as s; s.test(s.SimpleHTTPRequestHandler, port=8080)"

@@ -16,7 +16,7 @@ from apiserver.nodes.runtime import Mount
 from tests.apiserver.real_nodes.kubelet.conftest import bound_pod, event_messages, state_of
 from tests.apiserver.real_nodes.kubelet.drivers import ClaimDriver, place
 
-pytestmark = pytest.mark.usefixtures("default_version")
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("default_version")]
 
 USES_GPU = {"resources": {"claims": [{"name": "train"}]}}
 

@@ -19,7 +19,7 @@ from tests.apiserver.real_nodes.kubelet.conftest import bound_pod, state_of
 from tests.apiserver.real_nodes.kubelet.drivers import ClaimDriver, DevicePlugin, place
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.usefixtures("default_version")
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("default_version")]
 
 DISK = "example.com/disk"
 

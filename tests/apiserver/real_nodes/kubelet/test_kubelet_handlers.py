@@ -15,7 +15,7 @@ from apiserver.real_nodes.kubelet.handlers import HandlerTarget, run_handler
 from tests.apiserver.real_nodes.kubelet.fake_runtime import FakeRuntime
 from tests.clocks import ManualTimerClock
 
-pytestmark = pytest.mark.usefixtures("default_version")
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("default_version")]
 
 CONTAINER = {"name": "web", "ports": [{"name": "http", "containerPort": 80}]}
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]

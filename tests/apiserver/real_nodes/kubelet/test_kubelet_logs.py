@@ -11,6 +11,8 @@ from apiserver.nodes.reports import LogQuery
 from apiserver.real_nodes.kubelet.log_files import read_log, rotate
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 LINES = b"""\
 2026-01-31T09:30:00.1Z stdout F one
 2026-01-31T09:30:01.2Z stderr F two

@@ -13,7 +13,7 @@ from apiserver.nodes.runtime import RuntimeFailure
 from tests.apiserver.nodes.foreign_writes import NODE_CHANGES, POD_CHANGES, summarize
 from tests.apiserver.real_nodes.kubelet.conftest import bound_pod, event_messages, state_of
 
-pytestmark = pytest.mark.usefixtures("default_version")
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("default_version")]
 
 
 def ready_condition(api) -> Object:

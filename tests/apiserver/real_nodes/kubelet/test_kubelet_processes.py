@@ -22,7 +22,7 @@ from tests.apiserver.changes import until
 from tests.apiserver.real_nodes.kubelet.conftest import bound_pod
 from tests.apiserver.real_nodes.runtimes.containers import write_busybox
 
-pytestmark = [pytest.mark.process, pytest.mark.usefixtures("default_version")]
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("default_version")]
 
 SERVER = """
 trap exit TERM

@@ -26,6 +26,8 @@ from tests.apiserver.real_nodes.kubelet.fake_runtime import FakeRuntime
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 HOST, RBAC = "127.0.0.1", "rbac.authorization.k8s.io"
 POD = """
 apiVersion: v1

@@ -16,7 +16,7 @@ from apiserver.nodes.pods.volume_files import Sources
 from apiserver.sandbox.safe_open import make_dir
 from tests.apiserver.real_nodes.kubelet.conftest import bound_pod, event_messages, state_of
 
-pytestmark = pytest.mark.usefixtures("default_version")
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("default_version")]
 
 
 def test_all_files_of_a_volume_change_at_once(tmp_path: Path):

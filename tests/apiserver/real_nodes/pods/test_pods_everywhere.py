@@ -15,7 +15,7 @@ from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.real_nodes.pods.both_nodes import NODES, Life, open_nodes
 from tests.apiserver.real_nodes.pods.lives import OBJECTS, OTHERS, RESTARTS
 
-pytestmark = pytest.mark.usefixtures("default_version")
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("default_version")]
 
 SEEN_S = (20, 100, 600)
 LATE_S = 0.5

@@ -11,6 +11,8 @@ from apiserver import LocalCluster
 from tests.apiserver.real_nodes.markers import needs_nftables
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 WEB = """
 apiVersion: apps/v1
 kind: Deployment

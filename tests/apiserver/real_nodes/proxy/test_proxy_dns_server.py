@@ -20,6 +20,8 @@ from tests.apiserver.real_nodes.proxy.test_proxy_names import ZONE, endpoint, sh
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 MANY = 60
 
 

@@ -7,8 +7,12 @@ import errno
 import socket
 from ipaddress import IPv4Network
 
+import pytest
+
 from apiserver.real_nodes.proxy import ServiceProxy
 from apiserver.real_nodes.proxy.rules import RuleSet
+
+pytestmark = pytest.mark.integration
 
 
 class Node:

@@ -11,6 +11,8 @@ from apiserver.client import Informer
 from apiserver.real_nodes.proxy.names import ClusterNames
 from tests import builders
 
+pytestmark = pytest.mark.integration
+
 READY, STARTING = {"ready": True}, {"ready": False}
 
 

@@ -8,6 +8,8 @@ from apiserver.real_nodes.proxy.rules import NO_RULES, build_changes, build_rule
 from apiserver.real_nodes.proxy.service_ports import ServicePort, read_service
 from tests import builders
 
+pytestmark = pytest.mark.integration
+
 READY = {"ready": True, "serving": True, "terminating": False}
 STARTING = {"ready": False, "serving": False, "terminating": False}
 ENDING = {"ready": False, "serving": True, "terminating": True}

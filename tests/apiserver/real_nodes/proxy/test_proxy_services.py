@@ -19,7 +19,7 @@ from tests.apiserver.real_nodes.markers import needs_nftables
 from tests.ports import reserve
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 @pytest.mark.parametrize("world", [True, False], indirect=True)

@@ -17,6 +17,8 @@ from kvcluster import AsyncCluster
 from kvcluster.support.process.private_dir import PrivateDir, write_private_file
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 DAEMONS = """
 import os, sys, time, signal
 signal.signal(signal.SIGTERM, signal.SIG_IGN)

@@ -11,6 +11,8 @@ from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.real_nodes.runtimes.cri import CriRuntime
 from tests.apiserver.real_nodes.runtimes.conftest import find_user
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def variant(user):

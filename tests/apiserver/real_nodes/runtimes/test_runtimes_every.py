@@ -14,7 +14,7 @@ from apiserver.nodes.runtime import DeviceNode, DnsConfig, Limits, Mount, PortMa
 from tests.apiserver.real_nodes.runtimes.conftest import IGNORES_TERM, RUNS_UNTIL_TERM
 from tests.ports import free_ports
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 def exist(*paths: str) -> bool:

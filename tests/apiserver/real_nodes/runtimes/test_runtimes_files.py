@@ -19,7 +19,7 @@ from apiserver.real_nodes.runtimes.node_network import NamespacesRejectedError, 
 from kvcluster.support.process.private_dir import hide_from_pods
 from tests.apiserver.real_nodes.runtimes.conftest import Pods, find_python, find_user
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 MOUNTS = """

@@ -11,6 +11,8 @@ import pytest
 
 from tests.processes import run_process
 
+pytestmark = pytest.mark.integration
+
 OWNER = """
 import asyncio, signal
 from apiserver.real_nodes.runtimes.node_network import {node}, ProcessSpec, StdioFds

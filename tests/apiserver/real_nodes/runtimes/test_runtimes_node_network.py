@@ -20,7 +20,7 @@ from apiserver.real_nodes.runtimes.node_network import (
     open_http_proxy,
 )
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 ENV = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}

@@ -19,7 +19,7 @@ from tests.clocks import ManualClock
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 async def test_volumes_in_memory_are_removed_with_their_directory_and_hide_nothing_from_other_pods(

@@ -13,6 +13,8 @@ from apiserver.nodes.runtime import requirements
 from apiserver.real_nodes.runtimes.node_network import BareNode, open_node
 from apiserver.sandbox import kernel
 
+pytestmark = pytest.mark.integration
+
 LOADED, INTERPRETER = 1, 3
 """ELF segment types. The second one names a dynamic linker."""
 BINARIES = ("unshare", "nft", "containerd", "ctr", "containerd-shim-runc-v2", "runc", "newuidmap", "newgidmap")

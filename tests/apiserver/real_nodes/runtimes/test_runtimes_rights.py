@@ -9,7 +9,7 @@ import pytest
 from apiserver.nodes.runtime import Mount, RuntimeFailure, Security, SecurityProfile
 from tests.apiserver.real_nodes.runtimes.conftest import find_user
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 SHOW_RIGHTS = """

@@ -14,6 +14,8 @@ import pytest
 from apiserver.real_nodes.runtimes.node_network import BareNode
 from tests.apiserver.real_nodes.runtimes.conftest import open_node
 
+pytestmark = pytest.mark.integration
+
 REACH = """
 import ctypes, fcntl, os, socket, sys, time
 directory, key, name, port, process = sys.argv[1:]

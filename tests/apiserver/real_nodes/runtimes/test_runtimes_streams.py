@@ -17,6 +17,8 @@ from apiserver.real_nodes.runtimes.process.container_log import ContainerLog
 from apiserver.real_nodes.runtimes.process.streams import ParentStdio
 from tests.processes import run_process
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
 def test_workloads_can_use_a_terminal(new_loop):

@@ -13,7 +13,7 @@ import pytest_asyncio
 from tests.fuzz.apiserver_attacks import API_SERVER
 from tests.fuzz.measuring import Target, withstand
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.integration, pytest.mark.asyncio(loop_scope="module")]
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

@@ -266,6 +266,7 @@ def test_a_pod_runs_when_a_node_with_gpus_joins(kube: LocalCluster):
     assert devices_of(kube, name)[0]["pool"] == "large"
 
 
+@pytest.mark.integration
 @pytest.mark.process
 async def test_kubectl(open_cluster, tmp_path):
     async with open_cluster("one", nodes=3, devices=DEVICES) as cluster:

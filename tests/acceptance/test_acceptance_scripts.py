@@ -14,7 +14,7 @@ from tests.acceptance.player import ONLY, CommandCounter, play_all
 from tests.acceptance.script import load_scenarios
 from tests.processes import find_binary
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 SCENARIOS = load_scenarios()
@@ -44,7 +44,6 @@ async def test_kubectl_does_not_notice_new_leaders(open_cluster, tmp_path):
                 await store.restart_member(leader)
 
 
-@pytest.mark.integration
 @pytest.mark.timeout(900)
 async def test_kubectl_1_20_runs_the_old_scenarios(open_cluster, tmp_path):
     if find_binary("kubectl-1.20") is None:

@@ -157,18 +157,27 @@ def test_packages_offer_only_names_that_others_import():
     assert not wrong, "\n".join(wrong)
 
 
+def find_from_imports(node: ast.AST) -> Iterator[ast.ImportFrom]:
+    """Skips the expressions, which are most of the nodes and cannot contain an import."""
+    for child in ast.iter_child_nodes(node):
+        if isinstance(child, ast.ImportFrom):
+            yield child
+        elif not isinstance(child, ast.expr):
+            yield from find_from_imports(child)
+
+
 def test_no_modules_import_each_other():
     """Imports inside of functions count, too."""
     files = [path for top in ("kvcluster", "apiserver") for path in sorted((ROOT / top).rglob("*.py"))]
     names = {".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path for path in files}
     imports: dict[str, set[str]] = {name: set() for name in names}
     for name, path in names.items():
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.ImportFrom):
-                found = {f"{node.module}.{alias.name}" for alias in node.names}
-                imports[name] |= {each if each in names else node.module or "" for each in found} & names.keys() - {
-                    name
-                }
+        for node in find_from_imports(ast.parse(path.read_text())):
+            for alias in node.names:
+                submodule = f"{node.module}.{alias.name}"
+                imported = submodule if submodule in names else node.module
+                if imported in names and imported != name:
+                    imports[name].add(imported)
     TopologicalSorter(imports).prepare()  # raises CycleError with the modules
 
 

@@ -46,6 +46,7 @@ def test_the_lazy_base_class_of_a_fake_cluster_has_all_methods():
     }
 
 
+@pytest.mark.integration
 def test_a_cluster_runs_from_a_zip_file(tmp_path: Path):
     with zipfile.PyZipFile(tmp_path / "packages.zip", "w") as archive:
         for package in PACKAGES:

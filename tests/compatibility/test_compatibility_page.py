@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.compatibility.page import NO, read_page, render
 
 
+@pytest.mark.integration
 async def test_the_page_is_up_to_date():
     assert await render() == read_page(), "run `make compatibility` and check the changes"
 

@@ -112,6 +112,7 @@ def objects(lines: list[str]) -> list[str]:
     return [line for line in lines if ": Normal " not in line and ": Warning " not in line]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("runs", [1, pytest.param(20, marks=pytest.mark.slow)])
 @pytest.mark.parametrize(
     "scenario",

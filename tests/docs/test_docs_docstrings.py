@@ -23,6 +23,8 @@ from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from tests.docs.docstring_setups import SETUPS, SKETCHES
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 ROOT = Path(__file__).resolve().parents[2]
 LONG_STRING = re.compile(r'^([^"\n]*)"""(?s:(.*?))"""', re.M)
 """What precedes a string in its line, and the string. Parsing all modules would delay the collection of tests by seconds."""

@@ -22,6 +22,8 @@ from tests.ports import free_ports
 from tests.processes import RUN_PYTEST, run_process
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 _PATHS = [str(Path(__file__).parent / "without_unix"), os.environ.get("PYTHONPATH", "")]
 ENVIRONMENT = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, _PATHS))}
 

@@ -26,6 +26,7 @@ from kvcluster.support.security.pki import issue_client, issue_serving, make_ca,
 from tests.apiserver.cli.processes import ROOT, start
 from tests.ports import free_ports
 from tests.processes import find_binary
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 WEB = str(ROOT / "examples/web.yaml")
@@ -64,7 +65,7 @@ async def run_printed_etcdctl(lines: list[str]) -> str:
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("arguments", [(), ("--replicas", "3")], ids=str)
+@pytest.mark.parametrize("arguments", integration_after(1, [(), ("--replicas", "3")]), ids=str)
 async def test_up_prints_the_cluster_and_deletes_its_files_at_the_end(tmp_path: Path, arguments: tuple[str, ...]):
     async with up(tmp_path, "--nodes", "3", "--apply", WEB, *arguments) as (process, lines):
         text = "".join(lines)
@@ -101,6 +102,7 @@ spec: {containers: [{name: c, image: i, resources: {requests: {cpu: 1k}}}]}
 """
 
 
+@pytest.mark.integration
 @pytest.mark.process
 async def test_up_names_pods_that_do_not_start_and_keeps_the_cluster(tmp_path: Path):
     (tmp_path / "pods.yaml").write_text(PODS)
@@ -113,6 +115,7 @@ async def test_up_names_pods_that_do_not_start_and_keeps_the_cluster(tmp_path: P
     assert unready.startswith("pod/large is not ready: Pending: 0/1 nodes are available: 1 Insufficient cpu.")
 
 
+@pytest.mark.integration
 @pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="pods need namespaces")
 async def test_up_says_why_a_cluster_with_real_nodes_needs_a_certificate(tmp_path: Path):
@@ -120,6 +123,7 @@ async def test_up_says_why_a_cluster_with_real_nodes_needs_a_certificate(tmp_pat
         assert "clients need the kubeconfig's certificate (HTTPS and RBAC)" in "".join(lines)
 
 
+@pytest.mark.integration
 @pytest.mark.process
 async def test_a_second_cluster_does_not_take_the_kubeconfig_of_the_first(tmp_path: Path):
     async with up(tmp_path, "--nodes", "0"):
@@ -133,6 +137,7 @@ async def test_a_second_cluster_does_not_take_the_kubeconfig_of_the_first(tmp_pa
         assert (tmp_path / "kubeconfig").read_text() == first
 
 
+@pytest.mark.integration
 @pytest.mark.process
 async def test_clusters_that_start_together_in_one_directory_write_different_kubeconfigs(tmp_path: Path):
     """Each `make up` runs without --kubeconfig."""
@@ -156,6 +161,7 @@ def children_of(pid: int) -> list[int]:
     return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
+@pytest.mark.integration
 @pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 async def test_killing_up_stops_its_processes(tmp_path: Path):
@@ -181,6 +187,7 @@ async def check_secure(directory: Path, lines: list[str]) -> None:
     assert any("--endpoints https://127.0.0.1:" in line and "--cert" in line for line in lines)
 
 
+@pytest.mark.integration
 @pytest.mark.process
 async def test_up_can_use_tls_and_rbac(tmp_path: Path):
     async with up(tmp_path, *SECURE) as (process, lines):
@@ -190,6 +197,7 @@ async def test_up_can_use_tls_and_rbac(tmp_path: Path):
             assert await process.wait() == 0
 
 
+@pytest.mark.integration
 @pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 async def test_ctrl_c_also_stops_processes_that_do_not_respond(tmp_path: Path):
@@ -205,6 +213,7 @@ async def test_ctrl_c_also_stops_processes_that_do_not_respond(tmp_path: Path):
         assert os.listdir(tmp_path) == []
 
 
+@pytest.mark.integration
 @pytest.mark.process
 async def test_the_scheduler_can_load_a_third_party_plugin(tmp_path: Path):
     manifest = tmp_path / "pods.yaml"
@@ -274,6 +283,7 @@ def test_invalid_arguments_are_explained_without_a_traceback(arguments: tuple[st
     assert "Traceback" not in run.stderr
 
 
+@pytest.mark.integration
 @pytest.mark.process
 async def test_a_setting_that_the_api_server_process_rejects_is_a_usage_error(tmp_path: Path):
     process = await start(tmp_path, "up", "--port", "0", "--processes", "--enable-admission-plugins", "Nope")

@@ -67,6 +67,7 @@ def ready_nodes(kubeconfig: str) -> list[str]:
     ]  # fmt: skip
 
 
+@pytest.mark.integration
 async def test_up_prints_json_when_the_nodes_are_ready(tmp_path: Path):
     ready_file = tmp_path / "ready.json"
     ready_file.write_text(Addresses("http://killed", [], TlsConfig(), "", 1, "", "").to_json())
@@ -88,6 +89,7 @@ async def test_up_prints_json_when_the_nodes_are_ready(tmp_path: Path):
 MERGED = "{current-context: kvcluster, clusters: [{name: kvcluster}, {name: production}], users: [{}], contexts: [{}]}"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("flag", "content"), [("--ready-file", "kind: Deployment"), ("--kubeconfig", MERGED)])
 async def test_up_does_not_replace_a_file_of_the_user(tmp_path: Path, flag: str, content: str):
     (tmp_path / "mine").write_text(content)
@@ -96,6 +98,7 @@ async def test_up_does_not_replace_a_file_of_the_user(tmp_path: Path, flag: str,
     assert (tmp_path / "mine").read_text() == content
 
 
+@pytest.mark.integration
 async def test_a_reset_restores_the_objects_that_up_has_applied(tmp_path: Path):
     async with up(tmp_path, "--nodes", "1", "--test-api", "--apply", str(ROOT / "examples/web.yaml")) as (_, found):
         for method, body in (("delete", b'{"reference": "deployment/web"}'), ("reset", b"{}")):
@@ -104,6 +107,7 @@ async def test_a_reset_restores_the_objects_that_up_has_applied(tmp_path: Path):
         assert [each["metadata"]["name"] for each in deployments["items"]] == ["web"]
 
 
+@pytest.mark.integration
 async def test_the_cluster_exits_when_its_standard_input_is_closed(tmp_path: Path):
     async with up(tmp_path, "--nodes", "0", "--exit-with-stdin") as (process, found):
         assert process.stdin is not None
@@ -125,6 +129,7 @@ async def run_nodes(directory: Path, kubeconfig: str, *flags: str) -> str:
     return line.decode()
 
 
+@pytest.mark.integration
 async def test_further_nodes_join_a_running_cluster(tmp_path: Path):
     async with up(tmp_path, "--nodes", "1") as (_, found):
         for _ in range(2):  # a second run continues with the nodes of the first
@@ -134,6 +139,7 @@ async def test_further_nodes_join_a_running_cluster(tmp_path: Path):
         assert await run_nodes(tmp_path, found["kubeconfig"], "--first", "0", "--count", "1") == "running node-0\n"
 
 
+@pytest.mark.integration
 async def test_nodes_that_join_have_metrics_or_say_why_not(tmp_path: Path):
     async with (
         up(tmp_path, "--nodes", "0") as (_, found),
@@ -154,6 +160,7 @@ async def test_nodes_that_join_have_metrics_or_say_why_not(tmp_path: Path):
             await process.wait()
 
 
+@pytest.mark.integration
 async def test_processes_that_start_together_run_different_nodes(tmp_path: Path):
     async with up(tmp_path, "--nodes", "1") as (_, found):
         flags = ("nodes", "--kubeconfig", found["kubeconfig"], "--count", "2")
@@ -203,6 +210,7 @@ async def test_a_cluster_can_run_in_the_background(tmp_path: Path):
     assert code == 1 and "no cluster is running" in err and "apiserver up --detach" in err
 
 
+@pytest.mark.integration
 async def test_up_shows_what_does_not_work_in_a_cluster_in_the_background(tmp_path: Path, monkeypatch):
     """Here, the `unshare` binary is missing."""
     monkeypatch.setenv("PATH", str(tmp_path))
@@ -212,6 +220,7 @@ async def test_up_shows_what_does_not_work_in_a_cluster_in_the_background(tmp_pa
     assert "Pods run as plain processes" in err
 
 
+@pytest.mark.integration
 async def test_up_reports_why_a_cluster_in_the_background_did_not_start(tmp_path: Path):
     code, out, err = await run(tmp_path, "up", "--detach", "--members", "2")
     assert (code, out) == (2, "")

@@ -131,6 +131,7 @@ def test_the_binaries_start_with_envtests_flags_and_call_a_webhook(directory: Pa
         assert [path.name for path in secrets if path.stat().st_mode & 0o077] == []
 
 
+@pytest.mark.integration
 @each_etcd
 @pytest.mark.process
 async def test_objects_survive_restarts_and_etcd_clients_see_them(directory: Path, etcd_flags: tuple[str, ...]):
@@ -267,6 +268,7 @@ input()
 """
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="it waits with pidfd_open")
 @each_etcd
 @pytest.mark.process
@@ -282,6 +284,7 @@ def test_the_binaries_exit_when_the_suite_is_killed(directory: Path, etcd_flags:
         os.close(process)
 
 
+@pytest.mark.integration
 @pytest.mark.process
 async def test_etcd_with_a_flag_of_its_own_is_a_full_member(directory: Path):
     with new_environment(directory) as environment:

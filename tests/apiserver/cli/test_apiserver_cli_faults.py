@@ -10,7 +10,7 @@ import kvcluster
 from apiserver.client import Client, HttpTransport, load_kubeconfig
 from tests.apiserver.cli.processes import start, strip_waiting_notice
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 DIALOGUE = """

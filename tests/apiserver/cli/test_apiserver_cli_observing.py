@@ -89,6 +89,7 @@ def test_watch_says_who_does_what_with_an_object_and_what_belongs_to_it(kube: Lo
     ]
 
 
+@pytest.mark.integration
 @pytest.mark.process
 def test_watch_can_be_limited_to_an_actor_and_a_resource(kube: LocalCluster):
     with watch(kube, "pods", "--actor", "scheduler") as process:
@@ -150,6 +151,7 @@ async def test_the_awaitable_dashboard_opens_its_url(kube: LocalCluster, monkeyp
     assert opened == [await kube.aio.dashboard()]
 
 
+@pytest.mark.integration
 @pytest.mark.process
 def test_watch_begins_with_what_has_just_happened_and_follows_a_deletion_to_the_pods(kube: LocalCluster):
     kube.apply(WEB)
@@ -169,6 +171,7 @@ def test_watch_begins_with_what_has_just_happened_and_follows_a_deletion_to_the_
     ]
 
 
+@pytest.mark.integration
 @pytest.mark.process
 def test_watch_says_that_an_object_does_not_exist_yet(kube: LocalCluster):
     command = [sys.executable, "-m", "apiserver", "watch", "deploy/wbe", "--kubeconfig", str(kube.kubeconfig_path)]
@@ -270,6 +273,7 @@ roleRef: {kind: ClusterRole, name: view, apiGroup: rbac.authorization.k8s.io}
 """
 
 
+@pytest.mark.integration
 @pytest.mark.kube(authorization="RBAC")
 def test_users_see_what_they_may_read(kube: LocalCluster, tmp_path: Path):
     kube.apply(WEB)

@@ -152,6 +152,7 @@ async def test_the_backup_of_a_real_cluster_can_be_looked_at(tmp_path: Path, bac
     ]
 
 
+@pytest.mark.integration
 async def test_nodes_can_join_a_backup(tmp_path: Path, backup: Path):
     """`up` does not wait for the nodes of the backup, which do not run here."""
     async with up(tmp_path, "--from-snapshot", str(backup), "--nodes", "1") as (_, lines):
@@ -169,6 +170,7 @@ def corrupt(request: pytest.FixtureRequest, backup: Path, tmp_path: Path) -> Pat
     return file
 
 
+@pytest.mark.integration
 async def test_a_corrupt_backup_is_rejected(tmp_path: Path, corrupt: Path):
     process = await start(tmp_path, "up", "--from-snapshot", str(corrupt), "--data-dir", "data")
     _, error_output = await process.communicate()

@@ -20,6 +20,8 @@ from kvcluster import Cluster
 from kvcluster.config import ServerConfig
 from kvcluster.server import Server
 
+pytestmark = pytest.mark.integration
+
 MAX_GROWTH_BYTES = 10_000
 UNCHANGED = {"while running": [], "after the stop": [], "is freed": True}
 

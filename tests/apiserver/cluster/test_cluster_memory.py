@@ -42,6 +42,7 @@ def find_decoded(name: str) -> list[dict[str, Any]]:
     return [obj for obj in objects if str(obj["metadata"].get("name", "")).startswith(name)]
 
 
+@pytest.mark.integration
 async def test_decoded_pods_and_events_are_released():
     async with AsyncLocalCluster(nodes=3) as cluster:
         client = cluster.client()

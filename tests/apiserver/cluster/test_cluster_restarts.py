@@ -145,6 +145,7 @@ def test_a_permanently_failed_component_can_be_started():
         runner.run(start_it_again())
 
 
+@pytest.mark.integration
 @pytest.mark.process
 async def test_killed_processes_are_restarted(tmp_path: Path):
     async with SupervisedCluster(nodes=1, members=1, port=0, socket_dir=tmp_path) as cluster:
@@ -187,6 +188,7 @@ async def test_a_killed_member_of_the_store_is_replaced(tmp_path: Path, warnings
         assert (await warnings.next()).startswith("member m1 of the store had exited, and was replaced by a new member")
 
 
+@pytest.mark.integration
 @pytest.mark.process
 async def test_a_store_with_a_data_directory_keeps_its_objects(tmp_path: Path, warnings: Warnings):
     options = {
@@ -205,6 +207,7 @@ async def test_a_store_with_a_data_directory_keeps_its_objects(tmp_path: Path, w
         assert (await cluster.client().get("namespaces", "kept"))["metadata"]["name"] == "kept"
 
 
+@pytest.mark.integration
 @pytest.mark.process
 async def test_an_alarm_is_logged_and_does_not_prevent_the_next_start(tmp_path: Path, warnings: Warnings, monkeypatch):
     monkeypatch.setattr(processes, "ALARMS_S", 0.1)
@@ -224,6 +227,7 @@ async def test_an_alarm_is_logged_and_does_not_prevent_the_next_start(tmp_path: 
         await cluster.client().create("namespaces", {"metadata": {"name": "new"}})
 
 
+@pytest.mark.integration
 @pytest.mark.process
 async def test_the_cluster_fails_if_its_store_loses_all_data(tmp_path: Path):
     async with SupervisedCluster(nodes=0, members=1, port=0, socket_dir=tmp_path, controllers=()) as cluster:

@@ -13,7 +13,7 @@ from apiserver.config import AccessConfig, ApiServerConfig
 from kvcluster.support.security.pki import write_pair
 from tests.kvcluster.test_trust import ROOT, issue
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.integration
 
 
 def supervise(directory: Path, *, has_san: bool) -> SupervisedCluster:

@@ -23,4 +23,5 @@ def test_the_dashboard_serves_its_page_and_the_objects_of_the_cluster(monkeypatc
         with urlopen(f"{url}events", timeout=WAIT_S) as lines:
             # Heartbeats may come before the first message with objects.
             first = next(message for message in map(json.loads, lines) if "objects" in message)
-    assert "Deployment/default/shop" in json.dumps(first["objects"])
+    changed = {key for change in first["changes"] for key in change["objects"]}
+    assert "Deployment/default/shop" in changed

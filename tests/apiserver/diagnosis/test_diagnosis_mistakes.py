@@ -21,6 +21,8 @@ from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import deployment
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 DATA = Path(__file__).parent / "testdata"
 EXAMPLES = Path(__file__).parents[3] / "examples"
 FILES = (DATA / "mistakes.yaml", DATA / "dangling.yaml")

@@ -69,13 +69,14 @@ def test_fails():
 
 def test_process():
     ours = {name for name in sys.modules if name.startswith(("apiserver", "kvcluster"))}
-    assert ours == {"kvcluster", "kvcluster.support.lazy", "kvcluster.pytest_plugin"}
+    assert ours == {"kvcluster", "kvcluster.support", "kvcluster.support.lazy", "kvcluster.pytest_plugin"}
     assert not [finder for finder in sys.meta_path if "kvcluster" in finder.__module__]
 """
     report = run_pytest(project, suite)
     assert "1 failed, 1 passed" in report, report
 
 
+@pytest.mark.integration
 def test_a_project_can_have_its_own_package_apiserver(project: Path):
     (project / "apiserver").mkdir()
     (project / "apiserver/__init__.py").write_text("NAME = 'theirs'")
@@ -97,6 +98,7 @@ def test_kube(kube):
     assert f"the package apiserver of kvcluster, but {project}/apiserver/__init__.py hides it" in report
 
 
+@pytest.mark.integration
 def test_pytest_rewrites_only_the_plugin(project: Path):
     """It would rewrite hundreds for the first test of each new environment, because an installed package has a plugin."""
     suite = """
@@ -129,6 +131,7 @@ def test_the_settings_of_a_project_apply_although_the_kubeconfig_is_elsewhere(pr
     assert f"write --kvcluster-kubeconfig={kubeconfig}" in report and "passed" not in report, report
 
 
+@pytest.mark.integration
 def test_a_replaced_cluster_is_freed(project: Path):
     suite = """
 import gc, pytest
@@ -168,6 +171,7 @@ def test_print():
     return int(re.findall(r"growth: (\S+)", report)[0])
 
 
+@pytest.mark.integration
 def test_tests_with_the_fixture_leave_no_objects_behind(project: Path):
     """The cheap variant of the next test. The number of timers varies a little; a leaked scheduler has 200 objects."""
     assert measure_growth(project, "count_objects", 20) < 20

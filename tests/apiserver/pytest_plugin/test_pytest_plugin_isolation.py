@@ -82,6 +82,7 @@ def test_baseline(kube, run):
     check_passes(tmp_path, header + suite, 4)
 
 
+@pytest.mark.integration
 @pytest.mark.process
 @pytest.mark.skipif(not shutil.which("kubectl"), reason="needs kubectl")
 @with_both_fixtures

@@ -12,6 +12,8 @@ from apiserver.client import find_kubectl
 from tests.apiserver.pytest_plugin.random_calls import CALLS, CLASSES, NOT_CALLED
 from tests.apiserver.pytest_plugin.runs import run_pytest
 
+pytestmark = pytest.mark.integration
+
 ROOT = Path(__file__).parents[3]
 SLOW = [pytest.mark.slow, pytest.mark.timeout(1200)]
 with_both_fixtures = pytest.mark.parametrize("fixture", ["kube", "kube_session"])

@@ -67,6 +67,7 @@ def test_create(kube):
     assert list_objects(kube) == theirs
 
 
+@pytest.mark.integration
 def test_objects_of_other_clients_are_not_deleted(kube, tmp_path: Path):
     """Not even if they have taken the name of an object that `kube` has created."""
     suite = """
@@ -92,6 +93,7 @@ async def test_collection(kube):
     assert kube.get("clusterrole/replaced")
 
 
+@pytest.mark.integration
 def test_objects_of_other_clients_are_not_changed(kube, tmp_path: Path):
     suite = """
 LABEL = {"metadata": {"labels": {"a": "b"}}}
@@ -125,6 +127,7 @@ async def test_evict(kube):
     assert [kube.list(name) for name in resources] == before
 
 
+@pytest.mark.integration
 def test_an_object_is_deleted_although_its_creation_was_interrupted(kube, theirs, tmp_path: Path):
     suite = """
 import asyncio, sys
@@ -160,6 +163,7 @@ def test_only_finalizers_of_the_tests_own_kinds_are_removed(kube, tmp_path: Path
     assert "stuck" in list_objects(kube).values()
 
 
+@pytest.mark.integration
 def test_webhooks_leave_other_users_alone(kube, tmp_path: Path):
     suite = """
 from apiserver import KubeCluster, LocalCluster
@@ -187,6 +191,7 @@ def test_theirs(kube, tmp_path):
     assert kube.list("validatingwebhookconfigurations") == before
 
 
+@pytest.mark.integration
 def test_everything_that_only_the_fake_cluster_has_skips_and_a_misspelt_name_fails(kube, tmp_path: Path):
     names = sorted(name for name in {*dir(LocalCluster)} - {*dir(KubeCluster), "end_faults"} if name[0] != "_")
     suite = f"""
@@ -237,6 +242,7 @@ def test_value(kube): pass
     assert "2 errors" in report and "did you mean 'nodes'?" in report, report
 
 
+@pytest.mark.integration
 def test_objects_for_the_session_are_applied_once(kube, theirs, tmp_path: Path):
     suite = """
 @pytest.fixture(scope="session")
@@ -259,6 +265,7 @@ def test_site(kube, shared, number):
     assert list_objects(kube) == theirs
 
 
+@pytest.mark.integration
 def test_the_environment_selects_no_cluster_unless_a_context_is_named(kube, tmp_path: Path):
     suite = 'def test_fake(kube): assert kube.namespace == "default"'
     with kube.env():

@@ -10,6 +10,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
+import pytest
+
 from apiserver.client import Transport, TransportResponse
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
@@ -19,6 +21,8 @@ from tests.apiserver.differential.crds.comparison import Comparison
 from tests.apiserver.differential.crds.minimize import minimize, size_of
 from tests.apiserver.differential.crds.scenarios import Scenario
 from tests.apiserver.servers import running
+
+pytestmark = pytest.mark.integration
 
 
 @asynccontextmanager

@@ -183,6 +183,7 @@ async def test_a_pod_with_a_completion_time_succeeds(fleet, client, api, clock, 
     assert started == api.one("pods", "job")["status"]["startTime"]
 
 
+@pytest.mark.integration
 async def test_pods_get_the_addresses_of_finished_pods(fleet, client, api, eventually):
     await fleet(1, capacity={"pods": "1000"})
     annotations = {"nodes.kvcluster/complete-after-seconds": "1"}

@@ -21,6 +21,7 @@ from tests.apiserver.scheduler.devices.cluster import (
     request,
     selectors,
 )
+from tests.repetitions import integration_after
 
 pytestmark = pytest.mark.usefixtures("default_version")
 
@@ -245,7 +246,10 @@ STEPS = st.one_of(
 )
 
 
-@pytest.mark.parametrize("examples", [150, pytest.param(2000, marks=[pytest.mark.slow, pytest.mark.timeout(1800)])])
+@pytest.mark.parametrize(
+    "examples",
+    [*integration_after(1, [25, 150]), pytest.param(2000, marks=[pytest.mark.slow, pytest.mark.timeout(1800)])],
+)
 def test_allocations_equal_those_of_the_reference(examples: int):
     @settings(max_examples=examples)
     @given(pools("p"), pools("q"), st.lists(STEPS, min_size=3, max_size=12))

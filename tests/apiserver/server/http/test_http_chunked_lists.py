@@ -73,6 +73,7 @@ def unread_bytes(http: Http) -> list[int]:
     return [each.get_write_buffer_size() for each in transports if each is not None]
 
 
+@pytest.mark.integration
 @pytest.mark.pure
 async def test_clients_that_read_nothing_cost_little(many: Http) -> None:
     selected = LIST.replace(CONFIGMAPS, f"{CONFIGMAPS}?labelSelector=a!=b")  # such lists are not shared
@@ -101,6 +102,7 @@ async def test_readers_of_the_same_list_share_its_chunks(many: Http) -> None:
     assert gzip.decompress(body) == plain
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("path", [CONFIGMAPS, f"{CONFIGMAPS}?watch=1"])
 async def test_a_client_that_reads_nothing_for_a_minute_is_disconnected(many: Http, path: str) -> None:
     wire = await open_unread(many, LIST.replace(CONFIGMAPS, path))

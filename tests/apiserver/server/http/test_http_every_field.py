@@ -21,6 +21,8 @@ from kubernetes import client
 from apiserver.objects.kinds import BUILTIN, Resource, decode_body
 from apiserver.objects.protobuf import decode_object, encode_object
 
+pytestmark = pytest.mark.integration
+
 VALUES: dict[Any, Any] = {
     str: "1234",  # valid as a string, a quantity and base64
     int: 1,

@@ -12,6 +12,7 @@ import pytest
 from apiserver.errors import StatusError
 from apiserver.server.storage import JsonRender, Stored, Trigger, WatchCache, WatchCacheLimits
 from tests.apiserver.server.storage.conftest import Recorder, lose_watch, value
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 RENDER = JsonRender()
@@ -306,7 +307,7 @@ async def test_unsubscribing_removes_groups_without_watchers(store, cache):
     assert len(cache.watches) == 0
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", integration_after(1, range(4)))
 async def test_applying_all_events_gives_the_listed_state(store, cache, seed: int):
     """Random writes, and watchers with and without a selector that apply their events to a dict."""
     dice = random.Random(seed)

@@ -22,8 +22,6 @@ from apiserver.server import Credentials
 from tests.acceptance.conftest import Kubectl
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
-
 
 @pytest.fixture
 async def cluster() -> AsyncIterator[AsyncLocalCluster]:

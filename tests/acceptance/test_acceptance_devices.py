@@ -267,7 +267,6 @@ def test_a_pod_runs_when_a_node_with_gpus_joins(kube: LocalCluster):
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_kubectl(open_cluster, tmp_path):
     async with open_cluster("one", nodes=3, devices=DEVICES) as cluster:
         await play_all(Kubectl(tmp_path, cluster.url), load_scenarios("devices"))

@@ -37,7 +37,7 @@ spec:
 """
 
 
-@pytest.fixture(params=["ours", pytest.param("etcd", marks=pytest.mark.process)])
+@pytest.fixture(params=["ours", "etcd"])
 def kube(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[LocalCluster]:
     """A cluster whose clock the test advances. The server of extension.py is its Service default/extension."""
     with ExitStack() as stack:
@@ -70,7 +70,6 @@ def scale_to_six(kube: LocalCluster) -> None:
     raise AssertionError(f"the autoscaler did not reach six pods: {status}")
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("kube", ["ours", ON_ETCD], indirect=True)
 def test_kubectl_with_autoscaler_webhook_and_aggregated_api(kube: LocalCluster, tmp_path: Path):
     kubectl = Kubectl(tmp_path, kube.url)

@@ -10,13 +10,9 @@ import asyncio
 import json
 from pathlib import Path
 
-import pytest
 import yaml
 
 from tests.waiting import WAIT_S
-
-pytestmark = pytest.mark.process
-
 
 TIMEOUT = f"--timeout={0.95 * WAIT_S:.2f}s"
 """kubectl gives up before its test does, so that its message is shown."""

@@ -12,7 +12,6 @@ from tests.acceptance.script import load_scenarios
 pytestmark = pytest.mark.integration
 
 
-@pytest.mark.process
 @pytest.mark.timeout(900)
 async def test_kubectl_works_with_running_containers(tmp_path):
     async with AsyncLocalCluster(nodes=1, runtime="process") as cluster:

@@ -181,7 +181,6 @@ async def test_a_watch_misses_nothing_when_the_leader_stops(where: str):
         await client.close()
 
 
-@pytest.mark.process
 async def test_a_watch_misses_nothing_when_etcd_restarts(tmp_path: Path):
     with Etcd(tmp_path) as etcd:
         store = await kvcluster.connect([etcd.url])
@@ -203,7 +202,7 @@ async def test_a_watch_misses_nothing_when_etcd_restarts(tmp_path: Path):
         await store.close()
 
 
-@pytest.fixture(params=["ours", pytest.param("etcd", marks=pytest.mark.process)])
+@pytest.fixture(params=["ours", "etcd"])
 async def store_url(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[str]:
     if request.param == "etcd":
         with Etcd(tmp_path) as etcd:

@@ -31,12 +31,6 @@ LONG_STRING = re.compile(r'^([^"\n]*)"""(?s:(.*?))"""', re.M)
 STATEMENT = re.compile(r"^ *(await |async (with|for) |(with|while) [\w.]+\(|from \S+ import |\w+ = [\w.]+\()", re.M)
 """Recognizes an example also if it has a syntax error."""
 STARTS_A_LOOP = re.compile(r"asyncio\.(run|Runner)\(")
-STARTS_PROCESSES = {
-    "apiserver.testing.operator.runner",
-    "kvcluster.bench",
-    "kvcluster.bench.workers",
-    "kvcluster.cluster.processes.cluster",
-}
 NEED_A_VERSION = ("apiserver.features", "apiserver.objects")
 """Internal packages whose callers set the Kubernetes version. All other examples must choose it themselves."""
 SMALLER = {"total=40_000": "total=40"}
@@ -79,13 +73,7 @@ async def run(code: str, names: dict[str, Any]) -> None:
         await result
 
 
-@pytest.mark.parametrize(
-    "module",
-    [
-        pytest.param(module, marks=[pytest.mark.process] if module in STARTS_PROCESSES else [])
-        for module in sorted(EXAMPLES.keys() - SKETCHES)
-    ],
-)
+@pytest.mark.parametrize("module", sorted(EXAMPLES.keys() - SKETCHES))
 async def test_examples_in_docstrings_run(module: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.chdir(tmp_path)
     examples = EXAMPLES[module]
@@ -102,4 +90,4 @@ async def test_examples_in_docstrings_run(module: str, tmp_path: Path, monkeypat
 
 
 def test_every_setup_and_sketch_belongs_to_an_example():
-    assert SETUPS.keys() | SKETCHES | STARTS_PROCESSES <= EXAMPLES.keys()
+    assert SETUPS.keys() | SKETCHES <= EXAMPLES.keys()

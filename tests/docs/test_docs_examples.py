@@ -21,7 +21,6 @@ def run_examples(*arguments: str) -> None:
     assert run.returncode == 0, run.stdout + run.stderr
 
 
-@pytest.mark.process
 @pytest.mark.timeout(900)  # a whole suite in one test: with 16 workers on two cores, it takes more than 300 s
 @pytest.mark.parametrize("options", [[], ["-m", "alone", "clients"]])
 def test_the_examples_pass(options: list[str]):

@@ -44,7 +44,6 @@ def clean_environment(home: Path) -> dict[str, str]:
     return {"PATH": path, "HOME": str(home), **{name: text for name, text in os.environ.items() if name[:4] == "PIP_"}}
 
 
-@pytest.mark.process
 def test_an_environment_without_pip_is_made_again(tmp_path: Path):
     """Debian's python3 leaves one behind if the package python3-venv is missing."""
     (tmp_path / ".venv/bin").mkdir(parents=True)

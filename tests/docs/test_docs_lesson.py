@@ -28,7 +28,6 @@ MAX_LINES = 200
 """The dashboard lists only so many changes (main.js)."""
 
 
-@pytest.mark.process
 @pytest.mark.skipif(MISSING != [], reason=f"not installed: {' '.join(MISSING)}")
 def test_the_lesson_with_real_nodes(tmp_path: Path):
     asyncio.run(skip_without_namespaces())

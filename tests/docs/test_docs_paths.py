@@ -68,7 +68,6 @@ def read_documents(files: list[str]) -> Iterator[tuple[str, str]]:
             yield file, UPSTREAM.sub("", docstring[1])
 
 
-@pytest.mark.process
 def test_documents_name_only_paths_that_exist(repository: Repository):
     missing = {
         (file, path) for file, text in read_documents(repository.files) for path in repository.find_missing(text)

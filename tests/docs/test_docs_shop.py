@@ -69,7 +69,6 @@ needs_containerd = pytest.mark.skipif(
 )
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("runtime", ["process", pytest.param("cri", marks=[needs_containerd, pytest.mark.slow])])
 def test_the_demo(runtime: str, settings: dict[str, str]):
     run_demo(runtime, settings)

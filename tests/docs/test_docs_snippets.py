@@ -68,7 +68,6 @@ sys.exit(f"failed: {failed}" if failed else 0)
 
 
 @pytest.mark.integration
-@pytest.mark.process
 def test_python_snippets_run(tmp_path: Path):
     files = []
     for page, script in scripts().items():
@@ -98,7 +97,6 @@ def list_test_files() -> dict[str, dict[str, str]]:
 
 
 @pytest.mark.integration
-@pytest.mark.process
 def test_snippets_with_tests_pass(tmp_path: Path):
     """In a new directory without settings of pytest, as for a reader."""
     (tmp_path / "examples").symlink_to(ROOT / "examples")

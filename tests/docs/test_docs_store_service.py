@@ -34,7 +34,6 @@ def localize(snippet: str, directory: Path) -> str:
     return re.sub("/etc/|/var/lib/", f"{directory}/", snippet.replace("/opt/kvcluster/bin", str(BIN)))
 
 
-@pytest.mark.process
 def test_the_service_notifies_systemd_and_stops_with_0(tmp_path: Path):
     unit = configparser.ConfigParser()
     unit.read_string(localize(UNIT, tmp_path / "etc"))
@@ -59,7 +58,6 @@ def test_the_service_notifies_systemd_and_stops_with_0(tmp_path: Path):
     assert "ignored" not in log
 
 
-@pytest.mark.process
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd is not installed")
 def test_systemd_accepts_the_unit(tmp_path: Path):
     file = tmp_path / "kvcluster.service"
@@ -75,7 +73,6 @@ def test_the_file_for_three_machines_is_valid(tmp_path: Path):
     assert (len(config.members()), config.peer_tls.client_cert_auth, ignored) == (3, True, [])
 
 
-@pytest.mark.process
 @pytest.mark.skipif(not shutil.which("make"), reason="make is not installed")
 def test_the_ci_job(tmp_path: Path):
     """Like GitHub, runs each step in a new shell, with the variables of the file $GITHUB_ENV."""

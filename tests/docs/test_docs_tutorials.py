@@ -52,23 +52,19 @@ async def skip_without_namespaces() -> None:
         pytest.skip(node.limitations)
 
 
-@pytest.mark.process
 def test_the_javascript_example(tmp_path: Path):
     run(tmp_path, "node", "--test", str(ROOT / "examples/javascript/cluster.test.mjs"))
 
 
-@pytest.mark.process
 def test_the_test_api_from_javascript(tmp_path: Path):
     run(tmp_path, "node", "--input-type=module", "--eval", snippets("test-api.md", "javascript"))
 
 
-@pytest.mark.process
 @pytest.mark.skipif(not (shutil.which("jq") and shutil.which("curl")), reason="jq or curl is not installed")
 def test_the_test_api_from_a_shell(tmp_path: Path):
     run(tmp_path, "sh", "-ec", f"trap 'apiserver down' EXIT\n{snippets('test-api.md', 'sh')}trap - EXIT")
 
 
-@pytest.mark.process
 @pytest.mark.skipif(not (find_binary("kubectl") and shutil.which("curl")), reason="kubectl or curl is not installed")
 async def test_the_tutorial_about_nodes(tmp_path: Path):
     await skip_without_namespaces()
@@ -77,7 +73,6 @@ async def test_the_tutorial_about_nodes(tmp_path: Path):
     assert '"GET / HTTP/1.1" 200' in output
 
 
-@pytest.mark.process
 @pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
 def test_the_commands_about_devices_print_what_the_page_shows(tmp_path: Path):
     """Except for times."""
@@ -91,7 +86,6 @@ def test_the_commands_about_devices_print_what_the_page_shows(tmp_path: Path):
     assert [line.strip() for line in lines] == [line.strip() for line in expected]
 
 
-@pytest.mark.process
 @pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
 async def test_the_tutorial_about_device_drivers(tmp_path: Path):
     await skip_without_namespaces()
@@ -100,7 +94,6 @@ async def test_the_tutorial_about_device_drivers(tmp_path: Path):
     assert "\nGPU_0=ready\n" in output
 
 
-@pytest.mark.process
 def test_the_tutorial_about_the_store(tmp_path: Path):
     commands = snippets("store.md", "sh").replace("kvcluster up", "kvcluster up --base-port 0")
     # A reader takes longer to type the next command than the members need to elect a new leader.
@@ -129,7 +122,6 @@ kvcluster() {
 """
 
 
-@pytest.mark.process
 def test_the_tutorial_about_load_tests(tmp_path: Path):
     commands = snippets("bench.md", "sh").replace("kvcluster up", "kvcluster up --base-port 0")
     with run_etcd(tmp_path / "etcd") as url:

@@ -9,6 +9,7 @@ import pytest
 
 from kvcluster.member import encode_peer_message
 from kvcluster.raft import ConfState, Entry, Message, MessageType, Snapshot
+from tests.repetitions import integration_after
 from tests.simulation import (
     FAULTS,
     FaultInjector,
@@ -132,7 +133,7 @@ def undisturbed() -> list[object]:
     return run_after(None)
 
 
-@pytest.mark.parametrize("name", FAULTS)
+@pytest.mark.parametrize("name", integration_after(2, FAULTS))
 def test_every_fault_has_an_effect_that_depends_only_on_the_seed(name: str, undisturbed: list[object]):
     found = run_after(name)
     assert found != undisturbed

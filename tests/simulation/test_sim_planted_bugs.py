@@ -17,6 +17,7 @@ from kvcluster.raft import Role, confchange, rawnode, reads, replication
 from kvcluster.raft.log import RaftLog
 from kvcluster.wal import DiskStorage
 from kvcluster.watch import WatchHub
+from tests.repetitions import integration_after
 from tests.simulation import RESTARTS, Simulation, draw_options
 
 MAX_SEEDS = 200
@@ -169,7 +170,7 @@ BUGS = {
 
 
 @pytest.mark.pure
-@pytest.mark.parametrize("add_bug", BUGS)
+@pytest.mark.parametrize("add_bug", integration_after(2, BUGS))
 def test_the_simulator_finds_the_bug(add_bug, monkeypatch):
     add_bug(monkeypatch)
     first_seed, message = BUGS[add_bug]

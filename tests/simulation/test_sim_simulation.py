@@ -15,6 +15,7 @@ import pytest
 
 from kvcluster.member import LeaseRequest, Member, MemberConfig, MemberRecord
 from kvcluster.raft import Config, MemoryStorage, Message, MessageType
+from tests.repetitions import integration_after
 from tests.simulation import (
     RESTARTS,
     FaultOptions,
@@ -27,7 +28,7 @@ from tests.simulation import (
 from tests.simulation.__main__ import main
 
 SEEDS, SLOW_SEEDS = 150, 600
-"""How many seeds `make test` runs, and `make slow` after them."""
+"""How many seeds `make test` and `make integration` run together, and `make slow` after them."""
 STEPS = 600
 
 
@@ -37,7 +38,10 @@ def run(seed: int, *, steps: int = STEPS, members: int = 3) -> SimulationReport:
 
 @pytest.mark.parametrize(
     "first_seed",
-    [*range(0, SEEDS, 10), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(SEEDS, SLOW_SEEDS, 10))],
+    [
+        *integration_after(1, range(0, SEEDS, 10)),
+        *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(SEEDS, SLOW_SEEDS, 10)),
+    ],
 )
 def test_three_members_survive_random_faults(first_seed: int):
     for seed in range(first_seed, first_seed + 10):
@@ -112,7 +116,7 @@ def test_the_command_rejects_invalid_arguments(arguments):
 # Seeds that found bugs. Each docstring has the reported error and its cause.
 
 
-@pytest.mark.parametrize("seed", range(1, 6))
+@pytest.mark.parametrize("seed", integration_after(1, range(1, 6)))
 def test_bug_late_response_after_a_restart(seed: int):
     """Seed 1, November 2026: "stale: READ b'r0' … at member 3, revision 42, floor 43".
 
@@ -125,7 +129,7 @@ def test_bug_late_response_after_a_restart(seed: int):
     assert Simulation(seed, replace(RESTARTS, steps=500)).run().acknowledged > 0
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", integration_after(1, range(5)))
 def test_bug_endless_loop_of_a_leader_with_too_many_entries(seed: int, monkeypatch):
     """Seeds 0 to 3, November 2026: "member 1 has always more to do".
 

@@ -18,6 +18,7 @@ from tests.torture.load import Compactor, Observer
 from tests.waiting import WAIT_S
 
 
+@pytest.mark.integration
 @pytest.mark.timeout(600)
 async def test_members_without_disks_are_replaced_without_a_violation():
     """The faults of this seed begin with a killed leader and a slow snapshot."""
@@ -25,6 +26,7 @@ async def test_members_without_disks_are_replaced_without_a_violation():
     assert report.acknowledged > 20 and report.events > report.revisions and report.snapshots, report
 
 
+@pytest.mark.integration
 @pytest.mark.timeout(600)
 async def test_no_fault_causes_a_violation_on_members_with_disks():
     report = await torture(len(DISK_FAULTS), seed=20, disks=True)

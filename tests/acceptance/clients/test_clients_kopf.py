@@ -29,7 +29,6 @@ def operator(kube, kubeconfig, tmp_path) -> Iterator[None]:
     print(log.read_text())  # pytest shows it if the test fails
 
 
-@pytest.mark.process
 def test_an_operator_handles_create_update_and_delete(kube, operator):
     wait = partial(kube.wait, timeout_s=WAIT_S)
     kube.apply(shirt("a", colour="red"))

@@ -64,7 +64,6 @@ async def run_printed_etcdctl(lines: list[str]) -> str:
     return printed.decode()
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("arguments", integration_after(1, [(), ("--replicas", "3")]), ids=str)
 async def test_up_prints_the_cluster_and_deletes_its_files_at_the_end(tmp_path: Path, arguments: tuple[str, ...]):
     async with up(tmp_path, "--nodes", "3", "--apply", WEB, *arguments) as (process, lines):
@@ -103,7 +102,6 @@ spec: {containers: [{name: c, image: i, resources: {requests: {cpu: 1k}}}]}
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_up_names_pods_that_do_not_start_and_keeps_the_cluster(tmp_path: Path):
     (tmp_path / "pods.yaml").write_text(PODS)
     async with up(tmp_path, "--nodes", "1", "--apply", "pods.yaml") as (process, lines):
@@ -116,7 +114,6 @@ async def test_up_names_pods_that_do_not_start_and_keeps_the_cluster(tmp_path: P
 
 
 @pytest.mark.integration
-@pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="pods need namespaces")
 async def test_up_says_why_a_cluster_with_real_nodes_needs_a_certificate(tmp_path: Path):
     async with up(tmp_path, "--nodes", "1", "--runtime", "process") as (_, lines):
@@ -124,7 +121,6 @@ async def test_up_says_why_a_cluster_with_real_nodes_needs_a_certificate(tmp_pat
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_a_second_cluster_does_not_take_the_kubeconfig_of_the_first(tmp_path: Path):
     async with up(tmp_path, "--nodes", "0"):
         first = (tmp_path / "kubeconfig").read_text()
@@ -138,7 +134,6 @@ async def test_a_second_cluster_does_not_take_the_kubeconfig_of_the_first(tmp_pa
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_clusters_that_start_together_in_one_directory_write_different_kubeconfigs(tmp_path: Path):
     """Each `make up` runs without --kubeconfig."""
     running = [await start(tmp_path, "up", "--port", "0", "--nodes", "0") for _ in range(2)]
@@ -162,7 +157,6 @@ def children_of(pid: int) -> list[int]:
 
 
 @pytest.mark.integration
-@pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 async def test_killing_up_stops_its_processes(tmp_path: Path):
     async with up(tmp_path, "--nodes", "1", "--processes") as (process, _):
@@ -188,7 +182,6 @@ async def check_secure(directory: Path, lines: list[str]) -> None:
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_up_can_use_tls_and_rbac(tmp_path: Path):
     async with up(tmp_path, *SECURE) as (process, lines):
         await check_secure(tmp_path, lines)
@@ -198,7 +191,6 @@ async def test_up_can_use_tls_and_rbac(tmp_path: Path):
 
 
 @pytest.mark.integration
-@pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 async def test_ctrl_c_also_stops_processes_that_do_not_respond(tmp_path: Path):
     async with up(tmp_path, *SECURE, "--processes", "--members", "3") as (process, lines):
@@ -214,7 +206,6 @@ async def test_ctrl_c_also_stops_processes_that_do_not_respond(tmp_path: Path):
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_the_scheduler_can_load_a_third_party_plugin(tmp_path: Path):
     manifest = tmp_path / "pods.yaml"
     pod = {
@@ -284,7 +275,6 @@ def test_invalid_arguments_are_explained_without_a_traceback(arguments: tuple[st
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_a_setting_that_the_api_server_process_rejects_is_a_usage_error(tmp_path: Path):
     process = await start(tmp_path, "up", "--port", "0", "--processes", "--enable-admission-plugins", "Nope")
     _, error = await process.communicate()
@@ -313,7 +303,6 @@ def test_version():
     )
 
 
-@pytest.mark.process
 async def test_serve_connects_to_a_store_that_requires_client_certificates(tmp_path: Path):
     authority = make_ca()
     write_pair(tmp_path, "ca", authority)
@@ -342,7 +331,6 @@ async def test_serve_connects_to_a_store_that_requires_client_certificates(tmp_p
             await process.wait()
 
 
-@pytest.mark.process
 async def test_the_kubeconfig_command_creates_a_kubeconfig_for_a_user(tmp_path: Path):
     arguments = ("kubeconfig", "--server", "https://127.0.0.1:6443", "--cert-dir", str(tmp_path), "--user", "ada")
     process = await start(tmp_path, *arguments)

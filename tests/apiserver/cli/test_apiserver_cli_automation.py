@@ -24,8 +24,6 @@ from kvcluster.client import TlsConfig
 from tests.apiserver.cli.processes import ROOT, start
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
-
 
 async def run(directory: Path, *arguments: str) -> tuple[int | None, str, str]:
     """Runs a command and returns its exit code, output and errors."""

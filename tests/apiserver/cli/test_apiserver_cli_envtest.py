@@ -99,7 +99,6 @@ def serve_webhook() -> Iterator[dict[str, str]]:
         }
 
 
-@pytest.mark.process
 def test_the_binaries_start_with_envtests_flags_and_call_a_webhook(directory: Path):
     with new_environment(directory, "--kubernetes-version=1.34") as environment, serve_webhook() as client_config:
         environment.start_etcd()
@@ -133,7 +132,6 @@ def test_the_binaries_start_with_envtests_flags_and_call_a_webhook(directory: Pa
 
 @pytest.mark.integration
 @each_etcd
-@pytest.mark.process
 async def test_objects_survive_restarts_and_etcd_clients_see_them(directory: Path, etcd_flags: tuple[str, ...]):
     with new_environment(directory) as environment:
         environment.start_etcd(*etcd_flags)
@@ -187,7 +185,6 @@ def test_these_tests_use_every_option():
     assert [option[2:].partition("=")[0].replace("-", "_") for option in OPTIONS] == [*ComponentOptions._fields]
 
 
-@pytest.mark.process
 def test_controllers_of_the_command_and_of_the_suite_add_up(extended: Environment):
     owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "1"}
     call(extended, "POST", CONFIG_MAPS, {"metadata": {"name": "orphan", "ownerReferences": [owner]}})
@@ -199,7 +196,6 @@ def test_controllers_of_the_command_and_of_the_suite_add_up(extended: Environmen
     assert call(extended, "GET", f"{CONFIG_MAPS}/kube-root-ca.crt")[0] == 404, "another controller runs, too"
 
 
-@pytest.mark.process
 def test_pods_are_scheduled_and_run_on_the_nodes(extended: Environment):
     assert len(call(extended, "GET", "/api/v1/nodes")[1]["items"]) == 2
     call_test_api(extended, "apply", manifests=pod("web"))
@@ -207,7 +203,6 @@ def test_pods_are_scheduled_and_run_on_the_nodes(extended: Environment):
     assert call(extended, "GET", "/api/v1/namespaces/default/pods/web")[1]["status"]["phase"] == "Running"
 
 
-@pytest.mark.process
 def test_the_test_api_injects_faults_and_resets_the_cluster(extended: Environment):
     assert (extended.cert_dir / "test-api-url").stat().st_mode & 0o077 == 0
     call_test_api(extended, "fail", verb="create", resource="configmaps", status=503, times=1)
@@ -216,14 +211,12 @@ def test_the_test_api_injects_faults_and_resets_the_cluster(extended: Environmen
     assert call(extended, "GET", f"{CONFIG_MAPS}/a")[0] == 404
 
 
-@pytest.mark.process
 def test_manual_time_moves_only_when_a_test_advances_it(extended: Environment):
     before_s = call_test_api(extended, "now_s")
     call_test_api(extended, "advance", seconds=5)
     assert call_test_api(extended, "now_s") == pytest.approx(before_s + 5, rel=0, abs=1e-5)
 
 
-@pytest.mark.process
 def test_flags_of_serve_are_passed_on(extended: Environment):
     service = {"metadata": {"name": "web"}, "spec": {"type": "NodePort", "ports": [{"port": 80}]}}
     _, created = call(extended, "POST", "/api/v1/namespaces/default/services", service)
@@ -271,7 +264,6 @@ input()
 @pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="it waits with pidfd_open")
 @each_etcd
-@pytest.mark.process
 def test_the_binaries_exit_when_the_suite_is_killed(directory: Path, etcd_flags: tuple[str, ...]):
     from apiserver.sandbox import kernel  # some builds of Python lack os.pidfd_open
 
@@ -285,7 +277,6 @@ def test_the_binaries_exit_when_the_suite_is_killed(directory: Path, etcd_flags:
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_etcd_with_a_flag_of_its_own_is_a_full_member(directory: Path):
     with new_environment(directory) as environment:
         environment.start_etcd("--name=mine")
@@ -295,7 +286,6 @@ async def test_etcd_with_a_flag_of_its_own_is_a_full_member(directory: Path):
             assert [member.name for member in await store.members()] == ["mine"]
 
 
-@pytest.mark.process
 def test_the_default_directory_is_in_the_cache_and_has_kubectl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     (kubectl := tmp_path / "kubectl").write_text('#!/bin/sh\necho "kubectl $1"')
     kubectl.chmod(0o755)
@@ -313,7 +303,6 @@ def test_each_set_of_options_has_its_own_directory(tmp_path: Path):
     assert write_assets(tmp_path) == directories[0]
 
 
-@pytest.mark.process
 def test_parallel_calls_write_one_directory_and_repair_it(tmp_path: Path):
     with ThreadPoolExecutor(4) as pool:
         assert set(pool.map(lambda _: run_envtest([], tmp_path), range(4))) == {0}

@@ -73,7 +73,6 @@ def read_lines(process: subprocess.Popen[str], last: str) -> list[str]:
     return lines
 
 
-@pytest.mark.process
 def test_watch_says_who_does_what_with_an_object_and_what_belongs_to_it(kube: LocalCluster):
     with watch(kube, "deployment/web") as process:
         kube.apply(WEB)
@@ -90,7 +89,6 @@ def test_watch_says_who_does_what_with_an_object_and_what_belongs_to_it(kube: Lo
 
 
 @pytest.mark.integration
-@pytest.mark.process
 def test_watch_can_be_limited_to_an_actor_and_a_resource(kube: LocalCluster):
     with watch(kube, "pods", "--actor", "scheduler") as process:
         kube.apply(WEB)
@@ -108,7 +106,6 @@ spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80}]}
 """
 
 
-@pytest.mark.process
 def test_every_change_has_an_author(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     with watch(kube) as process:
         kube.apply([*yaml.safe_load_all(WEB), yaml.safe_load(SERVICE)])
@@ -152,7 +149,6 @@ async def test_the_awaitable_dashboard_opens_its_url(kube: LocalCluster, monkeyp
 
 
 @pytest.mark.integration
-@pytest.mark.process
 def test_watch_begins_with_what_has_just_happened_and_follows_a_deletion_to_the_pods(kube: LocalCluster):
     kube.apply(WEB)
     kube.wait("deployment/web", "Available")
@@ -172,7 +168,6 @@ def test_watch_begins_with_what_has_just_happened_and_follows_a_deletion_to_the_
 
 
 @pytest.mark.integration
-@pytest.mark.process
 def test_watch_says_that_an_object_does_not_exist_yet(kube: LocalCluster):
     command = [sys.executable, "-m", "apiserver", "watch", "deploy/wbe", "--kubeconfig", str(kube.kubeconfig_path)]
     with run_process(command, stderr=subprocess.PIPE, text=True) as process:

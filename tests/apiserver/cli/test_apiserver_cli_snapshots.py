@@ -21,9 +21,6 @@ from tests.apiserver.cli.test_apiserver_cli import up
 from tests.processes import find_binary, kubectl_command, run_etcd
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
-
-
 DEAD_SINCE = "2024-05-01T10:00:00Z"
 """The time at which the snapshot's cluster stopped."""
 

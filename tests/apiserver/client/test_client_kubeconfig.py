@@ -30,7 +30,6 @@ def test_server_token_and_namespace_are_read(tmp_path):
     assert HttpTransport.from_kubeconfig(config).url == "http://127.0.0.1:1"
 
 
-@pytest.mark.process
 def test_exec_plugin_supplies_the_token(tmp_path):
     """The plugin's command is relative to the file, and gets the request in the environment."""
     plugin = tmp_path / "plugin"
@@ -56,13 +55,9 @@ def test_exec_plugin_supplies_the_token(tmp_path):
         ({"current-context": ""}, "no current-context; there are: c"),
         ({"clusters": []}, "no cluster named 'k'; there are: none"),
         ({"cluster": {"server": "127.0.0.1"}}, "server '127.0.0.1' is not an http:// or https:// URL"),
-        pytest.param({"user": {"exec": {"command": "./absent"}}}, "absent: No such file", marks=pytest.mark.process),
-        pytest.param(
-            {"user": {"exec": {"command": "false"}}}, "exec: false failed (exit code 1)", marks=pytest.mark.process
-        ),
-        pytest.param(
-            {"user": {"exec": {"command": "true"}}}, "true did not print an ExecCredential", marks=pytest.mark.process
-        ),
+        ({"user": {"exec": {"command": "./absent"}}}, "absent: No such file"),
+        ({"user": {"exec": {"command": "false"}}}, "exec: false failed (exit code 1)"),
+        ({"user": {"exec": {"command": "true"}}}, "true did not print an ExecCredential"),
         ({"user": {"auth-provider": {"name": "gcp"}}}, "auth-provider is not supported"),
         ({"user": {"token": "t", "as": "jane"}}, "as is not supported"),
         ({"user": {"tokenFile": "absent"}}, "tokenFile absent: No such file"),

@@ -28,7 +28,6 @@ assert found.keys() == testing.ROWS.keys()
 """
 
 
-@pytest.mark.process
 def test_every_row_is_measured():
     run = subprocess.run([sys.executable, "-c", MEASURE], cwd=ROOT, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stderr

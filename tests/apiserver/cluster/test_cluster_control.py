@@ -160,7 +160,6 @@ async def test_the_members_of_another_store_are_shown():
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_processes_stay_killed_until_they_are_started(tmp_path: Path):
     async with SupervisedCluster(nodes=1, members=3, port=0, socket_dir=tmp_path) as cluster:
         client = cluster.client()

@@ -31,7 +31,6 @@ def run_script(*arguments: str) -> str:
     return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("name", ["LocalCluster", "AsyncLocalCluster", "Cluster", "AsyncCluster"])
 def test_a_cluster_changes_no_setting_of_its_process(name: str):
     assert json.loads(run_script("state", name)) == UNCHANGED
@@ -78,7 +77,6 @@ def test_tune_gc_tunes_the_collector_until_the_cluster_stops(make: type[LocalClu
     assert (gc.get_threshold(), gc.callbacks) == before and gc.get_freeze_count() == 0
 
 
-@pytest.mark.process
 def test_stopped_clusters_leave_no_objects_behind():
     """The cheap variant of the next test: it counts objects, because the size of a process varies by megabytes."""
     assert int(run_script("objects", "10")) <= 0

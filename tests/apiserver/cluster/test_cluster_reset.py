@@ -257,7 +257,6 @@ def test_each_cluster_stores_the_crds_of_apply_with_its_own_uid_and_time():
     assert set(re.findall(r"\d+-\d+-\d+T[\d:]+Z", json.dumps(second))) == {"1970-01-01T01:00:00Z"}
 
 
-@pytest.mark.process
 @pytest.mark.skipif(not find_kubectl(), reason="needs kubectl")
 def test_a_kustomization_of_apply_is_built_again_when_its_base_changes(tmp_path: Path):
     for directory, resource in (("base", "settings.json"), ("overlay", "../base")):

@@ -146,7 +146,6 @@ def test_a_permanently_failed_component_can_be_started():
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_killed_processes_are_restarted(tmp_path: Path):
     async with SupervisedCluster(nodes=1, members=1, port=0, socket_dir=tmp_path) as cluster:
         await run_pod(cluster.client(), "before")
@@ -181,7 +180,6 @@ def warnings() -> Iterator[Warnings]:
     log.removeHandler(warnings)
 
 
-@pytest.mark.process
 async def test_a_killed_member_of_the_store_is_replaced(tmp_path: Path, warnings: Warnings):
     async with SupervisedCluster(nodes=0, members=3, port=0, socket_dir=tmp_path, controllers=()) as cluster:
         os.kill(cluster.pid_of("m1"), signal.SIGKILL)
@@ -189,7 +187,6 @@ async def test_a_killed_member_of_the_store_is_replaced(tmp_path: Path, warnings
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_a_store_with_a_data_directory_keeps_its_objects(tmp_path: Path, warnings: Warnings):
     options = {
         "nodes": 0,
@@ -208,7 +205,6 @@ async def test_a_store_with_a_data_directory_keeps_its_objects(tmp_path: Path, w
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_an_alarm_is_logged_and_does_not_prevent_the_next_start(tmp_path: Path, warnings: Warnings, monkeypatch):
     monkeypatch.setattr(processes, "ALARMS_S", 0.1)
     options = {
@@ -228,7 +224,6 @@ async def test_an_alarm_is_logged_and_does_not_prevent_the_next_start(tmp_path: 
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_the_cluster_fails_if_its_store_loses_all_data(tmp_path: Path):
     async with SupervisedCluster(nodes=0, members=1, port=0, socket_dir=tmp_path, controllers=()) as cluster:
         os.kill(cluster.pid_of("m0"), signal.SIGKILL)

@@ -159,7 +159,6 @@ async def test_of_changes_that_the_server_has_forgotten_the_object_names_the_aut
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_a_server_in_its_own_process_knows_the_authors_too(tmp_path: Path):
     async with SupervisedCluster(nodes=0, members=1, port=0, socket_dir=tmp_path, controllers=()) as cluster:
         client = cluster.client()

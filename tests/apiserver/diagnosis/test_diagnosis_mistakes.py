@@ -113,7 +113,6 @@ def test_try_finds_mistakes_that_no_status_shows():
     assert [each for each in expected if not any(matches(each, line) for line in lines)] == []
 
 
-@pytest.mark.process
 @pytest.mark.skipif(not find_kubectl(), reason="kubectl builds the kustomization")
 def test_the_examples_get_no_false_warning():
     manifests = read_manifests([EXAMPLES]).manifests  # some YAML files configure other tools, and are not manifests

@@ -72,7 +72,6 @@ def read_servers(directory: Path) -> set[str]:
     return {json.loads(file.read_text())["clusters"][0]["cluster"]["server"] for file in directory.glob("kubeconfig.*")}
 
 
-@pytest.mark.process
 async def test_a_replay_with_every_flag(tmp_path: Path):
     """The operator would retry within the default patience. Until then two Secrets are missing, and one is masked."""
     write_steps(tmp_path, CHECKED_STEPS)
@@ -176,7 +175,6 @@ async def test_a_failed_reference_is_shown_with_the_requests_and_the_log(tmp_pat
     assert re.search(r"create +secrets +default/blog-b +201", error)
 
 
-@pytest.mark.process
 async def test_an_unknown_kind_of_fault_is_rejected_also_if_the_flag_is_repeated(tmp_path: Path):
     code, out, error = await run(tmp_path, "--faults", "kill,flood", "--faults", "500", "--", "true")
     assert (code, out) == (2, "") and "faults 'flood': expected one or more of" in error

@@ -54,7 +54,6 @@ def test_a_crash_between_two_writes_is_found_and_the_cluster_is_left_alone(kube:
     assert kube.get("configmap/blog") is None
 
 
-@pytest.mark.process
 def test_a_scenario_that_outlives_its_run_cannot_reach_the_next(kube: LocalCluster):
     earlier: list[LocalCluster] = []
 
@@ -299,17 +298,15 @@ def test_a_budget_says_what_it_has_left_out(kube: LocalCluster):
         ({"budget_s": -1}, ValueError, "budget_s -1: it must be a number of seconds above 0"),
         ({"jobs": 0}, ValueError, "at least 1"),
         ({"patience_s": 0}, ValueError, "above 0"),
-        pytest.param(
+        (
             {"operator": ["no-such-operator"], "jobs": 1},
             ExplorationError,
             "cannot be started: .*no-such-operator",
-            marks=pytest.mark.process,
         ),
-        pytest.param(
+        (
             {"operator": ["sh", "-c", "echo oops; exit 3"]},
             ExplorationError,
             "(?s)code 3 before its first request.*oops",
-            marks=pytest.mark.process,
         ),
         pytest.param({"only": "kill:create:secrets:blog:1"}, ExplorationError, "did you mean kill:", marks=slow),
         pytest.param({"operator": ["sleep", "600"]}, ExplorationError, "sent no request within", marks=slow),
@@ -322,7 +319,6 @@ def test_bad_input_gets_one_sentence(kube: LocalCluster, arguments: dict, error:
         kube.explore(**{"scenario": scenario, "operator": mirror(), **arguments})
 
 
-@pytest.mark.process
 def test_an_operator_that_never_connects_is_quoted(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("apiserver.explore.running.runs.START_S", 1.0)
     with pytest.raises(ExplorationError, match="(?s)sent no request within .*401 Unauthorized"):

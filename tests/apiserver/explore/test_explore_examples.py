@@ -9,7 +9,6 @@ from tests.docs.test_docs_examples import NEED_EXPLORE, run_examples
 pytestmark = pytest.mark.integration
 
 
-@pytest.mark.process
 @pytest.mark.timeout(900)
 def test_the_examples_pass():
     run_examples(*NEED_EXPLORE)

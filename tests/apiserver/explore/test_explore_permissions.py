@@ -37,7 +37,6 @@ def scenario(kube: LocalCluster) -> None:
     kube.wait("secret/blog-a")
 
 
-@pytest.mark.process
 def test_a_denial_on_an_error_path_is_an_alarm_and_a_probe_is_a_warning(kube: LocalCluster):
     kube.apply([*installation(), deployment("unrelated")])
     operator, only = mirror("event-on-error", "probe"), ["500:create:secrets:blog-a:1", "kill:create:secrets:blog-a:1"]

@@ -52,13 +52,11 @@ def test_a_scaffolded_sample_may_have_a_spec_without_a_value(kube: LocalCluster)
     assert "spec" not in kube.apply(sample.obj)[0]
 
 
-@pytest.mark.process
 def test_it_is_an_error_if_the_server_rejects_all_samples(kube: LocalCluster):
     with pytest.raises(ExplorationError, match=r"^the sample site/Stub cannot be applied: .*metadata.name: Invalid"):
         kube.explore(samples=INVALID_SAMPLE, operator=OPERATOR)
 
 
-@pytest.mark.process
 def test_a_rejected_sample_is_a_warning_and_the_others_are_checked(kube: LocalCluster):
     options = {"properties": ["restart"], "faults": [], "patience_s": 1, "check": False}
     result = kube.explore(samples=[INVALID_SAMPLE, SAMPLE], operator=OPERATOR, **options)
@@ -84,7 +82,6 @@ def test_a_step_can_name_the_version_of_a_resource(kube: LocalCluster):
         kube.get("sites.v2.example.com/blog")
 
 
-@pytest.mark.process
 def test_a_violation_is_reported_with_steps_that_reproduce_it(kube: LocalCluster, tmp_path: Path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     only = [DRIFT, "restart:*", "recovery:*"]
@@ -149,7 +146,6 @@ def test_an_accepted_violation_passes_beside_the_faults_of_a_scenario(kube: Loca
     assert [alarm.reason for alarm in result.accepted] == ["Not repaired."]
 
 
-@pytest.mark.process
 def test_an_edit_that_stays_is_a_warning(kube: LocalCluster):
     edit = "drift:site/blog:edit:configmap/blog"
     result = kube.explore(samples=SAMPLE, operator=OPERATOR, only=edit, patience_s=1, check=False)
@@ -157,7 +153,6 @@ def test_an_edit_that_stays_is_a_warning(kube: LocalCluster):
     assert [warning.verdict for warning in result.warnings] == ["edit not reverted"]
 
 
-@pytest.mark.process
 def test_an_operator_that_crashes_on_a_valid_spec_raises_an_alarm(kube: LocalCluster):
     source = (
         "import controller, crash\n"
@@ -301,7 +296,6 @@ def test_an_alarm_says_that_kopf_was_still_going_to_retry(kube: LocalCluster):
     assert alarm.runs[0].remark == "kopf is still going to retry a handler, so a longer patience may let it recover"
 
 
-@pytest.mark.process
 def test_a_check_that_has_begun_within_the_budget_is_decided(kube: LocalCluster, tmp_path: Path, monkeypatch):
     """The budget ends when the operator sees the change, which it ignores."""
     source = f"""
@@ -318,13 +312,11 @@ controller.run(reconcile)
         kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=1, **options)
 
 
-@pytest.mark.process
 def test_a_fault_that_is_named_beside_the_checks_cannot_get_lost_in_the_budget(kube: LocalCluster):
     with pytest.raises(ExplorationError, match=f"the fault {KILL} got no result within the budget"):
         kube.explore(samples=SAMPLE, operator=OPERATOR, only=["restart:*", KILL], budget_s=0.01, patience_s=1)
 
 
-@pytest.mark.process
 def test_a_pattern_may_select_faults_and_no_check(kube: LocalCluster):
     result = kube.explore(samples=SAMPLE, operator=OPERATOR, only="ki*:secrets:*", check=False)
     assert [(run.fault.id, run.verdict) for run in result.runs] == [(KILL, "passed")]
@@ -436,7 +428,6 @@ controller.run(reconcile, watch=["configmaps"])
     assert alarm.symptoms[0].endswith("the operator keeps sending: update configmaps")
 
 
-@pytest.mark.process
 def test_an_entry_that_remains_in_a_shared_object_violates_cleanup(kube: LocalCluster):
     source = """
 import controller
@@ -453,7 +444,6 @@ controller.run(reconcile)
     ]
 
 
-@pytest.mark.process
 def test_a_restart_may_write_its_time_into_a_status_but_not_into_a_dependent(kube: LocalCluster):
     source = """
 import controller, datetime

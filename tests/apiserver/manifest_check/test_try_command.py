@@ -34,7 +34,6 @@ def snippets(language: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", PAGE, re.M | re.S)
 
 
-@pytest.mark.process
 async def test_manifests_give_no_commands_to_a_ci_service(tmp_path: Path):
     """GitHub, Azure and TeamCity interpret some output lines as commands."""
     for number, name in enumerate(("::error file=x::y", "##vso[task.setvariable]x", "##teamcity[buildStop]")):
@@ -45,7 +44,6 @@ async def test_manifests_give_no_commands_to_a_ci_service(tmp_path: Path):
     assert not re.search(r"^\s*::|##\w*\[", out, re.M)
 
 
-@pytest.mark.process
 async def test_a_named_pipe_is_no_manifest(tmp_path: Path):
     os.mkfifo(tmp_path / "pipe.yaml")
     (tmp_path / "map.yaml").write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
@@ -98,7 +96,6 @@ spec:
 """
 
 
-@pytest.mark.process
 async def test_mistakes_are_explained(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(MISTAKES)
     code, out, _ = await run(tmp_path, "all.yaml", "--summary", "summary.md")
@@ -160,7 +157,6 @@ spec: {volumes: [{name: tls, secret: {secretName: web-tls}}], containers: [{name
 """
 
 
-@pytest.mark.process
 async def test_missing_objects_are_mistakes_unless_a_controller_creates_them(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(INCOMPLETE)
     code, out, _ = await run(tmp_path, "all.yaml")
@@ -263,7 +259,6 @@ spec: {selector: {cluster: orders}, ports: [{port: 5432}]}
 """
 
 
-@pytest.mark.process
 async def test_objects_whose_target_is_missing_are_mistakes_unless_an_operator_makes_it(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(LOST)
     code, out, _ = await run(tmp_path, "all.yaml")
@@ -327,7 +322,6 @@ class Guard(BaseHTTPRequestHandler):
         """Prints nothing."""
 
 
-@pytest.mark.process
 async def test_webhooks_decide_about_the_other_manifests(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(WEBHOOK)
     with ThreadingHTTPServer(("127.0.0.1", 0), Guard) as server:
@@ -341,7 +335,6 @@ async def test_webhooks_decide_about_the_other_manifests(tmp_path: Path):
     assert (await run(tmp_path, "all.yaml", "--service=guard"))[0] == 2
 
 
-@pytest.mark.process
 async def test_pods_that_need_a_gpu_are_placed_if_the_nodes_have_devices(tmp_path: Path):
     (tmp_path / "train.yaml").write_text("""
 apiVersion: resource.k8s.io/v1
@@ -365,7 +358,6 @@ spec:
     )
 
 
-@pytest.mark.process
 async def test_manifests_without_mistakes_and_without_files(tmp_path: Path):
     assert await run(tmp_path, str(ROOT / "examples/web.yaml")) == (
         0,
@@ -375,7 +367,6 @@ async def test_manifests_without_mistakes_and_without_files(tmp_path: Path):
     assert (await run(tmp_path, "."))[::2] == (2, "apiserver: .: there are no manifests (.yaml, .yml, .json)\n")
 
 
-@pytest.mark.process
 async def test_warnings_fail_only_with_strict(tmp_path: Path):
     (tmp_path / "all.yaml").write_text("""
 {apiVersion: v1, kind: ServiceAccount, metadata: {name: robot}, imagePullSecrets: [{name: registry}]}
@@ -404,7 +395,6 @@ spec:
 """
 
 
-@pytest.mark.process
 async def test_a_strict_check_on_github_with_more_nodes(tmp_path: Path):
     """With the default of three nodes, the Job is not ready. With four it runs, and its readiness is unknown."""
     (tmp_path / "job.yaml").write_text(ON_THE_FOURTH_NODE)

@@ -15,9 +15,6 @@ import pytest
 from apiserver.cluster import write_kubeconfig
 from tests.processes import RUN_PYTEST
 
-pytestmark = pytest.mark.process
-
-
 ROOT = Path(__file__).resolve().parents[3]
 MAX_GROWTH_BYTES = 10_000
 

@@ -83,7 +83,6 @@ def test_baseline(kube, run):
 
 
 @pytest.mark.integration
-@pytest.mark.process
 @pytest.mark.skipif(not shutil.which("kubectl"), reason="needs kubectl")
 @with_both_fixtures
 def test_kubectl_remembers_nothing_of_the_previous_test(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, header: str):

@@ -33,7 +33,6 @@ def first_cluster(tmp_path_factory: pytest.TempPathFactory) -> str:
         return subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
-@pytest.mark.process
 @pytest.mark.skipif(not find_kubectl(), reason="needs kubectl")
 @with_both_fixtures
 @pytest.mark.parametrize("seeds", [["all"], pytest.param(list(range(30)), marks=SLOW)], ids=["all", "random"])

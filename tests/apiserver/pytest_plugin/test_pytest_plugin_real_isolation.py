@@ -153,7 +153,6 @@ def test_skips(kube):
     assert "1 passed" in report, report
 
 
-@pytest.mark.process
 def test_the_leftovers_of_a_killed_run_harm_nobody_and_the_next_run_names_them(kube, tmp_path: Path):
     suite = f"""
 import os
@@ -191,7 +190,6 @@ def test_killed(kube):
     assert list_objects(kube).keys() >= {*before, *(obj["metadata"]["uid"] for obj in colleague[:2])}
 
 
-@pytest.mark.process
 @pytest.mark.parametrize(
     ("options", "victim"),
     [
@@ -217,7 +215,6 @@ def test_interrupted(kube):
     assert list_objects(kube) == before and kube.list("validatingwebhookconfigurations") == []
 
 
-@pytest.mark.process
 def test_a_crd_stays_until_the_last_worker_has_finished_with_it(kube, tmp_path: Path):
     suite = """
 @pytest.mark.xdist_group("first")

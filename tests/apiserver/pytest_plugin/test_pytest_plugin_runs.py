@@ -165,7 +165,6 @@ def test_cause(kube):
     assert "loop_thread.py" not in report and "/apiserver/" not in report
 
 
-@pytest.mark.process
 def test_the_report_of_a_failed_test_has_the_log_of_its_operator(tmp_path: Path):
     suite = """
 from tests.apiserver.testing.installations import installation, mirror

@@ -44,7 +44,6 @@ spec:
 """
 
 
-@pytest.mark.process
 @pytest.mark.skipif(bool(missing_packages("process")), reason="pods reach the API server only with nftables")
 def test_pods_cannot_take_the_rights_of_an_administrator():
     """Pods can use neither the cluster's kubeconfig nor a copy of it. Their own service account works."""
@@ -78,7 +77,6 @@ def local_node(name: str) -> Object:
     return {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "spec": {"providerID": f"local://{name}"}}
 
 
-@pytest.mark.process
 async def test_creating_and_deleting_node_objects_starts_and_stops_nodes():
     async with AsyncLocalCluster(nodes=1, runtime="process") as cluster:
         kube = cluster.objects

@@ -42,7 +42,6 @@ spec:
 SERVE = "printf hello > /page; exec busybox httpd -f -p 80 -h /"
 
 
-@pytest.mark.process
 @pytest.mark.skipif(bool(missing_packages("cri")), reason=f"not installed: {' '.join(missing_packages('cri'))}")
 def test_a_deployment_runs_containers_from_an_image(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))

@@ -34,7 +34,6 @@ def list_devices(socket: Path) -> list[str]:
     return sorted(device.device_name for claim in claims for device in claim.claim_resources)
 
 
-@pytest.mark.process
 @pytest.mark.skipif(bool(missing_packages("cri")), reason=f"not installed: {' '.join(missing_packages('cri'))}")
 def test_containers_get_the_devices_that_a_driver_prepares(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))

@@ -52,7 +52,6 @@ def test_a_loaded_image_is_listed(run, tmp_path):
     assert line.endswith(" MB  docker.io/library/web:1")
 
 
-@pytest.mark.process
 @pytest.mark.skipif(missing_packages("cri") != [], reason="packages for the runtime cri are missing")
 async def test_a_container_runs_without_a_cluster(tmp_path):
     layer = io.BytesIO()
@@ -80,7 +79,6 @@ def test_files_that_are_not_images_are_rejected(run, tmp_path):
     assert run("list") == (0, [])
 
 
-@pytest.mark.process
 def test_an_image_is_built_from_a_dockerfile(run, tmp_path):
     if find_engine() is None:  # not in a marker: every worker would start the engine while it collects the tests
         pytest.skip("needs buildah, podman or docker")

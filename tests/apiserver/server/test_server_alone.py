@@ -7,8 +7,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 APISERVER = Path(__file__).parents[3] / "apiserver"
 CLIENTS = [
     "client",
@@ -45,7 +43,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.process
 def test_the_server_stores_and_returns_an_object_without_the_code_of_its_clients(tmp_path: Path):
     shutil.copytree(APISERVER, tmp_path / "apiserver", ignore=shutil.ignore_patterns("__pycache__"))
     for name in CLIENTS:

@@ -18,8 +18,6 @@ from apiserver.testing.operator.pod import process as operator_process
 from apiserver.testing.operator.supervisor import Command, Supervisor
 from kvcluster.support.security.pki import make_kubeconfig_key
 
-pytestmark = pytest.mark.process
-
 
 class FakeHost:
     """A manual clock, and the scheduler statistics of the operator's threads."""

@@ -24,8 +24,6 @@ from tests.apiserver.testing.operator_pods import manager as manager
 from tests.apiserver.testing.operator_pods import namespaces as namespaces
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
-
 CRD = """
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition

@@ -58,7 +58,6 @@ def test_home_has_the_kubeconfig_of_the_run_and_the_caches_of_the_user(tmp_path:
 
 
 @on_linux
-@pytest.mark.process
 @pytest.mark.parametrize("ending", ["killed", "exits"])
 def test_a_daemon_does_not_outlive_the_operator(start: Start, tmp_path: Path, ending: str):
     """The daemon has another session, no parent and no environment."""
@@ -75,7 +74,6 @@ def test_a_daemon_does_not_outlive_the_operator(start: Start, tmp_path: Path, en
     assert not daemon.exists()
 
 
-@pytest.mark.process
 def test_a_lost_port_is_recognized_by_its_holder_and_not_by_the_log(start: Start, tmp_path: Path):
     process = start("echo", "{port}", "failed to bind: address already in use")
     wait_for_exit(process)
@@ -84,7 +82,6 @@ def test_a_lost_port_is_recognized_by_its_holder_and_not_by_the_log(start: Start
         assert process.has_lost_port
 
 
-@pytest.mark.process
 def test_the_faster_clock_starts_at_the_time_of_the_cluster_and_leaves_no_files(start: Start, tmp_path: Path):
     try:
         clock = find_faster_clock(100, [sys.executable])

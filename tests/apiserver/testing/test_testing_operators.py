@@ -193,7 +193,6 @@ def test_a_certificate_for_another_host_is_kept_and_rejected(kube: LocalCluster,
     assert (tmp_path / "tls.crt").read_bytes() == certificate
 
 
-@pytest.mark.process
 @pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
 def test_the_webhook_directory_of_kubebuilder_is_a_kustomization(kube: LocalCluster, tmp_path: Path):
     (tmp_path / "manifests.yaml").write_text(WEBHOOKS)

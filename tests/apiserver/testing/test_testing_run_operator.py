@@ -11,7 +11,6 @@ import pytest
 from apiserver import LocalCluster
 from tests.apiserver.testing.installations import BLOG, deployment, installation, mirror
 
-pytestmark = pytest.mark.process
 ACCOUNT = "system:serviceaccount:ops:mirror"
 
 

@@ -45,7 +45,6 @@ def test_a_pod_runs_in_a_cluster_with_default_options():
         assert kube.wait("pod/web", "Running")["status"]["podIP"]
 
 
-@pytest.mark.process
 async def test_blocking_clients_and_subprocesses_work_inside_a_coroutine():
     async with LocalCluster() as kube:
         with kube.env():
@@ -115,7 +114,6 @@ def _use_and_stop(kube: LocalCluster, errors: multiprocessing.SimpleQueue[str]) 
     kube.stop()  # does not stop the cluster of the parent
 
 
-@pytest.mark.process
 def test_a_forked_process_cannot_use_the_cluster_of_its_parent():
     with LocalCluster(nodes=0) as kube:
         fork = multiprocessing.get_context("fork")
@@ -128,7 +126,6 @@ def test_a_forked_process_cannot_use_the_cluster_of_its_parent():
         assert kube.kubeconfig_path.exists()
 
 
-@pytest.mark.process
 def test_ctrl_c_ends_a_wait_and_the_cluster():
     script = """
 from apiserver import LocalCluster

@@ -165,7 +165,6 @@ def test_jitter_is_rarely_taken_for_a_backlog_and_does_not_hide_one():
 
 
 @pytest.mark.slow
-@pytest.mark.process
 @PUT_AND_WATCH
 async def test_the_knee_is_the_capacity_in_real_time(workload: str):
     async with await asyncio.get_running_loop().create_server(Stub(Queue(0.4, 130)).accept, "127.0.0.1", 0) as server:

@@ -49,7 +49,6 @@ async def url() -> AsyncIterator[str]:
         yield await cluster.listen()
 
 
-@pytest.mark.process
 async def test_a_run_prints_its_results_and_writes_files(url: str, tmp_path: Path):
     files = {kind: tmp_path / f"r.{kind}" for kind in ("json", "csv", "html", "png")}
     flags = [text for kind, path in files.items() for text in (f"--{kind}", str(path))]
@@ -65,7 +64,6 @@ async def test_a_run_prints_its_results_and_writes_files(url: str, tmp_path: Pat
     assert again.code == 0 and again.out.splitlines()[1].split()[-1] == "1.00" and "No verdict" in again.out
 
 
-@pytest.mark.process
 async def test_progress_is_printed_as_lines_without_a_terminal(url: str):
     process = await start_bench("put", "--endpoints", url, "--duration", "600", "--rate", "100")
     assert process.stderr is not None
@@ -80,14 +78,12 @@ async def test_progress_is_printed_as_lines_without_a_terminal(url: str):
     assert out.decode().startswith("INTERRUPTED: stopped by the user")
 
 
-@pytest.mark.process
 async def test_fail_if_gives_exit_code_1(url: str):
     output = await run_bench("range", "--endpoints", url, *SMALL, "--fail-if", "errors > 0", "--fail-if", "errors == 0")
     assert output.code == 1
     assert output.err == "kvcluster: errors == 0: it is 0\n"
 
 
-@pytest.mark.process
 async def test_a_sweep_without_a_sustained_step_gives_exit_code_1(url: str, tmp_path: Path):
     step = ("--start", "200", "--max-steps", "1", "--duration", "0.1", "--warm-up", "0")
     files = ("--csv", str(tmp_path / "steps.csv"), "--json", str(tmp_path / "steps.json"))
@@ -120,7 +116,6 @@ def test_a_sweep_that_finds_no_limit_reports_its_finished_steps(
     assert exit.value.code == code and "at least 100 requests/s" in out and line in out
 
 
-@pytest.mark.process
 async def test_kube_watch_takes_the_server_from_a_kubeconfig():
     async with LocalCluster(nodes=0, controllers=None, scheduler=None) as kube:
         load = ("--informers", "3", "--put-total", "5", "--warm-up", "0", "--namespace", "load", "--no-progress")
@@ -157,7 +152,6 @@ def test_invalid_arguments_give_one_line_and_exit_code_2(
     assert text in error and len(error.splitlines()) == 1
 
 
-@pytest.mark.process
 async def test_an_unreachable_server_gives_one_line_and_exit_code_1():
     output = await run_bench("put", "--endpoints", "127.0.0.1:1", "--no-progress")
     assert (output.code, output.err) == (1, "kvcluster: http://127.0.0.1:1: Connection refused\n")

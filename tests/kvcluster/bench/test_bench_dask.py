@@ -9,7 +9,6 @@ from kvcluster.bench import LoadError, Plan, run_on_dask
 pytestmark = pytest.mark.integration
 
 
-@pytest.mark.process
 async def test_too_few_threads_are_reported():
     """The reader would take the only thread, and wait for the writer for ever."""
     distributed = pytest.importorskip("distributed")

@@ -154,7 +154,6 @@ sys.stdin.read()
 
 
 @on_linux
-@pytest.mark.process
 async def test_the_server_is_what_the_workers_are_connected_to_and_what_is_behind_that():
     processes, ports = [], []
     pipe = asyncio.subprocess.PIPE

@@ -125,13 +125,11 @@ async def check(plan: Plan) -> None:
     assert 0 < result["latency_ms"]["p50"] <= result["latency_ms"]["max"]
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("resource", ["configmaps", "secrets", "leases", "pods"])
 async def test_every_informer_gets_every_event(url: str, resource: str):
     await check(replace(SMALL, endpoints=[url], resource=resource))
 
 
-@pytest.mark.process
 async def test_kubeconfig_names_the_server_and_the_client_certificate(tmp_path: Path):
     """The server uses TLS and RBAC, and rejects all other clients."""
     path = tmp_path / "kubeconfig"
@@ -140,14 +138,12 @@ async def test_kubeconfig_names_the_server_and_the_client_certificate(tmp_path: 
         await check(replace(SMALL, endpoints=[], kubeconfig=str(path)))
 
 
-@pytest.mark.process
 async def test_second_run_is_not_affected_by_the_objects_of_the_first(url: str):
     plan = replace(SMALL, endpoints=[url], put_total=9)  # the last cycle is incomplete, so some objects remain
     await check(plan)
     await check(replace(plan, rate=500.0, warm_up_s=0.1))
 
 
-@pytest.mark.process
 async def test_result_of_a_run_whose_server_stops_is_kept():
     async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
         stopping: list[asyncio.Task[None]] = []
@@ -163,7 +159,6 @@ async def test_result_of_a_run_whose_server_stops_is_kept():
     assert result.watch["duplicates"] == result.watch["out_of_order"] == 0
 
 
-@pytest.mark.process
 @pytest.mark.parametrize(
     ("change", "text"),
     [
@@ -178,7 +173,6 @@ async def test_run_that_cannot_start_raises_an_error_with_the_reason(change: dic
         await run_plan(replace(SMALL, **{"workers": 1, **change}))
 
 
-@pytest.mark.process
 async def test_token_of_the_file_is_sent(tmp_path: Path):
     """The server records the Authorization headers and rejects every request."""
     tokens: list[str] = []
@@ -204,7 +198,6 @@ async def test_token_of_the_file_is_sent(tmp_path: Path):
     assert set(tokens) == {"Bearer secret"}
 
 
-@pytest.mark.process
 async def test_expired_watch_is_reported_as_compacted_and_not_as_lost_events():
     """The server accepts every write, and closes every watch with 410 Gone."""
 

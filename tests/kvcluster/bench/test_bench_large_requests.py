@@ -30,7 +30,6 @@ def test_each_problem_fails_a_run(attempts: list[Attempt], silence: Silence, pro
 
 
 @pytest.mark.slow
-@pytest.mark.process
 @pytest.mark.timeout(300)
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_every_kind_succeeds_on_a_small_store():

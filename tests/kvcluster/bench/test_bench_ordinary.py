@@ -27,7 +27,6 @@ def test_both_tables_have_every_phase_with_the_median_of_its_ratios():
     assert ordinary.build_summary(results).count("0.40 ×") == 12
 
 
-@pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_a_client_that_exits_early_gives_no_result(tmp_path: Path):
     client = tmp_path / "client"

@@ -62,7 +62,6 @@ def count(request: Message, sent: bytes) -> int:
     return sent.count(len(payload).to_bytes(5) + payload)  # gRPC's prefix: not compressed, and the length
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("case", sorted({*get_args(WorkloadName), *CASES}.difference(TESTED_ELSEWHERE)))
 async def test_the_server_gets_the_requests_of_the_workload(case: str):
     settings, requests = CASES[case]

@@ -38,7 +38,6 @@ async def url() -> AsyncIterator[str]:
         yield await cluster.listen()
 
 
-@pytest.mark.process
 @pytest.mark.parametrize(
     ("unit", "plan"),
     [
@@ -67,7 +66,6 @@ async def test_result_has_the_metrics_of_the_run(url: str, unit: str, plan: Plan
     assert Plan(**json.loads(json.dumps(result["plan"]))) == replace(plan, endpoints=[url], server_pids=[os.getpid()])
 
 
-@pytest.mark.process
 async def test_operations_of_the_warm_up_do_not_count_towards_the_total():
     async with AsyncCluster(members=1) as cluster:
         plan = replace(SMALL, endpoints=[await cluster.listen()], clients=1, total=5, warm_up_s=0.3)
@@ -98,7 +96,6 @@ def test_random_keys_come_from_the_whole_key_space(workload: str):
     assert len({source(0) for _ in range(20_000)}) > 19_900
 
 
-@pytest.mark.process
 async def test_sequential_keys_and_sizes_are_as_planned():
     async with AsyncCluster(members=1) as cluster:
         plan = replace(
@@ -110,7 +107,6 @@ async def test_sequential_keys_and_sizes_are_as_planned():
     assert {len(kv.value) for kv in found.kvs} == {32}
 
 
-@pytest.mark.process
 async def test_leases_are_revoked_at_the_end():
     async with AsyncCluster(members=1) as cluster:
         await run_plan(replace(SMALL, endpoints=[await cluster.listen()], workload="lease", leases=7))
@@ -125,7 +121,6 @@ async def test_the_leader_is_found_from_any_endpoint():
             assert (await target_leader(replace(SMALL, endpoints=endpoints, target_leader=True))).endpoints == [leader]
 
 
-@pytest.mark.process
 async def test_all_workloads_run_on_a_real_etcd(etcd_url: str):
     for workload in ("put", "range", "txn", "mixed", "lease"):
         result = await run_plan(replace(SMALL, endpoints=[etcd_url], workload=workload, prefix="load/"))
@@ -135,7 +130,6 @@ async def test_all_workloads_run_on_a_real_etcd(etcd_url: str):
 # -- failures ----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.process
 @pytest.mark.parametrize(
     ("endpoint", "text"),
     [
@@ -165,7 +159,6 @@ async def serve_bytes(data: bytes) -> AsyncIterator[str]:
         yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
 
 
-@pytest.mark.process
 @pytest.mark.parametrize(
     ("data", "text"),
     [
@@ -180,7 +173,6 @@ async def test_server_of_another_protocol_is_named_in_the_error(data: bytes, tex
             await run_plan(replace(SMALL, endpoints=[endpoint]))
 
 
-@pytest.mark.process
 async def test_result_of_a_run_whose_server_stops_is_kept():
     async with AsyncCluster(members=1) as cluster:
         plan = replace(SMALL, endpoints=[await cluster.listen()], total=0, duration_s=60.0)
@@ -193,7 +185,6 @@ async def test_result_of_a_run_whose_server_stops_is_kept():
     assert result.operations > 0 and result.latency_ms["p99"] > 0
 
 
-@pytest.mark.process
 async def test_result_of_a_stopped_run_is_kept(url: str):
     stop = asyncio.Event()
     plan = replace(SMALL, endpoints=[url], total=0, duration_s=600.0, rate=50.0)
@@ -202,7 +193,6 @@ async def test_result_of_a_stopped_run_is_kept(url: str):
     assert not multiprocessing.active_children()
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("run", [run_plan, partial(run_sweep, sweep=Sweep())], ids=["run_plan", "run_sweep"])
 async def test_a_timeout_around_a_run_raises_and_the_run_cleans_up(run: Callable[[Plan], Awaitable[object]]):
     async with AsyncCluster(members=1) as cluster:
@@ -226,7 +216,6 @@ def when_measuring(callback: Callable[[], object]) -> AbstractContextManager[obj
     return mock.patch.object(BenchRun, "on_message", intercept)
 
 
-@pytest.mark.process
 async def test_run_stops_if_a_worker_is_killed(url: str):
     seen = asyncio.Event()
     plan = replace(SMALL, endpoints=[url], total=0, duration_s=600.0, workers=2)

@@ -37,14 +37,12 @@ def run(tmp_path, monkeypatch):
     servers.etcd_name.cache_clear()
 
 
-@pytest.mark.process
 def test_every_row_has_the_median_of_its_pairs(run):
     page = run("3.6.6")
     assert page.count("etcd 3.6.6.") == 1
     assert page.count("| **0.50** | 0.25, 9.00, 0.50 |") == len(store.ROWS)
 
 
-@pytest.mark.process
 def test_rows_that_are_not_selected_keep_their_figures_and_their_etcd(run):
     run("3.5.1")
     new, old = run("3.6.6", "--pairs", "1", "restart").split("etcd 3.5.1.")

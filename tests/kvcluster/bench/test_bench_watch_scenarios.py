@@ -47,7 +47,7 @@ def failure(condition: str, result: dict[str, Any]) -> str | None:
     return parse_condition(condition).failure(result)
 
 
-@pytest.fixture(params=["kvcluster", pytest.param("etcd", marks=pytest.mark.process)])
+@pytest.fixture(params=["kvcluster", "etcd"])
 async def urls(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[list[str]]:
     """A store of the test's own, because a compaction affects all keys."""
     if request.param == "etcd":
@@ -85,7 +85,6 @@ async def test_compacted_watchers_are_reported_and_lose_nothing(urls: list[str])
         assert "Compaction cancelled 3 watchers" in report and "duration of the compaction" in report
 
 
-@pytest.mark.process
 async def test_old_revision_is_the_first_one_after_the_warm_up():
     async with AsyncCluster(members=1) as cluster:
         plan = replace(PLAN, endpoints=[await cluster.listen()], scenarios=["old-revision"], warm_up_s=0.02)

@@ -106,6 +106,7 @@ def test_up_status_down(kvcluster: Command, tmp_path: Path):
     assert kvcluster("down").code == 1
 
 
+@pytest.mark.integration
 def test_status_says_what_fails_without_a_quorum(kvcluster: Command):
     up = kvcluster("up", "--base-port", "0")
     try:
@@ -129,6 +130,7 @@ def test_a_member_that_is_named_twice_is_killed_and_started_once(kvcluster: Comm
         kvcluster("down")
 
 
+@pytest.mark.integration
 def test_status_watch_succeeds_when_the_cluster_is_stopped(kvcluster: Command, environment: dict[str, str]):
     command = [sys.executable, "-m", "kvcluster", "status", "--watch"]
     try:

@@ -12,6 +12,7 @@ import pytest
 from kvcluster import AsyncCluster, Election, Lock, RangeOp, Session, connect, errors, keep_alive
 from kvcluster.client import LeaseInfo, RemoteClient, SessionExpired, Watcher
 from kvcluster.client.sync import connect as connect_sync
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 from .proxy import Proxy
@@ -30,7 +31,7 @@ FAULTS: dict[str, Callable[[Any, int], Awaitable[None]]] = {
     "latency": lambda faults, member: faults.delay_member(member, 2 * SHORT_S),
     "loss": lambda faults, member: faults.drop(member, 0.7),
 }
-each_role = pytest.mark.parametrize("role", ["leader", "follower"])
+each_role = pytest.mark.parametrize("role", integration_after(1, ["leader", "follower"]))
 
 
 @pytest.fixture
@@ -128,7 +129,7 @@ async def test_puts_resume_and_none_is_applied_twice(cluster: AsyncCluster, faul
 
 
 @each_role
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("fault", integration_after(1, FAULTS))
 async def test_blocking_client_fails_over(cluster: AsyncCluster, fault: str, role: str):
     member, urls = await choose(cluster, role)
     loop = asyncio.get_running_loop()
@@ -204,7 +205,7 @@ async def test_learner_is_skipped(cluster: AsyncCluster):
 
 
 @each_role
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("fault", integration_after(1, FAULTS))
 async def test_standby_takes_over_a_lock_and_an_election(cluster: AsyncCluster, fault: str, role: str):
     member, urls = await choose(cluster, role)
     async with (

@@ -97,6 +97,7 @@ async def test_impossible_commands_are_rejected(tmp_path: Path):
                 await method("m0")
 
 
+@pytest.mark.integration
 async def test_a_replaced_learner_is_a_learner_again(tmp_path: Path):
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path, serve_args=FAST) as cluster:
         await cluster.add_member(learner=True)
@@ -128,6 +129,7 @@ async def test_a_paused_member_exits_with_the_cluster(tmp_path: Path):
     assert not is_alive(member.pid, member.started)
 
 
+@pytest.mark.integration
 async def test_members_with_disks_keep_their_data_and_identity(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data", "serve_args": FAST}
     async with ProcessCluster(**options) as cluster:

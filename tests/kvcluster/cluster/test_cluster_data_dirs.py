@@ -55,6 +55,7 @@ async def test_a_data_directory_belongs_to_one_cluster_at_a_time(tmp_path: Path)
         await second.stop()
 
 
+@pytest.mark.integration
 async def test_a_failed_start_loses_no_member(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
     async with ProcessCluster(**options):
@@ -67,6 +68,7 @@ async def test_a_failed_start_loses_no_member(tmp_path: Path):
         assert [member.name for member in cluster.members] == ["m0", "m1", "m2"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("names", [["default"], ["m0", "m1", "m2"]])
 async def test_restored_members_are_started_with_their_data(tmp_path: Path, names: list[str]):
     """`kvcluster snapshot restore` puts a single member in the data directory itself, and several in subdirectories."""
@@ -115,6 +117,7 @@ async def test_members_begin_with_a_snapshot(tmp_path: Path):
         await ProcessCluster(base_port=0, state_dir=state, data_dir=data, snapshot=snapshot).start()
 
 
+@pytest.mark.integration
 async def test_the_last_member_needs_no_vote_of_those_that_were_removed(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
     async with ProcessCluster(members=2, **options) as cluster:
@@ -125,6 +128,7 @@ async def test_the_last_member_needs_no_vote_of_those_that_were_removed(tmp_path
         assert await cluster.wait_leader() == "m0"
 
 
+@pytest.mark.integration
 async def test_a_member_with_an_older_copy_of_its_directory_exits_with_the_reason(tmp_path: Path):
     """The next leader would not notice it, so there must be no election."""
     data, copy = tmp_path / "data", tmp_path / "copy"
@@ -149,6 +153,7 @@ async def test_a_member_with_an_older_copy_of_its_directory_exits_with_the_reaso
         assert await cluster.add_member() == "m3"
 
 
+@pytest.mark.integration
 async def test_members_without_their_data_do_not_vote_but_are_replaced(tmp_path: Path):
     """A quorum with empty logs would begin an empty store, and ignore the member that still has the data."""
     data = tmp_path / "data"
@@ -169,6 +174,7 @@ async def test_members_without_their_data_do_not_vote_but_are_replaced(tmp_path:
         assert await cluster.start_member("m1"), "it came back with its old identity"
 
 
+@pytest.mark.integration
 async def test_a_cluster_starts_without_a_member_whose_files_are_damaged(tmp_path: Path):
     """Only a running cluster can replace it."""
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
@@ -184,6 +190,7 @@ async def test_a_cluster_starts_without_a_member_whose_files_are_damaged(tmp_pat
             assert (await client.get(b"a")).kv
 
 
+@pytest.mark.integration
 async def test_a_cluster_with_a_learner_starts_again(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data", "ready_s": WAIT_S}
     async with ProcessCluster(members=1, **options) as cluster:

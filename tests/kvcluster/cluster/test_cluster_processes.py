@@ -171,6 +171,7 @@ async def check_old_identity_is_rejected(cluster: ProcessCluster, killed: str) -
         await client.put(b"after", b"1")
 
 
+@pytest.mark.integration
 async def test_killing_followers_during_writes_affects_no_other_member(tmp_path: Path):
     async with (
         ProcessCluster(members=5, base_port=0, state_dir=tmp_path / "state") as cluster,
@@ -192,6 +193,7 @@ async def test_killing_followers_during_writes_affects_no_other_member(tmp_path:
         assert [row.name for row in await cluster.status() if not row.alive] == followers[:2]
 
 
+@pytest.mark.integration
 async def test_reads_continue_while_the_leader_is_paused(tmp_path: Path):
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         paused = await cluster.wait_leader()
@@ -217,6 +219,7 @@ async def test_a_leader_transfers_leadership_before_it_stops(tmp_path: Path):
         )
 
 
+@pytest.mark.integration
 async def test_a_leader_stops_even_if_no_member_can_take_over(tmp_path: Path):
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         leader = await cluster.wait_leader()
@@ -238,6 +241,7 @@ async def test_members_require_the_secret_in_the_state_directory(tmp_path: Path)
     assert not cluster.peer_secret_file.exists()
 
 
+@pytest.mark.integration
 async def test_a_killed_member_is_replaced_by_one_with_all_data(tmp_path: Path):
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         lost = await cluster.wait_leader()
@@ -445,7 +449,6 @@ async def test_a_port_that_the_proxy_finds_taken_is_reported_as_such(tmp_path: P
             await wait_applied(directory, proxy)
 
 
-@pytest.mark.process
 async def test_a_new_member_gets_other_ports_if_another_process_takes_them_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not
     ("transport", "operations"),
     [
         ("native", 1_500),
-        ("grpcio", 500),
+        pytest.param("grpcio", 500, marks=pytest.mark.integration),
         pytest.param("native", 20_000, marks=pytest.mark.slow),
     ],
 )

@@ -17,6 +17,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_stat
 from kvcluster.errors import CompactedError, FutureRevisionError
 from kvcluster.mvcc import DEFAULT_LIMITS, DELETE, PUT, Event, SnapshotEncoder, Store, TierLimits, history
 from kvcluster.steps import finish
+from tests.repetitions import integration_after
 
 Pair = tuple[bytes, bytes, int, int, int, int]  # key, value, create, mod, version, lease
 Change = tuple[int, bytes, Pair | None, Pair | None]  # type, key, new, before
@@ -240,7 +241,7 @@ def test_the_store_behaves_like_a_simple_model(examples: int):
     run_state_machine_as_test(StoreComparedWithModel, settings=settings(max_examples=examples, stateful_step_count=40))
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", integration_after(4, range(20)))
 def test_long_random_histories(seed: int):
     """The same operations in longer runs, with more writes than Hypothesis chooses."""
     random = Random(seed)

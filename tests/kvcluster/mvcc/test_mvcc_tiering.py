@@ -28,6 +28,7 @@ from kvcluster.mvcc import (
 from kvcluster.mvcc.slabs import MAX_RECORD_BYTES
 from kvcluster.steps import finish
 from tests.call_counter import calls_of
+from tests.repetitions import integration_after
 
 ALL_HOT = TierLimits(min_keys=1 << 60)
 ALL_COLD = TierLimits(min_keys=0, hot_revisions=0)
@@ -175,7 +176,9 @@ class Twins:
         assert _walk(self.tiered) == _walk(self.hot)
 
 
-@pytest.mark.parametrize("seed", [*range(16), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(16, 200))])
+@pytest.mark.parametrize(
+    "seed", [*integration_after(3, range(16)), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(16, 200))]
+)
 def test_clients_cannot_observe_the_tiers(monkeypatch: pytest.MonkeyPatch, seed: int):
     monkeypatch.setattr(history, "BLOCK", 5)
     twins = Twins(seed)

@@ -15,6 +15,7 @@ from random import Random
 import pytest
 
 from kvcluster.raft import Config, Entry, MemoryStorage, Message, ProposalDropped, RawNode, Ready, Role
+from tests.repetitions import integration_after
 
 
 class Network:
@@ -172,7 +173,9 @@ class Network:
                     self.nodes[m.to].step(m)
 
 
-@pytest.mark.parametrize("seed", [*range(12), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(12, 100))])
+@pytest.mark.parametrize(
+    "seed", [*integration_after(6, range(12)), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(12, 100))]
+)
 def test_safety_properties_hold(seed: int):
     options = [
         {},

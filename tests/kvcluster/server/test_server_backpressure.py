@@ -19,6 +19,8 @@ from .in_memory import Client
 LIMIT_BYTES = 400_000
 LIST_BYTES = 200_000
 LIST = pb.RangeRequest(key=b"k", range_end=b"l")
+HEAD_START_S = 3600
+"""How far the time of these tests is ahead of the loop's. The server's own ticks then lie in the past, and check nothing."""
 
 
 @pytest.fixture
@@ -29,6 +31,7 @@ async def server(start: StartServer) -> AsyncIterator[Server]:
     port.limits = replace(port.limits, max_queued_bytes=LIMIT_BYTES, max_bulk_streams=2)
     port.clock = RunningClock(lambda: 0.0, tick_s=1.0)
     port.backlog.limit_bytes = 4 * LIMIT_BYTES
+    pass_time(server, checks=0)
     client = Client(server)
     for number in range(100):
         client.start("KV/Put", pb.PutRequest(key=b"k%d" % number, value=bytes(LIST_BYTES // 100)))
@@ -41,7 +44,7 @@ async def server(start: StartServer) -> AsyncIterator[Server]:
 
 
 def pass_time(server: Server, checks: int) -> None:
-    server.client_port.expire(asyncio.get_running_loop().time() + checks * connections.STALLED_S)
+    server.client_port.expire(asyncio.get_running_loop().time() + HEAD_START_S + checks * connections.STALLED_S)
 
 
 READS = {

@@ -15,6 +15,7 @@ import pytest
 from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.raft import ConfState, Entry, HardState, LogStorage, Snapshot, build_entries, chunks_of
 from kvcluster.wal import SECTOR_BYTES, DirFiles, DiskStorage
+from tests.repetitions import integration_after
 
 VOTERS = (1, 2, 3)
 
@@ -120,7 +121,7 @@ class RandomMember:
         self.synced = found
 
 
-@pytest.mark.parametrize("length", [5, 10, 20, 40])
+@pytest.mark.parametrize("length", integration_after(2, [5, 10, 20, 40]))
 def test_a_crash_loses_only_unsynced_changes(length: int, new_files: Any) -> None:
     steps = [*2 * ["append", "sync"], "receive_snapshot", "create_snapshot", "save_snapshot", "crash", "crash_in_sync"]
     steps.append("reclaim")

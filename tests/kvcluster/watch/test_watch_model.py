@@ -18,6 +18,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from kvcluster import pb
 from kvcluster.mvcc import DELETE, Event, Store
 from kvcluster.watch import CatchUpLimits, Subscription, WatcherState, WatchHub
+from tests.repetitions import integration_after
 
 KEYS = st.sampled_from([b"a", b"ab", b"b", b"c"])
 RANGES = st.sampled_from(
@@ -225,7 +226,7 @@ def test_the_hub_behaves_like_a_simple_model(examples: int):
     run_state_machine_as_test(HubComparedWithModel, settings=settings(max_examples=examples, stateful_step_count=50))
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", integration_after(10, range(40)))
 def test_long_random_histories(seed: int):
     """The same operations in longer runs, with more events than Hypothesis chooses."""
     random = Random(seed)

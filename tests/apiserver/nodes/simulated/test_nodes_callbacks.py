@@ -54,7 +54,6 @@ def kubectl(kube: LocalCluster) -> Callable[..., subprocess.CompletedProcess[str
     return run
 
 
-@pytest.mark.process
 def test_a_callback_provides_the_log_of_selected_pods(kube, kubectl):
     with kube.pods("app=web").on_logs(lambda pod, container: f"{pod['metadata']['name']}/{container}\nready"):
         assert kubectl("logs", "web", "-c", "nginx").stdout == "web/nginx\nready\n"
@@ -63,7 +62,6 @@ def test_a_callback_provides_the_log_of_selected_pods(kube, kubectl):
     assert kubectl("logs", "web", "-c", "nginx").stdout == "nginx started\n"
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("log", ["one\ntwo", "one\ntwo\n", ["one", "two\n"]], ids=["text", "ended", "lines"])
 @pytest.mark.parametrize("options", [(), ("--follow", "--tail=2")], ids=["", "follow"])
 def test_a_log_can_be_a_string_or_lines(kube, kubectl, log, options):
@@ -71,7 +69,6 @@ def test_a_log_can_be_a_string_or_lines(kube, kubectl, log, options):
     assert kubectl("logs", "db", *options).stdout == "one\ntwo\n"
 
 
-@pytest.mark.process
 def test_each_line_is_sent_when_the_callback_yields_it(kube):
     lines: queue.Queue[str] = queue.Queue()
     kube.pods().on_logs(lambda pod, container: iter(lines.get, "end"))
@@ -84,13 +81,11 @@ def test_each_line_is_sent_when_the_callback_yields_it(kube):
         assert following.stdout.read() == ""
 
 
-@pytest.mark.process
 def test_the_callback_can_use_the_cluster(kube, kubectl):
     kube.pods().on_logs(lambda pod, container: [node["metadata"]["name"] for node in kube.list("nodes")])
     assert kubectl("logs", "db").stdout == "node-0\n"
 
 
-@pytest.mark.process
 def test_an_error_in_the_callback_is_shown_to_the_client(kube, kubectl):
     kube.pods(name="db").on_logs(lambda pod, container: pod["nothing"])
     assert "the on_logs callback raised KeyError('nothing')" in kubectl("logs", "db").stderr
@@ -100,7 +95,6 @@ def test_an_error_in_the_callback_is_shown_to_the_client(kube, kubectl):
         kube.pods().on_logs("text")
 
 
-@pytest.mark.process
 def test_a_callback_runs_commands(kube, kubectl):
     def run(pod, container, command, stdin):
         return (3, "out\n", "err\n") if command == ["fail"] else f"{container}: {command} {stdin}"
@@ -113,7 +107,6 @@ def test_a_callback_runs_commands(kube, kubectl):
     assert failed.stderr == "err\ncommand terminated with exit code 3\n"
 
 
-@pytest.mark.process
 def test_large_and_binary_data_pass_unchanged(kube):
     data = bytes(range(256)) * 4096
     kube.pods().on_exec(lambda pod, container, command, stdin: stdin)
@@ -121,7 +114,6 @@ def test_large_and_binary_data_pass_unchanged(kube):
     assert subprocess.run(command, input=data, capture_output=True, timeout=WAIT_S).stdout == data
 
 
-@pytest.mark.process
 def test_a_command_without_a_callback_is_rejected(kube, kubectl):
     error = kubectl("exec", "db", "--", "ls").stderr
     assert "without a callback (PodSelection.on_exec)" in error and "--runtime process" in error
@@ -147,7 +139,6 @@ subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: ann}]
 """
 
 
-@pytest.mark.process
 def test_running_commands_requires_permission_to_create_pods_exec(tmp_path):
     with LocalCluster(authorization="RBAC") as kube:
         kube.apply(PODS)
@@ -174,7 +165,6 @@ def test_the_kubernetes_package_runs_commands(kube):
         assert (running.read_stdout(), running.read_stderr(), running.returncode) == ("['a', 'b'] input", "oh", 2)
 
 
-@pytest.mark.process
 def test_a_cluster_stops_although_a_callback_never_returns():
     with LocalCluster() as kube:
         kube.apply(PODS)

@@ -10,9 +10,6 @@ from apiserver import LocalCluster
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.process
-
-
 PODS = """
 apiVersion: v1
 kind: Pod

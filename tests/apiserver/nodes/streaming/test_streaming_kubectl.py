@@ -36,32 +36,27 @@ def run(*command: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]
     return subprocess.run(command, input=stdin, capture_output=True, timeout=WAIT_S)
 
 
-@pytest.mark.process
 def test_a_command_has_input_output_errors_and_an_exit_code(kubectl):
     ran = run(*kubectl, "exec", "-i", "web", "--", "sh", "-c", "cat; echo oh >&2; exit 7", stdin=b"text")
     assert (ran.returncode, ran.stdout) == (7, b"text")
     assert ran.stderr == b"oh\ncommand terminated with exit code 7\n"
 
 
-@pytest.mark.process
 def test_large_data_passes_unchanged(kubectl):
     data = bytes(range(256)) * 8192
     assert run(*kubectl, "exec", "-i", "web", "--", "cat", stdin=data).stdout == data
 
 
-@pytest.mark.process
 def test_a_command_can_exit_before_it_has_read_all_input(kubectl):
     assert run(*kubectl, "exec", "-i", "web", "--", "head", "-c", "3", stdin=b"x" * 2_000_000).stdout == b"xxx"
 
 
-@pytest.mark.process
 def test_a_missing_binary_is_an_error(kubectl):
     ran = run(*kubectl, "exec", "web", "--", "no-such-binary")
     assert ran.returncode == 1
     assert b"cannot start no-such-binary: No such file or directory" in ran.stderr
 
 
-@pytest.mark.process
 def test_files_are_copied(kubectl, tmp_path):
     (tmp_path / "here").write_bytes(b"content")
     copy = tmp_path / "there"
@@ -69,12 +64,10 @@ def test_files_are_copied(kubectl, tmp_path):
     assert copy.read_bytes() == b"content"
 
 
-@pytest.mark.process
 def test_a_running_workload_can_be_attached_to(kubectl):
     assert run(*kubectl, "attach", "-i", "web", stdin=b"one\ntwo\n").stdout == b"heard: one\nheard: two\n"
 
 
-@pytest.mark.process
 def test_a_command_outlives_its_client_and_gets_the_input_that_has_arrived(kubectl, kubelet, tmp_path):
     """Its output is dropped: it does not block the command, which writes more than fits into a pipe."""
     script = f"echo up; read line; head -c 300000 /dev/zero; (echo $line; cat) > {tmp_path}/input"
@@ -104,14 +97,12 @@ def send(address: tuple[str, int], name: str) -> bytes:
         return b"".join(iter(lambda: connection.recv(65536), b""))
 
 
-@pytest.mark.process
 def test_a_port_is_forwarded_for_many_connections_at_once(kubectl):
     with forwarding(*kubectl, "port-forward", "web", ":80") as address, ThreadPoolExecutor(20) as pool:
         names = [f"{number}" * 1000 for number in range(100)]
         assert list(pool.map(send, [address] * len(names), names)) == [b"hello %b\n" % name.encode() for name in names]
 
 
-@pytest.mark.process
 def test_a_connection_to_a_port_without_a_server_is_closed(kubectl):
     # the client sends nothing: kubectl would reset a connection with data that it has not read
     with (
@@ -130,7 +121,6 @@ def test_the_kubernetes_package_forwards_ports(kube):
         connection.close()
 
 
-@pytest.mark.process
 def test_input_arrives_although_the_kubernetes_package_hangs_up_at_once(kube, kubelet, tmp_path):
     """Ansible does this when it copies a file to a pod."""
     kubelet.has_started.clear()
@@ -145,7 +135,6 @@ def test_input_arrives_although_the_kubernetes_package_hangs_up_at_once(kube, ku
     assert (tmp_path / "file").read_text() == "content\n" * 100_000
 
 
-@pytest.mark.process
 @pytest.mark.filterwarnings("ignore:Kubernetes version")
 async def test_kr8s_runs_commands_and_forwards_ports(kube):
     api = await kr8s.asyncio.api(kubeconfig=str(kube.kubeconfig_path))
@@ -158,7 +147,6 @@ async def test_kr8s_runs_commands_and_forwards_ports(kube):
         writer.close()
 
 
-@pytest.mark.process
 def test_lightkube_runs_commands(kube):
     client = lightkube.Client(lightkube.KubeConfig.from_file(kube.kubeconfig_path))
     ran = client.exec("web", command=["cat"], stdin="hi", stdout=True)

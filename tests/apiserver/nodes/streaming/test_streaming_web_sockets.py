@@ -67,7 +67,6 @@ COMMANDS = [
 PORTS = ["", "v4.channel.k8s.io", "v4.base64.channel.k8s.io"]
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("messages", [*map(Messages, COMMANDS)], ids=lambda messages: messages.protocol or "none")
 def test_commands(kube, messages):
     """The first message is empty. Since version 4, the last one is a Status; before, it is the error message, if any."""

@@ -50,7 +50,6 @@ async def cluster(tmp_path: Path) -> AsyncIterator[AsyncLocalCluster]:
         yield cluster
 
 
-@pytest.mark.process
 async def test_logs_commands_and_metrics_are_served_to_an_api_server_on_another_host(cluster, tmp_path):
     (tmp_path / "kubeconfig").write_text(json.dumps(cluster.kubeconfig()))
 

@@ -54,7 +54,6 @@ async def play(clock: VirtualClock, directory: Path, lives: Mapping[str, Life]) 
     return found
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("count", [18, pytest.param(len(RESTARTS), marks=pytest.mark.slow, id="all")])
 def test_pods_behave_alike_on_every_node(tmp_path, monkeypatch, count):
     """`count` limits the pods from RESTARTS, whose processes start most often."""

@@ -94,7 +94,6 @@ def has_load_balancer(service: dict) -> bool:
     return "ingress" in service["status"]["loadBalancer"]
 
 
-@pytest.mark.process
 @needs_nftables
 def test_pods_find_a_service_by_name_and_updates_lose_no_request():
     with LocalCluster(nodes=1, runtime="process") as kube:

@@ -41,7 +41,6 @@ async def node():
     await node.close()
 
 
-@pytest.mark.process
 async def test_a_workload_runs_and_exits(pods):
     await pods.open()
     container = await pods.end(await pods.start("sh", "-c", "echo out; echo err >&2; exit 7"))
@@ -51,7 +50,6 @@ async def test_a_workload_runs_and_exits(pods):
         await pods.start("no-such-binary")
 
 
-@pytest.mark.process
 async def test_daemons_that_ignore_term_are_killed(pods):
     """The container has exited only when no process has its output open any more."""
     await pods.open()
@@ -61,7 +59,6 @@ async def test_daemons_that_ignore_term_are_killed(pods):
     assert (await pods.end(container)).exit_code == 137
 
 
-@pytest.mark.process
 async def test_variables_contain_the_paths_of_volumes_and_the_address(pods, tmp_path):
     (tmp_path / "key").write_text("value\n")
     await pods.open()
@@ -73,7 +70,6 @@ async def test_variables_contain_the_paths_of_volumes_and_the_address(pods, tmp_
     assert lines[2].endswith("/no/such/directory")
 
 
-@pytest.mark.process
 async def test_two_pods_can_use_the_same_port(pods):
     serve = "import os, socket; s = socket.create_server((os.environ['POD_IP'], 8080)); print('ready', flush=True); s.accept()"
     for name in ("a", "b"):
@@ -83,7 +79,6 @@ async def test_two_pods_can_use_the_same_port(pods):
         writer.close()
 
 
-@pytest.mark.process
 async def test_workloads_change_only_their_volumes_and_temporary_files(pods, tmp_path):
     for name in ("home", "data", "config"):
         (tmp_path / name).mkdir()
@@ -116,7 +111,6 @@ async def test_links_in_volumes_lead_neither_workloads_nor_volumes_to_files_of_t
     assert list((tmp_path / "home").iterdir()) == []
 
 
-@pytest.mark.process
 async def test_workloads_read_private_files_only_in_volumes_without_namespaces(pods, tmp_path):
     write_private_file(tmp_path / "kubeconfig", "secret")
     (tmp_path / "link").symlink_to("kubeconfig")
@@ -147,7 +141,6 @@ for leaves in (False, True):  # the connection to a child
 """
 
 
-@pytest.mark.process
 async def test_workloads_cannot_use_the_unix_sockets_of_a_cluster(pods, tmp_path):
     """Access to the store gives control of the whole cluster."""
     async with AsyncCluster(members=1) as store:
@@ -159,7 +152,6 @@ async def test_workloads_cannot_use_the_unix_sockets_of_a_cluster(pods, tmp_path
         assert set(await pods.output(*command)) <= {"rejected", ""}
 
 
-@pytest.mark.process
 async def test_a_volume_that_cannot_hide_a_directory_of_the_user_is_rejected(pods, tmp_path):
     """Otherwise, the workload would write to the user's directory instead."""
     for name in ("project/node_modules", "empty"):
@@ -171,7 +163,6 @@ async def test_a_volume_that_cannot_hide_a_directory_of_the_user_is_rejected(pod
     assert await pods.output("cat", "/dev/null", mounts=volumes[:1]) == []
 
 
-@pytest.mark.process
 async def test_temporary_files_are_deleted_with_their_container(pods):
     """A container that fails again and again would fill the disk."""
     await pods.open()
@@ -179,7 +170,6 @@ async def test_temporary_files_are_deleted_with_their_container(pods):
     assert not os.access(directory, os.F_OK)
 
 
-@pytest.mark.process
 async def test_workloads_reach_no_terminals_and_devices_of_the_user(pods):
     terminal, of_user = os.openpty()
     await pods.open()
@@ -192,13 +182,11 @@ async def test_workloads_reach_no_terminals_and_devices_of_the_user(pods):
     os.close(of_user)
 
 
-@pytest.mark.process
 async def test_a_workload_can_open_its_own_terminal(pods):
     await pods.open()
     assert await pods.output("sh", "-c", "echo hello > $(tty); echo there > /dev/tty", tty=True) == ["hello", "there"]
 
 
-@pytest.mark.process
 @pytest.mark.skipif(not kernel.can_restrict_signals(), reason="needs Linux 6.12 with Landlock")
 async def test_workloads_kill_only_their_own_processes(pods):
     other = await asyncio.create_subprocess_exec("cat", stdin=asyncio.subprocess.PIPE)
@@ -247,7 +235,6 @@ own.kill()
 """
 
 
-@pytest.mark.process
 async def test_workloads_change_the_limits_and_priorities_only_of_their_own_processes(pods):
     """A CPU time limit would kill any other process of the user."""
     other = await asyncio.create_subprocess_exec("cat", stdin=asyncio.subprocess.PIPE)
@@ -276,14 +263,12 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.process
 def test_no_workload_runs_that_could_change_others():
     """The kernel allows only one seccomp listener, which here belongs to the container in which the node runs."""
     ended = subprocess.run([sys.executable, "-c", HANDLED_BY_ANOTHER], capture_output=True, text=True, timeout=WAIT_S)
     assert "cannot isolate it from other processes: Device or resource busy" in ended.stdout, ended.stderr
 
 
-@pytest.mark.process
 async def test_exec_has_the_variables_of_the_container(pods):
     await pods.open()
     container = await pods.start("sleep", "1000", env=[("COLOR", "red")])
@@ -294,7 +279,6 @@ async def test_exec_has_the_variables_of_the_container(pods):
     await attached.close()
 
 
-@pytest.mark.process
 async def test_a_command_is_killed_with_its_container(pods):
     await pods.open()
     container = await pods.start("sleep", "1000")
@@ -304,7 +288,6 @@ async def test_a_command_is_killed_with_its_container(pods):
     await attached.close()
 
 
-@pytest.mark.process
 async def test_plain_processes_are_used_where_namespaces_are_rejected(tmp_path, monkeypatch):
     unshare = tmp_path / "unshare"
     unshare.write_text("#!/bin/sh\necho 'unshare: unshare failed: Operation not permitted' >&2; exit 1\n")

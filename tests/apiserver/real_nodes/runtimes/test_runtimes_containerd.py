@@ -24,7 +24,6 @@ def user():
     return find_user("ordinary user")
 
 
-@pytest.mark.process
 async def test_containers_survive_a_crash_of_containerd(user, containerds, pods_of_variant):
     pods = pods_of_variant
     await pods.open()

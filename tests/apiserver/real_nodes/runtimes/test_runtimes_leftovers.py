@@ -28,7 +28,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("node", ["NodeNamespace", "BareNode"])
 @pytest.mark.parametrize("end", ["kill -9", "its terminal is closed"])
 def test_workloads_stop_with_their_node(node: str, end: str):

@@ -79,7 +79,6 @@ def test_host_binaries_are_recognized():
     assert not requirements.is_static(Path(__file__))
 
 
-@pytest.mark.process
 def test_a_host_that_cannot_protect_its_files_rejects_the_process_runtime(binaries, monkeypatch):
     monkeypatch.setattr(kernel, "can_restrict_writing", lambda: False)
     (binaries / "unshare").write_text("#!/bin/sh\nexit 1\n")
@@ -88,7 +87,6 @@ def test_a_host_that_cannot_protect_its_files_rejects_the_process_runtime(binari
         LocalCluster(nodes=1, runtime="process")
 
 
-@pytest.mark.process
 async def test_processes_run_as_pods_without_nftables_but_have_no_services(binaries, monkeypatch):
     monkeypatch.setattr(requirements, "SYSTEM_DIRS", "")
     (binaries / "unshare").symlink_to("/usr/bin/unshare")

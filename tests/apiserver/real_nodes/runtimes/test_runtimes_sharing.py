@@ -86,7 +86,6 @@ def file(tmp_path: Path):
         yield file
 
 
-@pytest.mark.process
 async def test_workloads_reach_only_what_the_documentation_names(pods, kind, memory, file, tmp_path: Path):
     name = f"kvcluster-test-{os.getpid()}"
     other = await asyncio.create_subprocess_exec("cat", stdin=asyncio.subprocess.PIPE)

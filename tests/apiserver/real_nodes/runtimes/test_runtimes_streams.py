@@ -66,7 +66,6 @@ uvloop.run(main())
 """
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("node", ["NodeNamespace", "BareNode"])
 def test_workloads_do_not_inherit_the_terminal_of_the_cluster(node, tmp_path):
     """The event loop uvloop passes copies of the standard streams to child processes."""

@@ -312,7 +312,6 @@ async def test_without_authentication_service_account_tokens_are_still_checked(s
     assert (await whoami(server, token=f"{empty}.{empty}.x"))[0] == 201, "a token of another issuer was rejected"
 
 
-@pytest.mark.process
 def test_cryptography_is_loaded_only_when_it_is_needed():
     code = "import sys, apiserver.server; assert 'cryptography' not in sys.modules"
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -23,7 +23,6 @@ async def api_server() -> AsyncIterator[Target]:
         yield target
 
 
-@pytest.mark.process
 @pytest.mark.parametrize("name", API_SERVER.attacks)
 async def test_an_attack_does_not_stop_other_clients(api_server: Target, name: str) -> None:
     await withstand(api_server, API_SERVER.attacks[name])

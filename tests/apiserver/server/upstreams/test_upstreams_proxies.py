@@ -140,7 +140,6 @@ async def test_a_response_changes_nothing_for_other_responses(send: Send):
 
 
 @pytest.mark.integration
-@pytest.mark.process
 async def test_a_page_from_a_pod_reaches_only_its_pod(send: Send, api):
     """In a browser, which gives all pages below the server's address one origin."""
     playwright = pytest.importorskip("playwright.async_api")

@@ -86,11 +86,11 @@ class Authenticator:
         Header names are in lower case. `certificate` is the client certificate (DER), already verified by TLS.
         `warn` receives warnings for the client.
         """
-        return self.find_user(headers, certificate) or await self._authenticate_account(
+        return self._find_user(headers, certificate) or await self._authenticate_account(
             find_bearer_token(headers), warn
         )
 
-    def find_user(self, headers: Mapping[str, str], certificate: bytes) -> User | None:
+    def _find_user(self, headers: Mapping[str, str], certificate: bytes) -> User | None:
         """Authenticates synchronously. Returns None for a token that needs verification by `authenticate`."""
         if certificate:
             user = self._find_certificate_user(headers, certificate)

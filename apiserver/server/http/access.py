@@ -38,11 +38,14 @@ ADMIN_FROM_POD_MESSAGE = (
 
 async def authenticate_and_authorize(request: Request, auth: AuthChain) -> None:
     """Authenticates and authorizes a request, and sets its user. Raises Unauthorized or Forbidden."""
-    if not try_authenticate_and_authorize(request, auth):
+    request.auth = auth
+    # An in-process caller or `authenticate_early` may have set the user already.
+    if request.user is ANONYMOUS_USER:
+        _check_request_origin(request)
         request.user = await auth.authenticator.authenticate(
             request.headers, request.certificate, request.warnings.append
         )
-        _check_user(request, auth)
+    _check_user(request, auth)
 
 
 async def authenticate_early(request: Request) -> User:
@@ -59,21 +62,6 @@ async def authenticate_early(request: Request) -> User:
         except StatusError:
             return User("")
     return request.user
-
-
-def try_authenticate_and_authorize(request: Request, auth: AuthChain) -> bool:
-    """Works like `authenticate_and_authorize`, but returns False if a token needs asynchronous verification."""
-    request.auth = auth
-    if (
-        request.user is ANONYMOUS_USER
-    ):  # otherwise an in-process caller or `authenticate_early` has already set the user
-        _check_request_origin(request)
-        user = auth.authenticator.find_user(request.headers, request.certificate)
-        if user is None:
-            return False
-        request.user = user
-    _check_user(request, auth)
-    return True
 
 
 def _check_user(request: Request, auth: AuthChain) -> None:

@@ -16,9 +16,8 @@ import asyncio
 import logging
 from email.utils import formatdate
 from operator import itemgetter
-from typing import Any, cast
+from typing import cast
 
-import aiohttp
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
@@ -47,8 +46,6 @@ MAX_UNREAD_BYTES = 256 * 1024 * 1024
 Beyond it, the connections with the largest buffers are closed.
 """
 NEVER_S = 10 * 365 * 86400.0
-SHORTCUT_VERSIONS = ("3.12.", "3.13.", "3.14.")
-"""The versions of aiohttp whose private attributes ShortcutConnection knows. Others serve the same responses more slowly."""
 
 
 class _NoProtocolErrors(logging.Filter):
@@ -70,7 +67,7 @@ class HttpConnection(web.RequestHandler):
     describes the other attributes.
     """
 
-    __slots__ = ("expires_s", "certificate", "is_from_pod", "exchange", "_task", "_shared", "_drained", "_now")
+    __slots__ = ("expires_s", "certificate", "is_from_pod", "exchange", "_shared", "_drained", "_now")
 
     def __init__(self, shared: ServerState, manager: web.Server) -> None:
         loop = asyncio.get_running_loop()
@@ -91,7 +88,6 @@ class HttpConnection(web.RequestHandler):
         self.certificate = b""
         self.is_from_pod = False
         self.exchange: Exchange | None = None
-        self._task: asyncio.Task[None] | None = None
         self._drained: asyncio.Event | None = None  # exists while the write buffer is full
 
     def pause_writing(self) -> None:
@@ -128,7 +124,7 @@ class HttpConnection(web.RequestHandler):
 
     def finish_exchange(self) -> None:
         """Finishes the current exchange, and starts the idle timeout."""
-        self.exchange = self._task = None
+        self.exchange = None
         self.expires_s = self._now() + IDLE_TIMEOUT_S
 
     def expire(self) -> None:
@@ -142,72 +138,11 @@ class HttpConnection(web.RequestHandler):
     def connection_lost(self, error: BaseException | None) -> None:
         super().connection_lost(error)
         self._end_drain()
-        self._cancel()
 
     async def shutdown(self, timeout: float | None = None) -> None:
         if self.exchange is None:
             self.force_close()  # aiohttp would wait for the next request until the timeout
         await super().shutdown(timeout)
-        self._cancel()
-
-    def _cancel(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
-
-
-class ShortcutConnection(HttpConnection):
-    """A connection that bypasses aiohttp's task, with private attributes of aiohttp (docs/decisions/0018).
-
-    aiohttp runs a task for each connection. That task waits on `_waiter` for the next request in `_messages`, and
-    starts another task for each request. This overhead exceeds the cost of most responses, so aiohttp's task is woken
-    only for upgrades and pipelined requests. `_serve` serves all other requests.
-    """
-
-    __slots__ = ()
-
-    def data_received(self, data: bytes) -> None:
-        idle, self._waiter = self._waiter, None  # so that aiohttp queues the requests without waking its task up
-        super().data_received(data)
-        self._waiter = idle
-        if idle is None or idle.done() or not self._messages:
-            return
-        message: Any  # has the fields of RequestHead, unless the request is malformed
-        message, content = self._messages[0]
-        if len(self._messages) > 1 or not hasattr(message, "raw_headers") or "Upgrade" in message.headers:
-            idle.set_result(None)
-            return
-        exchange = Exchange(self._shared, self, message, content)
-        if exchange.try_respond():
-            self.finish_exchange()
-            self._dequeue_request()
-        else:
-            self._waiter, self.exchange = None, exchange
-            self._task = self._loop.create_task(self._serve(exchange, idle))
-
-    async def _serve(self, exchange: Exchange, idle: asyncio.Future[None]) -> None:
-        """Serves the only request in the queue. `idle` wakes aiohttp's task for requests that arrive meanwhile."""
-        stays_open = False
-        try:
-            stays_open = await exchange.send(await exchange.get_response())
-        except asyncio.CancelledError:  # the client disconnected
-            return  # not re-raised: the task would keep the exception, whose traceback references the response
-        finally:
-            self.finish_exchange()
-            if not stays_open:
-                self.force_close()
-        if idle.done():
-            return  # the connection was closed
-        self._dequeue_request()
-        self._waiter = idle
-        if self._messages:
-            idle.set_result(None)
-
-    def _dequeue_request(self) -> None:
-        """Removes the completed request from the queue."""
-        self._messages.popleft()
-        parser = getattr(self, "_parser", None)
-        if parser is not None:  # aiohttp 3.14 counts queued requests, to limit the queue's length
-            parser.message_consumed()
 
 
 class _SentResponse(web.StreamResponse):
@@ -234,13 +169,10 @@ class HttpServer:
     def __init__(self, switch: PipelineSwitch) -> None:
         self._shared = ServerState(switch)
         self._web = web.Server(self._handle, handler_cancellation=True)
-        self._connection_class = (
-            ShortcutConnection if aiohttp.__version__.startswith(SHORTCUT_VERSIONS) else HttpConnection
-        )
         self._sweeper: asyncio.TimerHandle | None = None
 
     def __call__(self) -> HttpConnection:
-        connection = self._connection_class(self._shared, self._web)
+        connection = HttpConnection(self._shared, self._web)
         if self._sweeper is None:
             self._sweep()
         return connection
@@ -282,7 +214,7 @@ class HttpServer:
             self._sweeper.cancel()
             self._sweeper = None
 
-    # ---- requests for aiohttp's task ----
+    # ---- requests ----
 
     async def _handle(self, incoming: web.BaseRequest) -> web.StreamResponse:
         connection = cast(HttpConnection, incoming.protocol)

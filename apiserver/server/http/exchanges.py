@@ -135,21 +135,6 @@ class Exchange:
 
     # ---- the request ----
 
-    def try_respond(self) -> bool:
-        """Serves a read of a cached object without a task. If it returns False, call `get_response` and `send`."""
-        message, transport = self._message, self._connection.transport
-        if message.method != "GET" or "?" in message.path or message.should_close or self._shared.is_stopping:
-            return False
-        if transport is None or transport.get_write_buffer_size() or not self._content.is_eof():
-            return False
-        response = self._shared.switch.try_serve_cached(self._read(read_url(message.path)), GZIP_BYTES)
-        if response is None:
-            return False
-        transport.write(
-            self._head(response, f"Content-Length: {len(response.body)}\r\n", keep_alive=True) + response.body
-        )
-        return True
-
     async def get_response(self) -> Response:
         """Returns the server's response; status 504 if it takes too long."""
         try:

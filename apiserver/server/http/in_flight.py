@@ -102,9 +102,6 @@ class InFlightLimiter:
         self._by_level[flow.level] += 1
         return flow
 
-    def has_capacity(self, kind: str) -> bool:
-        return self.now[kind] < self.limits[kind]
-
     def release(self, seat: Seat) -> None:
         if isinstance(seat, Flow):
             self._by_level[seat.level] -= 1

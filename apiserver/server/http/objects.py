@@ -44,7 +44,6 @@ from apiserver.server.registry import (
     Registry,
     Write,
     apply_object,
-    as_served,
     check_delete_options,
     check_names,
     delete_warnings,
@@ -57,15 +56,6 @@ Handlers = Mapping[str, Mapping[str, Handler]]
 """Handlers by name and verb. The name is a subresource, or PLURAL[.GROUP] for a resource that is not stored."""
 
 # Reads ----------------------------------------------------------------------------------------------------------------
-
-
-def find_object(registry: Registry, request: Request, target: RequestTarget) -> Response | None:
-    """Serves a GET without parameters from the watch cache. Returns None if the asynchronous `get` is needed."""
-    responder = Responder(registry, request, target.resource)
-    if responder.format.media == YAML or target.resource.conversion is not None:
-        return None
-    stored = registry.find_newest(target.resource.stored, target.namespace, target.name)
-    return None if stored is None else responder.object(as_served(target.resource, stored))
 
 
 def _type_change_error(resource: Resource, name: str, obj: Object) -> StatusError:

@@ -23,7 +23,7 @@ from apiserver.features import CURRENT_FEATURES
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import DEADLINE, MAX_BODY_BYTES, Deadline
 from apiserver.server.auth import AuthChain
-from apiserver.server.http.access import authenticate_and_authorize, try_authenticate_and_authorize
+from apiserver.server.http.access import authenticate_and_authorize
 from apiserver.server.http.discovery import (
     find_document,
     find_openapi_document,
@@ -31,9 +31,9 @@ from apiserver.server.http.discovery import (
     find_root,
 )
 from apiserver.server.http.health import HealthChecks, StoreHealth
-from apiserver.server.http.in_flight import READ_ONLY, READ_ONLY_METHODS, InFlightLimiter, Seat, too_many_requests
+from apiserver.server.http.in_flight import READ_ONLY_METHODS, InFlightLimiter, Seat, too_many_requests
 from apiserver.server.http.media import JSON
-from apiserver.server.http.objects import OBJECT_HANDLERS, Handler, Handlers, find_object
+from apiserver.server.http.objects import Handler, Handlers
 from apiserver.server.http.request_counts import (
     PLAIN,
     Labels,
@@ -121,34 +121,6 @@ class Pipeline:
         finally:
             CURRENT_FEATURES.reset(token)
         return indented(response) if wants_pretty(request) else response
-
-    def try_serve_cached(self, request: Request, max_bytes: int) -> Response | None:
-        """Serves a GET without parameters for a cached object, on a synchronous fast path.
-
-        Returns None if the request would have to wait, or the response is an error or larger than `max_bytes`. Then
-        `handle` must serve a fresh copy of the request.
-        """
-        # Both must see every request, and both are asynchronous.
-        if self.interceptor is not None or self.auditor is not None or wants_pretty(request):
-            return None
-        started_s = perf_counter()
-        try:
-            if not try_authenticate_and_authorize(request, self.auth) or not self.in_flight.has_capacity(READ_ONLY):
-                return None
-            route = self._route(request)
-            if route is None or route[0] is not OBJECT_HANDLERS["get"]:
-                return None
-            _, target, counts = route
-            if request.headers.get("accept", JSON) != JSON:
-                check_accept(target.resource, request)
-            # A deprecated resource needs a warning, which only `_dispatch` adds.
-            response = None if target.resource.deprecation else find_object(self.registry, request, target)
-        except Exception:  # `handle` will produce the error response
-            return None
-        if response is None or len(response.body) > max_bytes:
-            return None
-        counts.record(response.status, perf_counter() - started_s)
-        return response
 
     async def _audit(self, request: Request) -> Response:
         assert self.auditor is not None

@@ -49,6 +49,3 @@ class PipelineSwitch:
         while self._resumed is not None:
             await self._resumed.wait()
         return await self.pipeline.handle(request)
-
-    def try_serve_cached(self, request: Request, max_bytes: int) -> Response | None:
-        return self.pipeline.try_serve_cached(request, max_bytes) if self._resumed is None else None

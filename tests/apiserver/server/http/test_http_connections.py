@@ -11,7 +11,6 @@ import weakref
 from collections.abc import AsyncIterator
 from unittest.mock import AsyncMock
 
-import aiohttp
 import pytest
 from multidict import CIMultiDict
 
@@ -22,12 +21,6 @@ from apiserver.server.http.connections import HttpConnection
 from apiserver.server.storage import EncodedLines
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, open_wire, until
 from tests.waiting import WAIT_S
-
-
-@pytest.fixture(autouse=True, params=[aiohttp.__version__, "3.99.0"], ids=["installed aiohttp", "unknown aiohttp"])
-def aiohttp_version(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The server uses private attributes of aiohttp only in the versions that it knows."""
-    monkeypatch.setattr(aiohttp, "__version__", request.param)
 
 
 async def test_a_request_can_arrive_byte_by_byte(http, wire):

@@ -16,7 +16,7 @@ from tests.call_counter import CountedCalls
 pytestmark = pytest.mark.pure
 
 PODS = "/api/v1/namespaces/default/pods"
-GET_CALLS = 45
+GET_CALLS = 58
 WRITE_CALLS = 430
 """Creating a pod: decoding, defaults, field ownership, admission, validation, the store."""
 PATCH_CALLS = 430

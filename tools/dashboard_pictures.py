@@ -57,7 +57,7 @@ class ScreenshotSession:
         self._directory = directory
 
     def apply(self, manifest: str, replicas: int = 3, image: str = "hello:1") -> None:
-        user = ObjectCommands(self.kube._inner.client(user_agent="kubectl"), manager="kubectl")
+        user = ObjectCommands(self.kube._inner.backend.client(user_agent="kubectl"), manager="kubectl")
         self.kube._call(user.apply, manifest.replace("REPLICAS", str(replicas)).replace("IMAGE", image))
 
     @contextmanager
@@ -67,7 +67,7 @@ class ScreenshotSession:
         page = self._browser.new_page(
             viewport={"width": width, "height": height}, color_scheme="dark" if is_dark else "light"
         )
-        page.goto(self.kube._call(AsyncLocalCluster.dashboard, self.kube._inner))
+        page.goto(self.kube._call(AsyncLocalCluster.dashboard, self.kube._inner.backend))
         page.get_by_role("region", name="node node-0").wait_for()
         page.get_by_text("leader", exact=True).wait_for()  # arrives with the first diagnosis
         yield page

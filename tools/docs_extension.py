@@ -14,25 +14,8 @@ from typing import Any
 import griffe
 
 INTERNAL = (
-    "apiserver.cluster.in_process.InProcessCluster.admit_process",
-    "apiserver.cluster.in_process.InProcessCluster.baseline",
-    "apiserver.cluster.in_process.InProcessCluster.enforce_rbac",
     "apiserver.client.events.EventRecorder.build_first",
     "apiserver.client.informer.InformerFactory.adding_consumer",
-    "apiserver.cluster.in_process.InProcessCluster.clock",
-    "apiserver.cluster.in_process.InProcessCluster.components",
-    "apiserver.cluster.in_process.InProcessCluster.control",
-    "apiserver.cluster.in_process.InProcessCluster.save",
-    "apiserver.cluster.in_process.InProcessCluster.service_addresses",
-    "apiserver.cluster.in_process.InProcessCluster.trust",
-    "apiserver.cluster.in_process.InProcessCluster.fault_injector",
-    "apiserver.cluster.in_process.InProcessCluster.fault_rules",
-    "apiserver.cluster.in_process.InProcessCluster.issue_kubeconfig",
-    "apiserver.cluster.in_process.InProcessCluster.fleet",
-    "apiserver.cluster.in_process.InProcessCluster.nodes",
-    "apiserver.cluster.in_process.InProcessCluster.prepare_fault",
-    "apiserver.cluster.in_process.InProcessCluster.real_nodes",
-    "apiserver.cluster.in_process.InProcessCluster.registry",
     "apiserver.cluster.snapshots.ClusterSnapshot.clock",
     "apiserver.cluster.snapshots.ClusterSnapshot.down_nodes",
     "apiserver.cluster.snapshots.ClusterSnapshot.faults",
@@ -44,17 +27,40 @@ INTERNAL = (
     "apiserver.controllers.controller.ControllerContext.resumption",
     "apiserver.controllers.manager.ControllerManager.resume",
     "apiserver.scheduler.scheduler.Scheduler.is_watching",
+    "apiserver.testing.aio.AsyncLocalCluster.account_token_s",
+    "apiserver.testing.aio.AsyncLocalCluster.admit_process",
+    "apiserver.testing.aio.AsyncLocalCluster.adopt_store",
+    "apiserver.testing.aio.AsyncLocalCluster.api_server",
+    "apiserver.testing.aio.AsyncLocalCluster.baseline",
+    "apiserver.testing.aio.AsyncLocalCluster.check_simulated",
+    "apiserver.testing.aio.AsyncLocalCluster.clock",
     "apiserver.testing.aio.AsyncLocalCluster.commands_as",
-    "apiserver.testing.aio.AsyncLocalCluster.is_simulated",
+    "apiserver.testing.aio.AsyncLocalCluster.components",
+    "apiserver.testing.aio.AsyncLocalCluster.connect",
+    "apiserver.testing.aio.AsyncLocalCluster.control",
+    "apiserver.testing.aio.AsyncLocalCluster.enforce_rbac",
+    "apiserver.testing.aio.AsyncLocalCluster.fault_injector",
+    "apiserver.testing.aio.AsyncLocalCluster.fault_rules",
+    "apiserver.testing.aio.AsyncLocalCluster.find_substitute",
+    "apiserver.testing.aio.AsyncLocalCluster.fleet",
+    "apiserver.testing.aio.AsyncLocalCluster.node_commands",
+    "apiserver.testing.aio.AsyncLocalCluster.nodes",
     "apiserver.testing.aio.AsyncLocalCluster.notes",
     "apiserver.testing.aio.AsyncLocalCluster.operators",
+    "apiserver.testing.aio.AsyncLocalCluster.prepare_fault",
+    "apiserver.testing.aio.AsyncLocalCluster.real_nodes",
+    "apiserver.testing.aio.AsyncLocalCluster.registry",
     "apiserver.testing.aio.AsyncLocalCluster.save",
+    "apiserver.testing.aio.AsyncLocalCluster.service_addresses",
     "apiserver.testing.aio.AsyncLocalCluster.settle_briefly",
+    "apiserver.testing.aio.AsyncLocalCluster.summary",
+    "apiserver.testing.aio.AsyncLocalCluster.trust",
     "apiserver.testing.objects.ObjectCommands.reference",
     "apiserver.scheduler.scheduler.Scheduler.schedule_one",
     "apiserver.server.fault_injection.request_log.LoggedRequest.__init__",
     "apiserver.server.fault_injection.request_log.LoggedRequest.summary",
     "apiserver.server.fault_injection.request_log.RequestLog.find_number",
+    "apiserver.server.fault_injection.request_log.RequestLog.summary",
     "kvcluster.support.timing.virtual_clock.VirtualClock.set_rate",
     "kvcluster.client.remote.RemoteClient.__init__",
     "kvcluster.client.sync.SyncClient.__init__",
@@ -63,6 +69,7 @@ INTERNAL = (
     "kvcluster.cluster.in_process.aio.AsyncCluster.member",
     "kvcluster.cluster.in_process.aio.AsyncCluster.request_faults",
     "kvcluster.cluster.in_process.aio.AsyncCluster.requests",
+    "kvcluster.cluster.in_process.aio.AsyncCluster.summary",
     "kvcluster.cluster.in_process.request_log.LoggedRequest.__init__",
     "kvcluster.cluster.in_process.request_log.LoggedRequest.call",
     "kvcluster.cluster.in_process.request_log.LoggedRequest.cells",
@@ -142,12 +149,16 @@ def _forward_arguments(owner: griffe.Class) -> None:
 def _unwrap(wrapper: griffe.Attribute, modules: griffe.ModulesCollection) -> griffe.Function:
     owner, _, name = wrapper.value.arguments[0].canonical_path.rpartition(".")
     method = modules[owner].all_members[name]
-    handles = [each.value for each in wrapper.value.arguments if getattr(each, "name", "") == "handle"]
+    returns = method.returns
+    for argument in wrapper.value.arguments:
+        if getattr(argument, "name", "") == "handle":
+            handle = modules[argument.value.canonical_path]
+            returns = handle.returns if handle.is_function else argument.value
     _, *parameters = method.parameters
     function = griffe.Function(
         wrapper.name,
         parameters=griffe.Parameters(griffe.Parameter("self"), *map(copy.copy, parameters)),
-        returns=handles[0] if handles else method.returns,
+        returns=returns,
         lineno=wrapper.lineno,
         endlineno=wrapper.endlineno,
     )

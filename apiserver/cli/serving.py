@@ -119,9 +119,9 @@ def _serving(
     """Returns a context in which the API server runs. Raises ValueError for an invalid setting."""
     if options.components == ComponentOptions():
         return _serving_alone(options, kv)
-    from apiserver.cli.serving_cluster import ServedCluster
+    from apiserver.cli.serving_cluster import serve_cluster
 
-    return ServedCluster(options, kv, store, time).serving(has_test_api=options.components.test_api)
+    return serve_cluster(options, kv, store, time)
 
 
 @asynccontextmanager

@@ -1,4 +1,4 @@
-"""Assembles and runs components: in one process (InProcessCluster), or one process for each (SupervisedCluster).
+"""Runs the components of a cluster: in one event loop (ControlPlane, ClusterStore), or one process for each.
 
 Modules are imported lazily, so that using one helper from this package does not load a whole cluster.
 """
@@ -13,7 +13,6 @@ if TYPE_CHECKING:
     from apiserver.cluster.control import NodeControl, StoreControl, forward_request, serve_control
     from apiserver.cluster.data_version import choose_version
     from apiserver.cluster.free_nodes import find_free_nodes
-    from apiserver.cluster.in_process import InProcessCluster
     from apiserver.cluster.kubeconfig import build_kubeconfig, find_free_kubeconfig, write_kubeconfig
     from apiserver.cluster.processes import ProcessFailed, SupervisedCluster
     from apiserver.cluster.readiness import STALL_S, wait_devices, wait_nodes
@@ -28,7 +27,6 @@ else:
             "apiserver.cluster.control": ["NodeControl", "StoreControl", "forward_request", "serve_control"],
             "apiserver.cluster.data_version": ["choose_version"],
             "apiserver.cluster.free_nodes": ["find_free_nodes"],
-            "apiserver.cluster.in_process": ["InProcessCluster"],
             "apiserver.cluster.kubeconfig": ["build_kubeconfig", "find_free_kubeconfig", "write_kubeconfig"],
             "apiserver.cluster.processes": ["ProcessFailed", "SupervisedCluster"],
             "apiserver.cluster.readiness": ["STALL_S", "wait_devices", "wait_nodes"],

@@ -189,7 +189,7 @@ class BuiltinComponents:
         self.supervisor.start(builders)
 
     async def wait_ready(self, client: Client, stall_s: float) -> None:
-        """Waits as `InProcessCluster.wait_ready` does. Dormant nodes are Ready."""
+        """Waits as `AsyncLocalCluster.wait_ready` does. Dormant nodes are Ready."""
         if NODES in self._dormant:
             return
         await wait_nodes(client, self.settings.nodes, self.settings.controllers or (), stall_s=stall_s)

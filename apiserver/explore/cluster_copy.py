@@ -12,10 +12,9 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.diagnosis.verdicts import name_of
-from apiserver.testing.aio import AsyncLocalCluster
-from apiserver.testing.objects import ObjectCommands
+from apiserver.testing.access import arguments_of, backend_of, thread_of
 from apiserver.testing.sync import FakeCluster, LocalCluster
-from kvcluster.support.process.loop_thread import Effect, LoopThread, effect_of
+from kvcluster.support.process.loop_thread import Effect, effect_of
 
 Result = TypeVar("Result")
 RESTART = "restart"
@@ -45,17 +44,15 @@ Intercept = Callable[[Call], Awaitable[object]]
 """Executes a call of the scenario, in the cluster's event loop."""
 
 
-class ClusterCopy(LocalCluster):
-    """A copy of the user's cluster: it has the arguments of the original, and a snapshot's objects and time."""
+class ClusterCopy:
+    """Holds a copy of the user's cluster, which has the arguments of the original, and a snapshot's objects and time.
 
-    def __init__(
-        self,
-        original: LocalCluster,
-        snapshot: ClusterSnapshot,
-        *,
-        enforces_rbac: bool,
-    ) -> None:
-        arguments = original._arguments
+    Attributes:
+        backend: The cluster itself, for functions that `submit` runs. Its calls are not intercepted.
+    """
+
+    def __init__(self, original: LocalCluster, snapshot: ClusterSnapshot, *, enforces_rbac: bool) -> None:
+        arguments = arguments_of(original)
         changes: dict[str, Any] = {
             "seed": arguments.get("seed") or 0,
             "tls": True,  # clients send no credentials otherwise
@@ -65,33 +62,39 @@ class ClusterCopy(LocalCluster):
             "socket_dir": None,
             "apply": (),
         }
-        super().__init__(**{**arguments, **changes})
+        self._kube = LocalCluster(**{**arguments, **changes})
         self._snapshot = snapshot._replace(server=snapshot.server._replace(routes={}))
         self._enforces_rbac = enforces_rbac
+        self.backend = backend_of(self._kube)
 
-    async def _start(self) -> None:
+    def start(self) -> None:
+        """Starts the copy. Its baseline is the state of the original."""
+        self._kube.start()
+        try:
+            thread_of(self._kube).run(self._restore_snapshot)
+        except BaseException:
+            self.stop()
+            raise
+
+    async def _restore_snapshot(self) -> None:
         """Makes the snapshot the baseline, once the controllers have adapted it, for example to this cluster's CA."""
-        await super()._start()
-        await self._inner.restore(self._snapshot)
+        await self.backend.restore(self._snapshot)
         if self._enforces_rbac:  # otherwise each run would create the default roles
-            await self._inner.enforce_rbac()
-        await self._inner.settle_briefly()
-        await self._inner.set_baseline()
+            await self.backend.enforce_rbac()
+        await self.backend.settle_briefly()
+        await self.backend.set_baseline()
 
-    @property
-    def backend(self) -> AsyncLocalCluster:
-        return self._inner
-
-    @property
-    def commands(self) -> ObjectCommands:
-        return self._inner.objects
+    def stop(self) -> None:
+        self._kube.stop()
 
     def submit(self, function: Callable[[], Awaitable[Result]]) -> Future[Result]:
-        return self._thread.submit(function)
+        """Starts a coroutine function in the cluster's event loop."""
+        return thread_of(self._kube).submit(function)
 
     def play(self, scenario: Callable[[LocalCluster], object], intercept: Intercept) -> None:
+        """Calls a scenario with a new view of the cluster, all of whose calls go to `intercept`."""
         # The view lacks only `explore` and `run_operator`, so scenarios can share helpers with ordinary tests.
-        scenario(cast(LocalCluster, _ScenarioView(self._thread, self._inner, intercept)))
+        scenario(cast(LocalCluster, _ScenarioView(self._kube, intercept)))
 
 
 class _ScenarioView(FakeCluster):
@@ -99,8 +102,8 @@ class _ScenarioView(FakeCluster):
 
     _environment_lock = threading.RLock()
 
-    def __init__(self, thread: LoopThread, inner: AsyncLocalCluster, intercept: Intercept) -> None:
-        super().__init__(thread, inner)
+    def __init__(self, kube: FakeCluster, intercept: Intercept) -> None:
+        super().__init__(kube._thread, kube._inner)
         self._intercept = intercept
 
     def _call(self, function: Callable[..., object], *arguments: object, **options: object) -> object:

@@ -13,6 +13,7 @@ from apiserver.explore.explorer import explore
 from apiserver.explore.planning.selection import Selection
 from apiserver.explore.properties.samples import read_samples
 from apiserver.explore.results import Exploration, FaultKind, Property
+from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.sync import LocalCluster
 
@@ -39,7 +40,8 @@ def explore_cluster(
         raise TypeError("the scenario must be a plain function that takes the cluster, and not a coroutine function")
     if scenario is not None and samples and faults is not None and not faults:
         raise ValueError("a scenario is run only with faults, but none is selected")
-    kube._check_simulated("explore")
+    backend = backend_of(kube)
+    backend.check_simulated("explore")
     selection = Selection(
         faults=faults, properties=properties, has_samples=bool(samples), only=only, skip=skip, shard=shard,
         all_writes=all_writes,
@@ -49,8 +51,10 @@ def explore_cluster(
         namespaces = [namespace["metadata"]["name"] for namespace in kube.list("namespaces")]
         loaded = read_samples(samples, kube.list("customresourcedefinitions"), namespaces)
     snapshot = kube.snapshot()
-    chosen = kube._call(choose_deployment, kube._inner.client(user_agent="test/kvcluster"), deployment)
-    notes = [*filter(None, [chosen.note]), *kube._inner.notes]
+    chosen = thread_of(kube).run(choose_deployment, backend.client(user_agent="test/kvcluster"), deployment)
+    notes = list(backend.notes)
+    if chosen.note:
+        notes.insert(0, chosen.note)
     create_copy = partial(ClusterCopy, kube, snapshot, enforces_rbac=chosen.deployment is not None)
     return explore(
         create_copy, selection, deployment=chosen.deployment, notes=notes, scenario=scenario, samples=loaded, **options

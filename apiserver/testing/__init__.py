@@ -1,9 +1,11 @@
 """What a test touches: a fake or a real cluster, and its commands.
 
-kube              KubeCluster: what a test can do with any cluster
+kube              KubeCluster: what a test can do with any cluster. Read its docstring first
+backend           AsyncKubeCluster: its side in the event loop, and the interface of a backend
 sync              LocalCluster: the fake cluster, which adds fault injection, virtual time and simulated nodes
-aio               AsyncLocalCluster: the fake cluster in the caller's event loop
-real/             a namespace of a real cluster, as a KubeCluster
+aio               AsyncLocalCluster: the fake backend, which also runs in the caller's event loop
+real/             the real backend: a namespace of a real cluster
+access            what applications may use of a LocalCluster besides its public methods
 applied           the objects of the argument `apply`, which the clusters of a process share
 client_files      the kubeconfig and kubectl's cache of a fake cluster
 session           restores the cluster of `kube_session` after each test
@@ -16,7 +18,9 @@ operator/         runs an operator as a process, in the place of its pod
 states            the states that `wait` accepts
 waiting           waits until applied workloads have their pods
 pod_logs          chooses a container, and reads its log
-handles           nodes, pod rules, faults and the request log, as blocking objects
+node_commands     the commands for simulated nodes
+node_handles      nodes, devices and pod rules, as blocking objects
+handles           the request log, as a blocking object
 webhooks          points webhook manifests at a local server
 service_accounts  the kubeconfig of a ServiceAccount
 """

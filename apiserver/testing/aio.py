@@ -1,23 +1,32 @@
-"""AsyncLocalCluster: the fake cluster in the caller's event loop. `LocalCluster` (sync.py) runs it in a thread.
+"""AsyncLocalCluster: a store, API server, scheduler, controllers and nodes in the caller's event loop.
 
-apiserver/cluster/in_process.py assembles and runs its components. This module adds the arguments that users give, and
-what only tests need: initial objects, kubectl-like commands, routes of Services and the history of changes.
+It is the backend of `LocalCluster` (sync.py), which runs it in a thread. It assembles the parts in apiserver/cluster/.
+
+The class itself holds only the front of the cluster: settings, addresses and credentials. A restore replaces everything
+behind the front, which is the members of the store and the ControlPlane (apiserver/cluster/control_plane.py).
+
+The components call the API server in process; its port is for external clients. A scheduler, controller manager or set
+of nodes that fails is restarted (apiserver/cluster/components.py). After repeated failures the component stays down:
+`failed` receives its error, and the other components keep running until `stop`.
 """
+
+# ruff: noqa: PLC0415 - importing the class stays fast; a cluster loads the components that it starts
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import nullcontext, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, cast
+from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, cast
 from weakref import WeakKeyDictionary
 
-from apiserver.client import Manifests, Object, load_manifests
+from apiserver.applications import load_hook
+from apiserver.client import Client, LoopClock, Manifests, Object, TimerClock, Transport, load_manifests
 from apiserver.cluster.builtin_components import ComponentSettings
-from apiserver.cluster.control_plane import ControlPlane
-from apiserver.cluster.in_process import InProcessCluster, StoreSettings
+from apiserver.cluster.components import Components
+from apiserver.cluster.control_plane import ControlPlane, Front
 from apiserver.cluster.kubeconfig import build_kubeconfig
 from apiserver.cluster.runtimes import (
     access_control_for,
@@ -27,6 +36,7 @@ from apiserver.cluster.runtimes import (
     runtime_name,
 )
 from apiserver.cluster.snapshots import ClusterSnapshot
+from apiserver.cluster.store import ClusterStore, OpenStore, StoreSettings
 from apiserver.config import (
     AccessConfig,
     ApiServerConfig,
@@ -38,24 +48,43 @@ from apiserver.config import (
     features_of,
 )
 from apiserver.controllers import Controller, choose_controllers
+from apiserver.errors import not_found
 from apiserver.features import KubernetesVersion
 from apiserver.nodes.simulated import Devices, DeviceSource
+from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
+from apiserver.server import Credentials, InProcessTransport, Listener
+from apiserver.server.auth import LOOPBACK_USER, MASTERS, User
+from apiserver.server.fault_injection import ApiFaultInjector
 from apiserver.testing.applied import load_applied, read_crds, store_crds
+from apiserver.testing.backend import check_user
 from apiserver.testing.client_files import ClientFiles
 from apiserver.testing.installation import InstallingCommands, OperatorSetup, is_installation
-from apiserver.testing.kube import Backend
+from apiserver.testing.node_commands import NodeCommands
 from apiserver.testing.objects import ObjectCommands
-from kvcluster.support.configuration.argument_types import checked_except
+from kvcluster.client import TlsConfig
+from kvcluster.support.configuration.argument_types import checked, checked_except
 from kvcluster.support.configuration.settings import split_list
-from kvcluster.support.timing.virtual_clock import Time
+from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.reprs import format_repr
+from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock
 
 if TYPE_CHECKING:
+    from apiserver.cluster.control import LocalControl
+    from apiserver.cluster.hooks import CreateDashboard, Dashboard, RealNodes
     from apiserver.diagnosis.history import History
-    from apiserver.testing.operator.runner import OperatorRunner
+    from apiserver.nodes.simulated import Fleet
+    from apiserver.server import ApiServer
+    from apiserver.server.registry import Registry
+    from apiserver.server.upstreams import ServiceAddresses
+    from kvcluster import AsyncCluster
+    from kvcluster.cluster import MemberStatus
+    from kvcluster.support.security.pki import PrivateKey
 
 log = logging.getLogger(__name__)
 
+READY_S = 30.0
+"""How long `wait_ready` waits for the next node: the default timeout of `kubectl wait`. Then it raises TimeoutError."""
 SETTLE_S = 2.0
 """The maximum real time that controllers get to process the objects of `apply` before the start returns.
 
@@ -64,7 +93,27 @@ They need milliseconds. The limit is for objects that never settle, such as a po
 MANUAL_TIME_HINT = 'with time="manual", no timer of the cluster fires until you call `advance`'
 
 
-class AsyncLocalCluster(InProcessCluster, Backend):
+class AttachedOperator(Protocol):
+    """What a cluster needs of an operator that runs against it. `OperatorRunner` (operator/runner.py) implements it."""
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the test still wants the operator to run, so that a restore must start it again."""
+
+    async def open(self) -> None:
+        """Starts the operator's process on the present control plane."""
+
+    async def close(self) -> None:
+        """Kills the operator's process. This method is idempotent."""
+
+    async def check_exit(self, *, is_once: bool = False) -> None:
+        """Raises AssertionError if the operator has exited; with `is_once`, only if no call has raised it yet."""
+
+    async def describe(self) -> str:
+        """Returns the operator's section of a failure report."""
+
+
+class AsyncLocalCluster:
     """A Kubernetes cluster that runs in the caller's event loop.
 
     Use it in asyncio applications, or to call the API server in process, without sockets. For tests and scripts, prefer
@@ -78,6 +127,9 @@ class AsyncLocalCluster(InProcessCluster, Backend):
             print(cluster.url)  # http://127.0.0.1:PORT, for any Kubernetes client
             nodes, _ = await cluster.client().list_all("nodes")
     """
+
+    account_token_s = 365 * 86_400
+    """The lifetime of a ServiceAccount's token. It is long, because a test may advance the clock by months."""
 
     @checked_except("version", "scheduler")
     def __init__(
@@ -160,6 +212,7 @@ class AsyncLocalCluster(InProcessCluster, Backend):
             ValueError: A value is invalid, or conflicts with another argument.
             ManifestError: A manifest of `apply` is unreadable.
         """
+        # The shorthands become part of `access` and `server`.
         if tls or authorization:
             access = access._replace(tls=True)
         if authorization:
@@ -168,6 +221,8 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         access = access_control_for(access, runtime)
         server = add_features(server, version, feature_gates, runtime_config)
         features = features_of(server)
+
+        # All arguments are validated now, so that a mistake is reported at the line that has made it.
         self._applied = load_applied(apply)
         self._expects_operator = isinstance(apply, OperatorSetup)
         if devices and runtime != "simulated":
@@ -187,40 +242,147 @@ class AsyncLocalCluster(InProcessCluster, Backend):
             signs_certificates=not access.tls_cert_file,
         )
         if controllers is not None:
-            choose_controllers(controllers)
+            choose_controllers(controllers)  # raises for an unknown name
         if scheduler is not None and not components.has_default_scheduler:
-            from apiserver.scheduler import check_config  # noqa: PLC0415 - it loads all plugins
+            from apiserver.scheduler import check_config  # it loads all plugins
 
             check_config(scheduler, version=features.version)
+
+        # The front: what the cluster keeps for its whole life.
         sockets = None if socket_dir is None else Path(socket_dir)
-        store = StoreSettings(members, store_port, sockets, snapshot, list(etcd_servers), tune_gc)
-        super().__init__(store, server._replace(host=host, port=port, access=access), components, time)
-        self._commands: WeakKeyDictionary[ControlPlane, ObjectCommands] = WeakKeyDictionary()
+        self._store = ClusterStore(StoreSettings(members, store_port, sockets, snapshot, list(etcd_servers), tune_gc))
+        self._server_config = server._replace(host=host, port=port, access=access)
+        self._version = features.version
+        self._virtual_clock = find_clock(time)
+        self._clock: TimerClock = self._virtual_clock or LoopClock()
+        is_audited = bool(server.audit.log_path)  # the audit log must have the components' first requests
+        are_on_demand = self._virtual_clock is not None and self._store.starts_empty and not is_audited
+        self._settings = components._replace(are_on_demand=are_on_demand)
+        self._front: Front | None = None
         self._files: ClientFiles | None = None
-        self.is_simulated = runtime == "simulated" and not etcd_servers
-        """Whether the cluster has simulated nodes, if any, and its own store."""
+        self._dashboard: Dashboard | None = None
+        self._restoring = asyncio.Lock()
+        self._is_simulated = runtime == "simulated" and not etcd_servers
+        self._is_stopped = False
+        self.baseline: ClusterSnapshot | None = None
+        """The state that `reset` restores."""
+        self.failed: asyncio.Future[None] | None = None
+        """A future, created by `start`, that receives the error of a component that has failed permanently."""
         self.notes: list[str] = []
-        """How the cluster has deviated from the manifests of operators, in sentences."""
-        self.operators: list[OperatorRunner] = []
+        """Sentences that say how the cluster has deviated from the manifests of an operator."""
+        self.operators: list[AttachedOperator] = []
         """The operators that have run since the start or the last restore."""
 
-    async def _fill_store(self, plane: ControlPlane) -> None:
+        # What a restore replaces.
+        self._plane: ControlPlane | None = None
+        self._commands: WeakKeyDictionary[ControlPlane, ObjectCommands] = WeakKeyDictionary()
+
+    def __repr__(self) -> str:
+        return format_repr(self, lambda: self.summary)
+
+    @property
+    def summary(self) -> str:
+        """The state and the main arguments, for `repr`."""
+        if self._is_stopped:
+            state = "stopped"
+        elif self._front is None or not self._front.listener.bound_url:
+            state = "not started"
+        else:
+            state = f"running at {self._front.listener.bound_url}"
+        time = "real" if self._virtual_clock is None else self._virtual_clock.mode
+        return f"{state}, version={self._version}, nodes={self._settings.nodes}, time={time}"
+
+    def find_substitute(self, name: str) -> None:
+        """Returns None, because the fake cluster has all methods. See `Backend.find_substitute`."""
+
+    # -- start and stop ------------------------------------------------------------------------------------------------
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
+
+    def adopt_store(self, store: OpenStore) -> None:
+        """Makes `start` use a store that is already open, instead of starting one."""
+        self._store.adopted = store
+
+    async def start(self) -> None:
+        """Starts all components, beginning with the store. If one fails to start, the others are stopped.
+
+        It does not wait for the nodes to become Ready, unless there are objects to apply; `wait_ready` does.
+
+        Raises:
+            RuntimeError: The cluster has been started before.
+            ManifestError: The kind of an object in `apply` is unknown.
+            StatusError: The server has rejected an object in `apply`.
+        """
+        if self.failed is not None:
+            raise RuntimeError("the cluster can be started only once; create another one")
+        self._loop = asyncio.get_running_loop()
+        self.failed = self._loop.create_future()
+        try:
+            # The front, which a restore keeps.
+            config = self._server_config._replace(seed=self._settings.seed, has_own_nodes=self._has_own_nodes())
+            listener = Listener(config)
+            kv = await self._store.open(self._virtual_clock, self._settings.seed, is_secured=not config.access.is_open)
+            self._front = Front(
+                server=config,
+                components=self._settings,
+                clock=self._clock,
+                listener=listener,
+                kubelet_socket=KubeletSocket(),
+                store=self._store.embedded,
+                members=self.members,
+                on_fail=self._component_failed,
+            )
+
+            # The first control plane. Once it exists, `stop` closes the client of the store through it.
+            try:
+                self._plane = ControlPlane(self._front, kv)
+            except BaseException:
+                await kv.close()
+                raise
+            listener.bind()
+            await self._store_crds(self._plane)
+            await self._plane.start(logs_requests=self._virtual_clock is not None)
+
+            await self._apply_initial_objects()
+        except BaseException:
+            await self.stop()
+            raise
+
+    def _has_own_nodes(self) -> bool:
+        if self._settings.nodes > 0:
+            return True
+        if self._store.adopted is not None:
+            return self._server_config.has_own_nodes
+        # `apiserver nodes` may add nodes later. The Nodes of a snapshot belong to another cluster.
+        return self._store.settings.snapshot is None
+
+    async def _store_crds(self, plane: ControlPlane) -> None:
+        """Writes the CRDs of `apply` into a new store before the API server starts, which is faster than applying them."""
         applied, config = self._applied, self._server_config
-        if not applied.crds or not self._starts_empty:
+        if not applied.crds or not self._store.starts_empty:
             return
         server = ApiServerConfig(
             version=config.version, feature_gates=config.feature_gates, runtime_config=config.runtime_config
         )
         if server not in applied.stored_crds:
-            # Another cluster validates them, so that the first cluster of a process is like the later ones.
+            # The CRDs are validated once in a process, by a scratch cluster. If this cluster validated them, its history and
+            # its resourceVersions would differ from those of the later clusters, which only copy the result.
             async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, server=server) as scratch:
                 await scratch.objects.apply(applied.crds)
-                applied.stored_crds[server] = await read_crds(scratch._api_server.registry)
+                applied.stored_crds[server] = await read_crds(scratch.api_server.registry)
         await store_crds(applied.stored_crds[server], plane.server.registry, plane.kv)
 
-    async def _set_up(self) -> None:
+    async def _apply_initial_objects(self) -> None:
+        """Applies the objects of `apply` that `_store_crds` has not stored, and makes all of them part of the baseline."""
         applied = self._applied
-        objects: Sequence[Object | str] = applied.others if self._starts_empty else [*applied.crds, *applied.others]
+        objects: Sequence[Object | str] = applied.others
+        if not self._store.starts_empty:
+            objects = [*applied.crds, *applied.others]
         if objects:
             await self.wait_ready()
             loaded = load_manifests(objects)
@@ -232,44 +394,156 @@ class AsyncLocalCluster(InProcessCluster, Backend):
         if applied.crds or applied.others:
             await self.set_baseline()
 
-    async def settle_briefly(self) -> None:
-        """Lets the components process the objects, for at most SETTLE_S."""
-        if self._virtual_clock is not None:
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._virtual_clock.settle(), SETTLE_S)
-
-    async def save(self) -> ClusterSnapshot:
-        return (await super().save())._replace(kubeconfig=b"" if self._files is None else self._files.read())
-
-    def _restore_files(self, snapshot: ClusterSnapshot) -> None:
-        if self._files is not None:
-            self._files.restore(snapshot.kubeconfig)
-
-    @asynccontextmanager
-    async def _around_restore(self) -> AsyncIterator[None]:
-        """Restarts the operators. Their tokens and their caches would not fit the restored state."""
-        for operator in self.operators:
-            await operator.check_exit(is_once=True)
-        await self._close_operators()
-        self.operators[:] = [operator for operator in self.operators if operator.is_running]
-        try:
-            yield
-        finally:
-            for operator in self.operators:
-                await operator.open()
-
-    async def _close_operators(self) -> None:
-        await asyncio.gather(*(operator.close() for operator in self.operators))
+    def _component_failed(self, error: Exception) -> None:
+        if self.failed is not None and not self.failed.done():
+            self.failed.set_exception(error)
 
     async def stop(self) -> None:
         """Stops the components, then the API server, then the store, and removes the kubeconfig file. Idempotent."""
         try:
             await self._close_operators()
-            await super().stop()
+            if self._dashboard is not None:
+                await self._dashboard.stop()
+            if self._front is not None:
+                self._front.listener.stop_accepting()
+                async with self._restoring:  # a restore in progress would start another control plane
+                    if self._plane is not None:
+                        await self._plane.stop()
+                await self._front.kubelet_socket.close()
+                await self._front.listener.close()
+            await self._store.close()
+            if self.failed is not None and not self.failed.done():
+                self.failed.cancel()
         finally:
-            self._remove_account_kubeconfigs()
+            self._is_stopped = True
             if self._files is not None:
                 self._files.close()
+
+    async def _close_operators(self) -> None:
+        await asyncio.gather(*(operator.close() for operator in self.operators))
+
+    # -- addresses and credentials -------------------------------------------------------------------------------------
+
+    @property
+    def _started_plane(self) -> ControlPlane:
+        assert self._plane is not None, "the cluster is not started"
+        return self._plane
+
+    @property
+    def api_server(self) -> ApiServer:
+        """The API server. A restore replaces it."""
+        return self._started_plane.server
+
+    @property
+    def registry(self) -> Registry:
+        """The registry of the API server, with its catalog of kinds and its clock. A restore replaces it."""
+        return self.api_server.registry
+
+    @property
+    def service_addresses(self) -> ServiceAddresses:
+        """The addresses at which the API server reaches Services, such as those of webhooks. A restore replaces it."""
+        return self.api_server.service_addresses
+
+    @property
+    def _listener(self) -> Listener:
+        assert self._front is not None, "the cluster is not started"
+        return self._front.listener
+
+    @property
+    def url(self) -> str:
+        """The URL of the API server."""
+        return self._listener.url
+
+    @property
+    def store_urls(self) -> list[str]:
+        """The URL of each member of the store; empty if the store has neither ports nor sockets."""
+        return self._store.urls
+
+    @property
+    def store_url(self) -> str:
+        """The URL of the store's first member, for etcd clients.
+
+        Raises:
+            RuntimeError: The store has neither a port nor a socket. Pass `store_port=0`.
+        """
+        if not self._store.urls:
+            raise RuntimeError("the store has no port; use store_port=0")
+        return self._store.urls[0]
+
+    @property
+    def store_tls(self) -> TlsConfig:
+        """The client certificate files for `store_url`; empty if it requires none."""
+        return self._store.client_tls
+
+    @property
+    def store(self) -> AsyncCluster:
+        """The embedded store, for example for fault injection. Not available with `etcd_servers`."""
+        assert self._store.embedded is not None, "the cluster is not started, or it uses an external store"
+        return self._store.embedded
+
+    def _add_certificate(
+        self, trust: Credentials, user: str, groups: Sequence[str], key: PrivateKey | None = None
+    ) -> Credentials:
+        from kvcluster.support.security.pki import KeyPair, issue_client, make_kubeconfig_key
+
+        authority = KeyPair(*self._listener.signing_key_pair)
+        issued = issue_client(authority, user, groups, key=key or make_kubeconfig_key())
+        return trust._replace(certificate=issued.certificate, key=issued.key)
+
+    async def enforce_rbac(self) -> None:
+        """Makes a cluster that allows every request enforce the roles of ServiceAccounts. Snapshots include this."""
+        await self.api_server.enforce_rbac()
+
+    async def admit_process(self, name: str, service_account: str, key: PrivateKey | None = None) -> dict[str, Any]:
+        """Builds a kubeconfig for one process, so that faults and the request log can tell that process from others.
+
+        The URL in the kubeconfig is always HTTPS, because clients send no credentials over plain HTTP.
+
+        Args:
+            name: The name of the process, as in `Match.process`.
+            service_account: The ServiceAccount, as "NAMESPACE/NAME", whose token and rights the process gets. With "",
+                it gets the client certificate of an administrator.
+            key: The private key of that certificate. Processes that share it can authenticate as each other.
+
+        Returns:
+            The kubeconfig as a dictionary.
+
+        Raises:
+            StatusError: The ServiceAccount does not exist.
+        """
+        url, trust = await self._listener.open_tls()
+        if not service_account:
+            return build_kubeconfig(url, self._add_certificate(trust, name, [MASTERS], key))
+        namespace, _, account_name = service_account.partition("/")
+        await self.enforce_rbac()
+        if (account := await self.registry.find_cached("serviceaccounts", namespace, account_name)) is None:
+            raise not_found("", "serviceaccounts", account_name)
+        token = self.api_server.issue_process_token(account, name)
+        return build_kubeconfig(url, trust._replace(token=token), namespace)
+
+    @property
+    def trust(self) -> Credentials:
+        """The part of the credentials with which a client verifies the API server."""
+        return self._listener.trust
+
+    @property
+    def credentials(self) -> Credentials:
+        """An administrator's credentials for the API server."""
+        return self._listener.credentials
+
+    @checked
+    def client(self, user: User = LOOPBACK_USER, *, user_agent: str = "") -> Client:
+        """Creates a client that calls the API server in process, without sockets.
+
+        Args:
+            user: The user that requests are authenticated as. The default is allowed to do everything.
+            user_agent: The client's User-Agent, which becomes its field manager in managedFields.
+
+        Returns:
+            A client for the cluster's event loop. It keeps working after a restore.
+        """
+        transport = InProcessTransport(self._listener.switch, self._loop, user)
+        return Client(transport, clock=self._clock, user_agent=user_agent)
 
     @property
     def namespace(self) -> str:
@@ -283,16 +557,181 @@ class AsyncLocalCluster(InProcessCluster, Backend):
             self._files = ClientFiles(self.url, self.credentials)
         return self._files.kubeconfig
 
-    def _build_kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
-        return self.issue_kubeconfig(user, groups) if user else build_kubeconfig(self.url, self.credentials)
+    @checked
+    def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
+        """Builds a kubeconfig for the administrator or for another user. Use it to test RBAC rules.
+
+        Another user gets a client certificate. If the server has no access control, the kubeconfig impersonates the
+        user instead (`as`), which Go clients support.
+
+        Args:
+            user: The user name; "" means the administrator.
+            groups: The groups of that user.
+
+        Returns:
+            The kubeconfig as a dictionary.
+
+        Raises:
+            ValueError: There are groups, but no user.
+        """
+        check_user(user, groups)
+        if not user:
+            return build_kubeconfig(self.url, self.credentials)
+        if not self._server_config.access.is_open:
+            return build_kubeconfig(self.url, self._add_certificate(self.trust, user, groups))
+        # A server without access control asks for no certificate, so the client must impersonate the user.
+        impersonation: dict[str, Any] = {"as": user}
+        if groups:
+            impersonation["as-groups"] = list(groups)
+        document = build_kubeconfig(self.url)
+        document["users"][0]["user"] = impersonation
+        return document
+
+    def connect(self, kubeconfig: Path) -> Transport:
+        """Returns a transport that reaches the API server over HTTP, with the credentials in a kubeconfig file."""
+        from apiserver.client import HttpTransport, load_kubeconfig
+
+        return HttpTransport.from_kubeconfig(load_kubeconfig(kubeconfig))
+
+    # -- the components ------------------------------------------------------------------------------------------------
+
+    @property
+    def control(self) -> LocalControl:
+        """The handler of the control API (control.py)."""
+        return self._started_plane.control
+
+    @property
+    def components(self) -> Components:
+        """The supervisor of the scheduler, the controllers and the nodes. A restore replaces it."""
+        return self._started_plane.supervisor
+
+    async def dashboard(self) -> str:
+        """Starts the dashboard, unless it is running. It runs until the cluster stops.
+
+        Returns:
+            The dashboard's URL. It contains a secret token, and anyone on the host who knows it can control the
+            cluster.
+        """
+        if self._dashboard is None:
+            create_dashboard: CreateDashboard = load_hook("dashboard")
+            self._dashboard = create_dashboard(self.client(user_agent="dashboard/kvcluster"))
+            await self._dashboard.start()
+        return self._dashboard.url
+
+    @property
+    def fault_injector(self) -> ApiFaultInjector:
+        """The request log (`requests`) and the fault injector (`faults`) of the API server.
+
+        With a virtual clock, logging begins at startup; otherwise it begins when this property is first read.
+        """
+        return self._started_plane.builtin.intercept_requests()
+
+    async def prepare_fault(self, options: Mapping[str, Any]) -> None:
+        """Wakes the dormant components that a fault with these keyword arguments selects. Call it before the fault."""
+        await self._started_plane.builtin.wake_clients(options.get("user", ""), options.get("user_agent", ""))
+
+    @property
+    def fault_rules(self) -> FaultRules | None:
+        """The rules of `fault_injector`; None if it does not exist yet."""
+        if self._plane is None or self._plane.builtin.fault_injector is None:
+            return None
+        return self._plane.builtin.fault_injector.faults.rules
+
+    def check_simulated(self, method: str) -> None:
+        """Raises ValueError if the cluster has real nodes or an external store. The message names `method`."""
+        if not self._is_simulated:
+            raise ValueError(f"{method} needs a cluster with simulated nodes and its own store")
+
+    @property
+    def fleet(self) -> Fleet:
+        """The simulated nodes.
+
+        Raises:
+            RuntimeError: The cluster has no simulated nodes.
+        """
+        from apiserver.nodes.simulated import Fleet
+
+        nodes = self.nodes
+        if not isinstance(nodes, Fleet):
+            raise RuntimeError("the cluster has no simulated nodes")
+        return nodes
+
+    @property
+    def node_commands(self) -> NodeCommands:
+        """The commands for the simulated nodes. Raises RuntimeError if the cluster has none."""
+        return NodeCommands(self.fleet)
+
+    @property
+    def real_nodes(self) -> RealNodes:
+        """The nodes that run pods as processes or containers.
+
+        Raises:
+            RuntimeError: The cluster has no real nodes.
+        """
+        if self._plane is None or self._plane.builtin.real_nodes is None:
+            raise RuntimeError("the cluster has no real nodes")
+        return self._plane.builtin.real_nodes
+
+    @property
+    def limitations(self) -> str:
+        """The features that real nodes lack on this host, such as Services; "" if none. Valid after `wait_ready`."""
+        if self._plane is None or self._plane.builtin.real_nodes is None:
+            return ""
+        return self._plane.builtin.real_nodes.limitations
+
+    @property
+    def nodes(self) -> Fleet | RealNodes | None:
+        """The simulated or the real nodes; None without nodes."""
+        return None if self._plane is None else self._plane.nodes
+
+    async def members(self) -> Sequence[MemberStatus]:
+        """Queries the status of the store's members. This also works with `etcd_servers`.
+
+        Returns:
+            One status for each member.
+        """
+        assert self._plane is not None, "the cluster is not started"
+        return await self._store.query_members()
+
+    @property
+    def clock(self) -> VirtualClock:
+        """The virtual clock that all components share.
+
+        Raises:
+            RuntimeError: The cluster uses the real clock.
+        """
+        if self._virtual_clock is None:
+            raise RuntimeError("the clock cannot be advanced; use LocalCluster, or time=VirtualClock(…)")
+        return self._virtual_clock
 
     def now_s(self) -> float:
+        """Returns the time of the cluster's clock, in seconds since the epoch."""
         return self._clock.now_s()
+
+    async def settle_briefly(self) -> None:
+        """Waits until the components have processed the latest changes, but for at most SETTLE_S."""
+        if self._virtual_clock is not None:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._virtual_clock.settle(), SETTLE_S)
+
+    async def wait_ready(self, timeout_s: float = READY_S) -> None:
+        """Waits until every simulated node is Ready, accepts pods, and has published its devices.
+
+        Args:
+            timeout_s: How long to wait for the next node to become ready, in seconds of real time.
+
+        Raises:
+            TimeoutError: No further node became ready within `timeout_s`.
+        """
+        await self._started_plane.builtin.wait_ready(self.client(user_agent="test/kvcluster"), timeout_s)
+
+    # -- commands ------------------------------------------------------------------------------------------------------
 
     @property
     def objects(self) -> ObjectCommands:
         """The kubectl-like commands for test setup and assertions, such as apply, patch, wait, logs and why."""
-        plane = self._started_plane  # the commands cache the discovery documents of its server
+        # The commands cache the discovery documents of an API server, so each control plane needs its own commands.
+        plane = self._started_plane
         if plane not in self._commands:
             is_manual = self._virtual_clock is not None and self._virtual_clock.mode == "manual"
             client = self.client(user_agent="test/kvcluster")
@@ -345,3 +784,106 @@ class AsyncLocalCluster(InProcessCluster, Backend):
             ValueError: The resource is unknown.
         """
         return await self._started_plane.records.history(reference, namespace)
+
+    # -- snapshots -----------------------------------------------------------------------------------------------------
+
+    async def snapshot(self) -> ClusterSnapshot:
+        """Captures the objects, the clock, the simulated nodes and the routes of `service`, but no faults or pod rules.
+
+        Use it to share an expensive setup between tests.
+
+        Returns:
+            A snapshot for `restore`.
+
+        Raises:
+            RuntimeError: The cluster uses `etcd_servers`.
+        """
+        state = await self.save()
+        return state._replace(pod_rules=(), down_nodes=(), faults=(), kubeconfig=None)
+
+    async def save(self) -> ClusterSnapshot:
+        """Captures what `snapshot` does, and also the faults, pod rules, failed nodes and kubeconfig, for a baseline."""
+        if self._store.embedded is None:
+            raise RuntimeError("a cluster with an external store has no snapshots")
+        async with self._restoring:
+            state = await self._started_plane.save()
+        kubeconfig = b"" if self._files is None else self._files.read()
+        return state._replace(kubeconfig=kubeconfig)
+
+    async def restore(self, snapshot: ClusterSnapshot) -> None:
+        """Replaces the cluster by a new one with the state of a snapshot. Its address and its credentials stay.
+
+        The store's members, the API server, the scheduler, the controllers and the nodes are new, so faults, pod rules
+        and the request log end. Watches fail with 410 Expired, and clients relist. No resourceVersion goes back: an
+        object that is changed back gets a new one. Writes in flight fail with 503, and an `advance` is aborted.
+
+        Args:
+            snapshot: A result of `snapshot`.
+
+        Raises:
+            RuntimeError: The cluster has stopped or uses `etcd_servers`, or the simulated nodes cannot register, for
+                example because an admission policy in the snapshot denies it.
+            UnusedFaultError: A fault has had no effect, and is not optional. The snapshot is restored nevertheless.
+        """
+        front, store = self._front, self._store.embedded
+        has_stopped = self.failed is not None and self.failed.cancelled()
+        if front is None or store is None or has_stopped:
+            raise RuntimeError("the cluster is not running, or it uses an external store")
+        if self._virtual_clock is not None:
+            self._virtual_clock.stop_advancing("the cluster was restored while the clock was being advanced")
+
+        # Operators are restarted, because their tokens and their caches would not fit the restored state.
+        for operator in self.operators:
+            await operator.check_exit(is_once=True)
+        await self._close_operators()
+        self.operators[:] = [operator for operator in self.operators if operator.is_running]
+        try:
+            async with self._restoring:
+                rules = self.fault_rules
+                with nullcontext() if rules is None else rules.checking():
+                    await self._replace_plane(front, store, snapshot)
+        finally:
+            for operator in self.operators:
+                await operator.open()
+
+    async def _replace_plane(self, front: Front, store: AsyncCluster, snapshot: ClusterSnapshot) -> None:
+        """Stops the control plane, and starts a new one from the snapshot. Requests that arrive meanwhile wait."""
+        old_plane = self._started_plane
+        switch = front.listener.switch
+        switch.suspend()
+        try:
+            await old_plane.stop(is_replaced=True)
+            if self._virtual_clock is not None and snapshot.clock is not None:
+                self._virtual_clock.rewind(snapshot.clock)
+            await store.snapshots.restore_keyspace(snapshot.store)
+            if self._files is not None:
+                self._files.restore(snapshot.kubeconfig)
+            self._plane = ControlPlane(front, store.client())
+            await self._plane.start(snapshot, logs_requests=old_plane.builtin.fault_injector is not None)
+        finally:
+            switch.resume(switch.pipeline)  # after a failure, the waiting requests get the old server's errors
+
+    async def set_baseline(self) -> None:
+        """Makes the current state, with its faults, pod rules and failed nodes, the baseline that `reset` restores.
+
+        With `etcd_servers`, it only starts the history anew.
+        """
+        if self._store.embedded is not None:
+            self.baseline = await self.save()
+        await self._started_plane.records.begin()
+
+    async def reset(self) -> None:
+        """Restores the baseline as `restore` does, and then the faults, pod rules and failed nodes that it had.
+
+        Use it between tests that need the same address. `LocalCluster` sets the baseline at startup; with
+        `AsyncLocalCluster`, call `set_baseline` first, or pass `apply`.
+
+        Raises:
+            RuntimeError: There is no baseline, or the cluster uses `etcd_servers`.
+            UnusedFaultError: A fault has had no effect, and is not optional. The baseline is restored nevertheless.
+        """
+        if self.baseline is None:
+            raise RuntimeError(
+                "the cluster has no baseline to restore: it uses an external store, or `set_baseline` was not called"
+            )
+        await self.restore(self.baseline)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.kube import KubeCluster
 from apiserver.testing.session import SessionScopes
 from apiserver.testing.sync import LocalCluster
@@ -38,7 +39,9 @@ class KubeFixtures:
     """
 
     def __init__(self, arguments: dict[str, Any], version: str | None, real: RealSession | None) -> None:
-        self._defaults = {"seed": SEED, **arguments, **({"version": version} if version else {})}
+        self._defaults = {"seed": SEED, **arguments}
+        if version:
+            self._defaults["version"] = version
         self._real = real
 
     @contextmanager
@@ -78,7 +81,7 @@ def open_real_session(hooks: RunHooks, version: str | None) -> Iterator[RealSess
     from apiserver.testing.real import RealSession  # noqa: PLC0415 - aiohttp is slow to load
 
     with RealSession(hooks.kubeconfig, hooks.run, pytest.skip) as real:
-        if version and version != (actual := real.cluster.version()):
+        if version and version != (actual := real.read_version()):
             pytest.fail(f"--kvcluster-version is {version}, but the real cluster has {actual}", pytrace=False)
         yield real
 
@@ -89,11 +92,13 @@ def _describe_unready(kube: KubeCluster, context: str) -> str:
 
 
 def _describe(kube: LocalCluster, context: str) -> str:
+    """Returns the section of a failure report: what is not ready, the changes, the last requests and the operators."""
     changes = kube.history().about(context, MAX_CHANGES)
     requests = kube.requests.tail(MAX_REQUESTS)
-    return (
-        _describe_unready(kube, context)
-        + f"Changes:\n{changes}"
-        + (f"\nLast requests:\n{requests}" if "\n" in requests else "")
-        + "".join(f"\n\n{kube._call(operator.describe)}" for operator in kube._inner.operators)
-    )
+    report = _describe_unready(kube, context) + f"Changes:\n{changes}"
+    has_requests = "\n" in requests  # a table with rows has several lines
+    if has_requests:
+        report += f"\nLast requests:\n{requests}"
+    for operator in backend_of(kube).operators:
+        report += f"\n\n{thread_of(kube).run(operator.describe)}"
+    return report

@@ -5,8 +5,8 @@ Like the cluster's own methods, its methods block until they are done and can be
 
 from __future__ import annotations
 
-from apiserver.cluster.in_process import InProcessCluster
 from apiserver.server.fault_injection import LoggedRequest, RequestLog
+from apiserver.testing.aio import AsyncLocalCluster
 from kvcluster.support.faults.handles import LogHandle
 from kvcluster.support.process.loop_thread import LoopThread, blocking
 
@@ -23,7 +23,7 @@ class Requests(LogHandle[LoggedRequest]):
         print(kube.requests)
     """
 
-    def __init__(self, thread: LoopThread, cluster: InProcessCluster) -> None:
+    def __init__(self, thread: LoopThread, cluster: AsyncLocalCluster) -> None:
         self._thread = thread
         self._cluster = cluster
 

@@ -1,43 +1,49 @@
-"""KubeCluster: what a test can do with any cluster, fake or real.
+"""KubeCluster: what a test can do with any cluster, fake or real. It is the synchronous wrapper of AsyncKubeCluster.
 
-    KubeCluster                    objects, addresses and clients; its Backend runs in the event loop of a thread
-    ├── FakeCluster                adds faults, time and simulated nodes (sync.py)
-    │   ├── LocalCluster           adds the constructor and `explore`
-    │   └── _ScenarioView          reports each call to a run of `explore`
-    └── RealCluster                skips the test at a method of the fake cluster (real/cluster.py)
+    KubeCluster ──▶ AsyncKubeCluster ──▶ Backend: AsyncLocalCluster (aio.py) or RealNamespace (real/namespace.py)
+    the test's thread    the event loop of the cluster's thread (backend.py)
 
-A new command is a method of `ObjectCommands`, and one line here. The awaitable forms, real clusters, the test API and
-`explore` all get it from that line.
+The subclasses of KubeCluster are further views of the same two objects. They exist so that a type checker knows which
+methods a test may call, and whether it must await them:
+
+                        methods block    methods are coroutines
+    any cluster         KubeCluster      AwaitableKubeCluster
+    the fake cluster    LocalCluster     AwaitableLocalCluster      (sync.py; FakeCluster has what these two share)
+
+A new command is a method of `ObjectCommands`, and one line here. The awaitable views, real clusters, the test API and
+`explore` all get the command from that line.
 """
 
 from __future__ import annotations
 
-import json
 import os
 import sys
-import tempfile
-from abc import ABC, abstractmethod
-from collections.abc import Coroutine, Iterator, MutableMapping, Sequence
+from collections.abc import Coroutine, Iterator, MutableMapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any, Protocol, TypeVar, overload
+from types import MethodType
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, overload
 
 from apiserver.client import Client, Object
 from apiserver.cluster.kubeconfig import IN_CLUSTER_VARIABLES
+from apiserver.testing.backend import AsyncKubeCluster, Backend
 from apiserver.testing.objects import ObjectCommands
-from apiserver.testing.service_accounts import build_account_kubeconfig
 from apiserver.testing.states import Until
-from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.faults.handles import check_faults_and_stop
 from kvcluster.support.process.loop_thread import AsyncFacade, Effect, LoopCaller, SyncFacade, blocking
-from kvcluster.support.process.private_dir import PrivateDir, write_private_file
-from kvcluster.support.process.user_files import read_file
+from kvcluster.support.reprs import format_repr
 
-READ_AT_IMPORT = [
-    f"{package}.config{module}"
-    for package in ("kubernetes", "kubernetes.aio", "kubernetes_asyncio")
-    for module in ("", ".kube_config")
-]
+READ_AT_IMPORT = (
+    "kubernetes.config",
+    "kubernetes.config.kube_config",
+    "kubernetes.aio.config",
+    "kubernetes.aio.config.kube_config",
+    "kubernetes_asyncio.config",
+    "kubernetes_asyncio.config.kube_config",
+)
 """Client modules that read KUBECONFIG at import time, and would otherwise keep using the user's own cluster."""
+OBJECTS = "backend.objects"
+"""The path from the AsyncKubeCluster to its ObjectCommands."""
 
 One = TypeVar("One", covariant=True)
 Many = TypeVar("Many", covariant=True)
@@ -66,7 +72,7 @@ class _WaitMethod(Protocol):
 
 @contextmanager
 def _override(names: MutableMapping[str, Any], name: str, value: str | None) -> Iterator[None]:
-    """Sets a key inside the block; None removes it."""
+    """Sets a key of a mapping inside the block, and restores it afterwards. The value None removes the key."""
     before = names.pop(name, None)
     if value is not None:
         names[name] = value
@@ -78,82 +84,7 @@ def _override(names: MutableMapping[str, Any], name: str, value: str | None) -> 
             names[name] = before
 
 
-class Backend(ABC):
-    """The side of a cluster that runs in the event loop."""
-
-    account_kubeconfig_path: Path | None = None
-    """The kubeconfig of the ServiceAccount that `KubeCluster.env` has selected, while its block runs."""
-    _account_dir: PrivateDir | None = None
-
-    async def _save_account_kubeconfig(self, content: str) -> Path:
-        """Writes a file that outlasts the block of `env`, because a process started there may read it afterwards."""
-        if self._account_dir is None:
-            self._account_dir = PrivateDir()
-        file = Path(tempfile.mkdtemp(dir=self._account_dir.name), "kubeconfig")
-        write_private_file(file, content)
-        return file
-
-    def _remove_account_kubeconfigs(self) -> None:
-        """A step of `stop`."""
-        if self._account_dir is not None:
-            self._account_dir.cleanup()
-            self._account_dir = None
-
-    @abstractmethod
-    async def start(self) -> None: ...
-
-    @abstractmethod
-    async def stop(self) -> None: ...
-
-    @property
-    @abstractmethod
-    def url(self) -> str: ...
-
-    @property
-    @abstractmethod
-    def namespace(self) -> str: ...
-
-    @property
-    @abstractmethod
-    def kubeconfig_path(self) -> Path: ...
-
-    @property
-    @abstractmethod
-    def objects(self) -> ObjectCommands: ...
-
-    @abstractmethod
-    def _build_kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
-        """Builds the kubeconfig of a user; "" means the administrator."""
-
-    @checked
-    def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
-        """Builds a kubeconfig for the administrator or for another user. Use it to test RBAC rules.
-
-        Another user gets a client certificate. If the server has no access control, the kubeconfig impersonates the
-        user instead (`as`), which Go clients support.
-
-        Args:
-            user: The user name; "" means the administrator, or the ServiceAccount inside `env(service_account=…)`.
-            groups: The groups of that user.
-
-        Returns:
-            The kubeconfig as a dictionary.
-
-        Raises:
-            ValueError: There are groups, but no user.
-        """
-        if groups and not user:
-            raise ValueError("groups need a user; without one, the kubeconfig would be the administrator's")
-        if not user and self.account_kubeconfig_path is not None:
-            return dict(json.loads(read_file(self.account_kubeconfig_path)))
-        return self._build_kubeconfig(user, groups)
-
-    @abstractmethod
-    def now_s(self) -> float:
-        """Returns the time of the cluster's clock, in seconds since the epoch."""
-
-
-class KubeCluster(SyncFacade[Backend], ABC):
+class KubeCluster(SyncFacade):
     """What a test can do with any cluster: the fake one, or a namespace of a real one (`pytest --kvcluster-kubeconfig=FILE`).
 
     Annotate the tests, fixtures and helpers that must work on both with this class. A type checker then rejects the
@@ -174,8 +105,23 @@ class KubeCluster(SyncFacade[Backend], ABC):
             deploy(kube)
     """
 
-    _token_s: int
-    """The lifetime of the token that `env` requests for a ServiceAccount."""
+    _inner: AsyncKubeCluster[Backend]
+
+    def __repr__(self) -> str:
+        return format_repr(self, lambda: self._inner.backend.summary)
+
+    def __exit__(self, *error: object) -> None:
+        check_faults_and_stop(self, error[0])
+
+    if not TYPE_CHECKING:  # a type checker would accept every name, and no longer reject the methods of LocalCluster
+
+        def __getattr__(self, name: str) -> Any:
+            """Lets a real cluster skip the test at a method that only the fake cluster has."""
+            if not name.startswith("_"):
+                substitute = self._inner.backend.find_substitute(name)
+                if substitute is not None:
+                    return MethodType(substitute, self)
+            return object.__getattribute__(self, name)  # raises Python's own AttributeError
 
     # -- addresses and clients ------------------------------------------------------------------------------------------
 
@@ -183,12 +129,12 @@ class KubeCluster(SyncFacade[Backend], ABC):
     def url(self) -> str:
         """The URL of the API server, such as "http://127.0.0.1:41234"."""
         self._check_started()
-        return self._inner.url
+        return self._inner.backend.url
 
     @property
     def namespace(self) -> str:
         """The test's namespace, for other clients: "default" on the fake cluster, and a new one on a real cluster."""
-        return self._inner.namespace
+        return self._inner.backend.namespace
 
     @property
     def kubeconfig_path(self) -> Path:
@@ -197,7 +143,7 @@ class KubeCluster(SyncFacade[Backend], ABC):
         It is the administrator's, which exists until `stop`. Inside `env(service_account=…)`, it is that account's.
         """
         self._check_started()
-        return self._inner.account_kubeconfig_path or self._inner.kubeconfig_path
+        return self._inner.kubeconfig_path
 
     @contextmanager
     def env(self, *, service_account: str | None = None) -> Iterator[Path]:
@@ -220,30 +166,29 @@ class KubeCluster(SyncFacade[Backend], ABC):
             StatusError: The ServiceAccount does not exist.
             ValueError: `service_account` is malformed.
         """
+        cluster = self._inner
         file = self.kubeconfig_path
-        with ExitStack() as changes:
+        with ExitStack() as undo:
             if service_account is not None:
-                content = self._thread.run(self._build_account_kubeconfig, service_account)
-                file = self._thread.run(self._inner._save_account_kubeconfig, content)
-                changes.callback(setattr, self._inner, "account_kubeconfig_path", self._inner.account_kubeconfig_path)
-                self._inner.account_kubeconfig_path = file
-            path = str(file)
+                file = self._thread.run(cluster.write_account_kubeconfig, service_account)
+                # The blocks can be nested, so the end of this block selects the account of the outer one again.
+                undo.callback(setattr, cluster, "account_kubeconfig_path", cluster.account_kubeconfig_path)
+                cluster.account_kubeconfig_path = file
+
             # Some clients try the in-cluster configuration first, and would never read KUBECONFIG.
             for name in IN_CLUSTER_VARIABLES:
-                changes.enter_context(_override(os.environ, name, None))
-            changes.enter_context(_override(os.environ, "KUBECONFIG", path))
-            # kubectl would keep the discovery documents in the home directory, where they outlive the cluster.
-            cache = self._inner.kubeconfig_path.with_name("kubectl-cache")
-            changes.enter_context(_override(os.environ, "KUBECACHEDIR", str(cache)))
-            for module in filter(None, map(sys.modules.get, READ_AT_IMPORT)):
-                changes.enter_context(_override(vars(module), "KUBE_CONFIG_DEFAULT_LOCATION", path))
-            yield file
+                undo.enter_context(_override(os.environ, name, None))
+            undo.enter_context(_override(os.environ, "KUBECONFIG", str(file)))
 
-    async def _build_account_kubeconfig(self, service_account: str) -> str:
-        async with self._connect(self._inner.kubeconfig_path, "test/kvcluster") as client:
-            return await build_account_kubeconfig(
-                client, self._inner._build_kubeconfig(), service_account, self._token_s
-            )
+            # kubectl would keep the discovery documents in the home directory, where they outlive the cluster.
+            cache = cluster.backend.kubeconfig_path.with_name("kubectl-cache")
+            undo.enter_context(_override(os.environ, "KUBECACHEDIR", str(cache)))
+
+            for name in READ_AT_IMPORT:
+                module = sys.modules.get(name)
+                if module is not None:
+                    undo.enter_context(_override(vars(module), "KUBE_CONFIG_DEFAULT_LOCATION", str(file)))
+            yield file
 
     def client(self, *, user_agent: str = "") -> Client:
         """Creates an asyncio client that connects over HTTP, for use in the caller's event loop.
@@ -254,38 +199,32 @@ class KubeCluster(SyncFacade[Backend], ABC):
         Returns:
             A client that the caller must close, usually with `async with kube.client() as client`.
         """
-        return self._connect(self.kubeconfig_path, user_agent)
+        return Client(self._inner.backend.connect(self.kubeconfig_path), user_agent=user_agent)
 
-    def _connect(self, kubeconfig: Path, user_agent: str) -> Client:
-        from apiserver.client import HttpTransport, load_kubeconfig  # noqa: PLC0415 - aiohttp is slow to load
-
-        transport = HttpTransport.from_kubeconfig(load_kubeconfig(kubeconfig))
-        return Client(transport, user_agent=user_agent)
-
-    kubeconfig = blocking(Backend.kubeconfig)
-    now_s = blocking(Backend.now_s)
+    kubeconfig = blocking(AsyncKubeCluster.kubeconfig)
+    now_s = blocking(AsyncKubeCluster.now_s)
 
     # -- objects --------------------------------------------------------------------------------------------------------
 
-    apply = blocking(ObjectCommands.apply, of="objects", effect=Effect.WRITES)
-    create = blocking(ObjectCommands.create, of="objects", effect=Effect.WRITES)
-    patch = blocking(ObjectCommands.patch, of="objects", effect=Effect.WRITES)
-    set_status = blocking(ObjectCommands.set_status, of="objects", effect=Effect.WRITES)
-    scale = blocking(ObjectCommands.scale, of="objects", effect=Effect.WRITES)
-    wait: _WaitMethod = blocking(ObjectCommands.wait, of="objects", effect=Effect.WAITS)  # type: ignore[assignment]
-    get = blocking(ObjectCommands.get, of="objects", effect=Effect.READS)
-    list = blocking(ObjectCommands.list, of="objects", effect=Effect.READS)
-    logs = blocking(ObjectCommands.logs, of="objects", effect=Effect.READS)
-    events = blocking(ObjectCommands.events, of="objects", effect=Effect.READS)
-    delete = blocking(ObjectCommands.delete, of="objects", effect=Effect.WRITES | Effect.WAITS)
-    dump = blocking(ObjectCommands.dump, of="objects", effect=Effect.READS)
-    why = blocking(ObjectCommands.why, of="objects", effect=Effect.READS)
-    install_webhooks = blocking(ObjectCommands.install_webhooks, of="objects")
+    apply = blocking(ObjectCommands.apply, of=OBJECTS, effect=Effect.WRITES)
+    create = blocking(ObjectCommands.create, of=OBJECTS, effect=Effect.WRITES)
+    patch = blocking(ObjectCommands.patch, of=OBJECTS, effect=Effect.WRITES)
+    set_status = blocking(ObjectCommands.set_status, of=OBJECTS, effect=Effect.WRITES)
+    scale = blocking(ObjectCommands.scale, of=OBJECTS, effect=Effect.WRITES)
+    wait: _WaitMethod = blocking(ObjectCommands.wait, of=OBJECTS, effect=Effect.WAITS)  # type: ignore[assignment]
+    get = blocking(ObjectCommands.get, of=OBJECTS, effect=Effect.READS)
+    list = blocking(ObjectCommands.list, of=OBJECTS, effect=Effect.READS)
+    logs = blocking(ObjectCommands.logs, of=OBJECTS, effect=Effect.READS)
+    events = blocking(ObjectCommands.events, of=OBJECTS, effect=Effect.READS)
+    delete = blocking(ObjectCommands.delete, of=OBJECTS, effect=Effect.WRITES | Effect.WAITS)
+    dump = blocking(ObjectCommands.dump, of=OBJECTS, effect=Effect.READS)
+    why = blocking(ObjectCommands.why, of=OBJECTS, effect=Effect.READS)
+    install_webhooks = blocking(ObjectCommands.install_webhooks, of=OBJECTS)
 
     @property
-    @abstractmethod
     def aio(self) -> AwaitableKubeCluster:
         """The same methods as coroutines: `await kube.aio.wait(…)` does not block the caller's event loop."""
+        return AwaitableKubeCluster(self._thread, self._inner)
 
 
 class AwaitableKubeCluster(AsyncFacade, KubeCluster):

@@ -1,11 +1,11 @@
-"""The methods of LocalCluster for simulated nodes, and their handles: nodes, devices, pod selections and rules.
+"""The blocking handles of simulated nodes, devices, pod selections and rules.
 
-This module imports the whole simulation of nodes, so LocalCluster loads it at the first use of one of these methods.
+This module imports the whole simulation of nodes, so it is loaded only when a command of node_commands.py returns a handle.
 """
 
 from __future__ import annotations
 
-from apiserver.nodes.simulated import DeviceHandle, Fleet, NodeHandle, PodRule, PodSelection
+from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
 from kvcluster.support.process.loop_thread import Handle, blocking
 
 
@@ -117,11 +117,3 @@ class Node(Handle):
     remove = blocking(NodeHandle.remove)
     device = blocking(NodeHandle.device, handle=Device)
     devices = blocking(NodeHandle.devices)
-
-
-class NodeMethods:
-    """The methods of a fake cluster that return these handles."""
-
-    node = blocking(Fleet.node, of="fleet", handle=Node)
-    pods = blocking(Fleet.pods, of="fleet", handle=Pods)
-    add_node = blocking(Fleet.add_node, of="fleet", handle=Node)

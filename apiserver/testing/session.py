@@ -16,6 +16,7 @@ from typing import TypeVar
 import pytest
 
 from apiserver.cluster.snapshots import ClusterSnapshot
+from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.sync import LocalCluster
 from kvcluster.support.faults.handles import with_fault_rules
 from kvcluster.support.faults.rules import FaultRules
@@ -31,9 +32,12 @@ class SessionScopes:
 
     def __init__(self, cluster: LocalCluster) -> None:
         self._facade = cluster
-        self._thread, self._cluster = cluster._thread, cluster._inner
-        self._before_test: ClusterSnapshot | None = None  # None between tests
-        self._restored: ClusterSnapshot | None = None  # that of the last test, unless a wider fixture has run since
+        self._thread = thread_of(cluster)
+        self._cluster = backend_of(cluster)
+        self._before_test: ClusterSnapshot | None = None
+        """The state to restore after the running test; None between tests."""
+        self._restored: ClusterSnapshot | None = None
+        """The state that was restored after the last test; None if a wider fixture has run since."""
         self.hidden_dependents: set[str] = set()
         """The wider fixtures that got the cluster from `getfixturevalue`. pytest forgets that after their first test."""
         self._uid_series = count(1)
@@ -43,26 +47,41 @@ class SessionScopes:
         declared = getattr(test, "fixturenames", ())
         if request is not None and not self.hidden_dependents.isdisjoint(declared):
             request.getfixturevalue(FIXTURE)  # so that `kube` is this cluster
-        if self._thread.is_running and (FIXTURE in declared or "request" in declared):
-            if self._before_test is None:
-                test.addfinalizer(partial(self._end_test, request))  # the first one, so it runs last
-                check_faults_of(test, self._facade)
-            with_fault_rules(self._facade, FaultRules.waive)  # those of wider fixtures, which not every test meets
-            # A write of the previous test that was late, for example by its operator, must not become permanent.
-            if self._restored is None or self._restored is not self._cluster.baseline:
-                self._thread.run(self._cluster.set_baseline)
-            self._before_test = self._cluster.baseline
+
+        # A test that has the fixture `request` may still get the cluster later, from `getfixturevalue`.
+        may_use_cluster = FIXTURE in declared or "request" in declared
+        if not self._thread.is_running or not may_use_cluster:
+            return
+        if self._before_test is None:
+            # pytest runs finalizers in reverse order. This is the first one, so it runs after those of all fixtures.
+            test.addfinalizer(partial(self._end_test, request))
+            check_faults_of(test, self._facade)
+
+        # The faults that exist now are those of wider fixtures. A test does not fail if it never hits one of them.
+        with_fault_rules(self._facade, FaultRules.waive)
+
+        # If nothing but the last restore has happened, the baseline is kept. Saving it again would make a late write of
+        # the previous test permanent, for example one by its operator.
+        if self._restored is None or self._restored is not self._cluster.baseline:
+            self._thread.run(self._cluster.set_baseline)
+        self._before_test = self._cluster.baseline
 
     def _end_test(self, request: pytest.FixtureRequest | None) -> None:
-        before_test, self._before_test = self._before_test, None
+        """Restores the state that `begin_test` has saved, if the test has used the cluster."""
+        before_test = self._before_test
+        self._before_test = None
         # Only the request knows the fixtures that `getfixturevalue` has added.
         is_used = request is None or not {FIXTURE, *self.hidden_dependents}.isdisjoint(request.fixturenames)
-        if self._thread.is_running and is_used:
-            assert before_test is not None
-            # An operator outlives the test. It would take an object with a repeated UID for the one that it knows.
-            before_test = before_test._replace(server=before_test.server._replace(uid_series=next(self._uid_series)))
-            self._cluster.baseline = self._restored = before_test  # the test may have set another one
-            self._thread.run(self._cluster.reset)
+        if not self._thread.is_running or not is_used:
+            return
+        assert before_test is not None
+
+        # An operator of a wider fixture outlives the test. If the next test's objects got the same UIDs again, the
+        # operator would mistake them for objects that it already knows.
+        server = before_test.server._replace(uid_series=next(self._uid_series))
+        self._restored = before_test._replace(server=server)
+        self._cluster.baseline = self._restored  # the test may have set another baseline
+        self._thread.run(self._cluster.reset)
 
     def on_wider_fixture(self) -> None:
         """Makes the next test save the state anew, because a wider fixture was set up or torn down."""
@@ -85,7 +104,15 @@ class SessionScopes:
 
 
 def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSnapshot) -> ClusterSnapshot:
-    """Returns `base` with the changes from `before` to `after`, except those of what differs in `base` and `before`."""
+    """Adds what a wider fixture has changed in the middle of a test to the state from before that test.
+
+    If both the test and the fixture have changed an object, the result has the object as it was before the test.
+
+    Args:
+        base: The state before the test.
+        before: The state when the setup of the fixture began.
+        after: The state when that setup had ended.
+    """
     store = after.store._replace(
         records=_merge(base.store.records, before.store.records, after.store.records),
         ttls_s={**base.store.ttls_s, **after.store.ttls_s},
@@ -101,9 +128,10 @@ def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSn
         now_s=base.clock.now_s + after.clock.now_s - before.clock.now_s,
         system_s=base.clock.system_s + after.clock.system_s - before.clock.system_s,
     )
-    rules = _merge(*(dict.fromkeys(state.pod_rules, True) for state in (base, before, after)))
-    down_nodes = _merge(*(dict.fromkeys(state.down_nodes, True) for state in (base, before, after)))
-    faults = _merge(*({fault.first: fault for fault in state.faults} for state in (base, before, after)))
+    states = (base, before, after)
+    rules = _merge(*(dict.fromkeys(state.pod_rules, True) for state in states))
+    down_nodes = _merge(*(dict.fromkeys(state.down_nodes, True) for state in states))
+    faults = _merge(*({fault.first: fault for fault in state.faults} for state in states))
     return base._replace(
         store=store,
         server=server,
@@ -118,5 +146,10 @@ def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSn
 
 def _merge(base: Mapping[Key, Value], before: Mapping[Key, Value], after: Mapping[Key, Value]) -> dict[Key, Value]:
     """Returns the entries of `after` where `base` and `before` agree, and those of `base` elsewhere."""
-    sources = {key: after if base.get(key) == before.get(key) else base for key in {**base, **after}}
-    return {key: source[key] for key, source in sources.items() if key in source}
+    merged = {}
+    for key in {**base, **after}:
+        is_changed_by_test = base.get(key) != before.get(key)
+        source = base if is_changed_by_test else after
+        if key in source:  # otherwise the entry was deleted, or was created by the test
+            merged[key] = source[key]
+    return merged

@@ -1,8 +1,7 @@
 """LocalCluster: a fake Kubernetes cluster for tests and scripts, which runs in a background thread.
 
-It is the synchronous facade of AsyncLocalCluster (aio.py), and adds faults, time and simulated nodes to what any
-cluster can do (kube.py). Its role resembles that of controller-runtime's envtest, but it also has a scheduler,
-controllers and nodes.
+It is a KubeCluster (kube.py) whose backend is an AsyncLocalCluster (aio.py), so it also has methods for faults, time and
+simulated nodes. Its role resembles that of controller-runtime's envtest, but it also has a scheduler, controllers and nodes.
 """
 
 from __future__ import annotations
@@ -17,22 +16,24 @@ from apiserver.client import Manifests
 from apiserver.config import PATIENCE_S
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.backend import AsyncKubeCluster
 from apiserver.testing.handles import Requests
 from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
+from apiserver.testing.node_commands import NodeCommands, wrap_node, wrap_pods
 from apiserver.testing.objects import WAIT_S
 from kvcluster.support.configuration.arguments import with_arguments_of
-from kvcluster.support.faults.handles import FacadeWithFaults, Fault
-from kvcluster.support.faults.rules import FaultRules
-from kvcluster.support.lazy import lazy_mixin
+from kvcluster.support.faults.handles import Fault
 from kvcluster.support.process.loop_thread import Effect, LoopThread, blocking
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, build_clock
 
 if TYPE_CHECKING:
     from apiserver.explore.results import Exploration, FaultKind, Property
-    from apiserver.testing.node_handles import NodeMethods
     from apiserver.testing.operator.runner import AwaitableOperator, Operator, OperatorRunner
-else:
-    NodeMethods = lazy_mixin("apiserver.testing.node_handles", "NodeMethods", ["node", "pods", "add_node"])
+
+FAULTS = "backend.fault_injector.faults"
+"""The path from the AsyncKubeCluster to its ApiFaults."""
+PREPARE = "backend.prepare_fault"
+"""The path to the method that wakes the dormant components which a fault selects. It is called before each fault."""
 
 
 async def _open_dashboard(cluster: AsyncLocalCluster) -> str:
@@ -43,18 +44,22 @@ async def _open_dashboard(cluster: AsyncLocalCluster) -> str:
     return url
 
 
-class FakeCluster(NodeMethods, KubeCluster, FacadeWithFaults):
-    """The methods that no real cluster has, for `LocalCluster`, its awaitable form and the scenarios of `explore`."""
+class FakeCluster(KubeCluster):
+    """The methods that no real cluster has, which `LocalCluster` and `AwaitableLocalCluster` share.
 
-    _inner: AsyncLocalCluster
-    _token_s = 365 * 86_400
-    """The lifetime of a ServiceAccount's token. It is long, because a test may advance the clock by months."""
+    `AwaitableLocalCluster` cannot inherit them from `LocalCluster`. A type checker would then let a test pass `kube.aio` to
+    a function that calls the methods without awaiting them.
+    """
+
+    _inner: AsyncKubeCluster[AsyncLocalCluster]
 
     async def _start(self) -> None:
         await self._inner.start()
-        await self._inner.wait_ready()
-        await self._inner.set_baseline()
-        self._inner.fault_injector.requests.clear()  # as after a reset, it has no request of the start
+        backend = self._inner.backend
+        await backend.wait_ready()
+        await backend.set_baseline()
+        # After a reset, the log has no request of the start. A new cluster must look the same.
+        backend.fault_injector.requests.clear()
 
     @property
     def store_url(self) -> str:
@@ -64,7 +69,7 @@ class FakeCluster(NodeMethods, KubeCluster, FacadeWithFaults):
             RuntimeError: The store has neither a port nor a socket. Pass `store_port=0`.
         """
         self._check_started()
-        return self._inner.store_url
+        return self._inner.backend.store_url
 
     def dashboard(self) -> str:
         """Opens the dashboard in a web browser.
@@ -74,14 +79,10 @@ class FakeCluster(NodeMethods, KubeCluster, FacadeWithFaults):
         Returns:
             The dashboard's URL. It contains a secret token, so keep it private.
         """
-        url: str = self._call(_open_dashboard, self._inner)
+        url: str = self._call(_open_dashboard, self._inner.backend)
         return url
 
-    service = blocking(AsyncLocalCluster.service)
-
-    def _check_simulated(self, method: str) -> None:
-        if not self._inner.is_simulated:
-            raise ValueError(f"{method} needs a cluster with simulated nodes and its own store")
+    service = blocking(AsyncLocalCluster.service, of="backend")
 
     def _build_runner(
         self,
@@ -94,15 +95,21 @@ class FakeCluster(NodeMethods, KubeCluster, FacadeWithFaults):
         from apiserver.testing.operator.supervisor import build_command  # noqa: PLC0415 - few tests run an operator
 
         self._check_started()
-        self._check_simulated("run_operator")
+        backend = self._inner.backend
+        backend.check_simulated("run_operator")
         return OperatorRunner(
-            self._inner,
-            self._inner.operators,
-            build_command(command, env or {}),
-            deployment,
-            timeout_s,
-            self._thread.interrupt,
+            cluster=backend,
+            command=build_command(command, env or {}),
+            deployment=deployment,
+            timeout_s=timeout_s,
+            interrupt=self._thread.interrupt,
         )
+
+    # -- simulated nodes -----------------------------------------------------------------------------------------------
+
+    node = blocking(NodeCommands.node, of="backend.node_commands", handle=wrap_node)
+    pods = blocking(NodeCommands.pods, of="backend.node_commands", handle=wrap_pods)
+    add_node = blocking(NodeCommands.add_node, of="backend.node_commands", handle=wrap_node)
 
     # -- requests and faults --------------------------------------------------------------------------------------------
 
@@ -110,35 +117,30 @@ class FakeCluster(NodeMethods, KubeCluster, FacadeWithFaults):
     def requests(self) -> Requests:
         """The request log since the start or the last `reset`. Requests of the built-in components are excluded."""
         self._check_started()
-        return Requests(self._thread, self._inner)
+        return Requests(self._thread, self._inner.backend)
 
-    def _find_fault_rules(self) -> FaultRules | None:
-        return self._inner.fault_rules
-
-    history = blocking(AsyncLocalCluster.history)
-    fail = blocking(ApiFaults.fail, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
-    delay = blocking(ApiFaults.delay, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
-    hang = blocking(ApiFaults.hang, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
-    cut = blocking(ApiFaults.cut, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
-    lose_response = blocking(ApiFaults.lose_response, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
-    fence = blocking(ApiFaults.fence, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
-    drop_watches = blocking(ApiFaults.drop_watches, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
-    expire_watches = blocking(
-        ApiFaults.expire_watches, of="fault_injector.faults", handle=Fault, prepare="prepare_fault"
-    )
-    delay_watches = blocking(ApiFaults.delay_watches, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
-    hold_events = blocking(ApiFaults.hold_events, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
-    lag = blocking(ApiFaults.lag, of="fault_injector.faults", handle=Fault, prepare="prepare_fault")
-    end_faults = blocking(ApiFaults.clear, of="fault_injector.faults")
+    history = blocking(AsyncLocalCluster.history, of="backend")
+    fail = blocking(ApiFaults.fail, of=FAULTS, handle=Fault, prepare=PREPARE)
+    delay = blocking(ApiFaults.delay, of=FAULTS, handle=Fault, prepare=PREPARE)
+    hang = blocking(ApiFaults.hang, of=FAULTS, handle=Fault, prepare=PREPARE)
+    cut = blocking(ApiFaults.cut, of=FAULTS, handle=Fault, prepare=PREPARE)
+    lose_response = blocking(ApiFaults.lose_response, of=FAULTS, handle=Fault, prepare=PREPARE)
+    fence = blocking(ApiFaults.fence, of=FAULTS, handle=Fault, prepare=PREPARE)
+    drop_watches = blocking(ApiFaults.drop_watches, of=FAULTS, handle=Fault, prepare=PREPARE)
+    expire_watches = blocking(ApiFaults.expire_watches, of=FAULTS, handle=Fault, prepare=PREPARE)
+    delay_watches = blocking(ApiFaults.delay_watches, of=FAULTS, handle=Fault, prepare=PREPARE)
+    hold_events = blocking(ApiFaults.hold_events, of=FAULTS, handle=Fault, prepare=PREPARE)
+    lag = blocking(ApiFaults.lag, of=FAULTS, handle=Fault, prepare=PREPARE)
+    end_faults = blocking(ApiFaults.clear, of=FAULTS)
 
     # -- time and state -------------------------------------------------------------------------------------------------
 
-    advance = blocking(VirtualClock.advance, of="clock")
-    settle = blocking(VirtualClock.settle, of="clock", effect=Effect.READS)
-    snapshot = blocking(AsyncLocalCluster.snapshot)
-    restore = blocking(AsyncLocalCluster.restore)
-    set_baseline = blocking(AsyncLocalCluster.set_baseline)
-    reset = blocking(AsyncLocalCluster.reset)
+    advance = blocking(VirtualClock.advance, of="backend.clock")
+    settle = blocking(VirtualClock.settle, of="backend.clock", effect=Effect.READS)
+    snapshot = blocking(AsyncLocalCluster.snapshot, of="backend")
+    restore = blocking(AsyncLocalCluster.restore, of="backend")
+    set_baseline = blocking(AsyncLocalCluster.set_baseline, of="backend")
+    reset = blocking(AsyncLocalCluster.reset, of="backend")
 
     @property
     def aio(self) -> AwaitableLocalCluster:
@@ -177,8 +179,9 @@ class LocalCluster(FakeCluster):
     @with_arguments_of(AsyncLocalCluster)
     def __init__(self, *, time: Time = "real", **options: Any) -> None:
         clock = build_clock(time)
-        super().__init__(LoopThread("the cluster", clock.new_event_loop), AsyncLocalCluster(time=clock, **options))
-        self._arguments = {**options, "time": clock.mode}
+        backend = AsyncLocalCluster(time=clock, **options)
+        super().__init__(LoopThread("the cluster", clock.new_event_loop), AsyncKubeCluster(backend))
+        self._arguments = {**options, "time": clock.mode}  # a copy of this cluster needs a clock of its own
 
     def run_operator(
         self,

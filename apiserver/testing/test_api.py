@@ -41,6 +41,7 @@ from apiserver.protocols.capability_url import HOST, CapabilityUrl
 from apiserver.protocols.method_calls import ApiMethod, call_method
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.backend import AsyncKubeCluster
 from apiserver.testing.sync import LocalCluster
 from apiserver.testing.webhooks import WebhookEndpoint
 from kvcluster.support.configuration.arguments import list_arguments
@@ -86,8 +87,9 @@ class ApiHandler:
         self._rules: dict[str, FaultRule[Any] | PodRule] = {}
         self._snapshots: dict[str, ClusterSnapshot] = {}
         self.address = CapabilityUrl("that `apiserver up --json` prints as test_url")
+        inner = AsyncKubeCluster(cluster)  # what the methods of LocalCluster call in the event loop
         self._methods = {
-            name: ApiMethod(method, partial(method.in_loop, cluster))
+            name: ApiMethod(method, partial(method.in_loop, inner))
             for name, method in inspect.getmembers(LocalCluster, lambda member: hasattr(member, "in_loop"))
         }
         self._methods["advance"] = cluster.control.advance

@@ -1,4 +1,4 @@
-"""Lazy exports of packages (PEP 562), and lazy base classes, so that importing a package is cheap."""
+"""Lazy exports of packages (PEP 562), so that importing a package is cheap."""
 
 from __future__ import annotations
 
@@ -26,24 +26,3 @@ def lazy_getattr(package: str, exports: Mapping[str, Sequence[str]]) -> Callable
         return import_module(f"{package}.{name}") if module == package else getattr(import_module(module), name)
 
     return load
-
-
-def lazy_mixin(module: str, name: str, methods: Sequence[str]) -> type:
-    """Returns a stand-in for a base class, which imports the class when one of its methods is first looked up.
-
-    Import the class itself under `if TYPE_CHECKING:`.
-
-    Args:
-        module: The module that defines the class.
-        name: The name of the class.
-        methods: The names of all of its methods.
-    """
-
-    class LazyMethod:
-        def __init__(self, method: str) -> None:
-            self._method = method
-
-        def __get__(self, instance: object, owner: type | None = None) -> Any:
-            return vars(getattr(import_module(module), name))[self._method].__get__(instance, owner)
-
-    return type(name, (), {method: LazyMethod(method) for method in methods})

@@ -14,10 +14,11 @@ from collections.abc import Generator
 import pytest
 
 from kvcluster.errors import UnusedFaultError
-from kvcluster.support.faults.handles import FacadeWithFaults, with_fault_rules
+from kvcluster.support.faults.handles import with_fault_rules
 from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.process.loop_thread import SyncFacade
 
-CLUSTERS = pytest.StashKey[list[FacadeWithFaults]]()
+CLUSTERS = pytest.StashKey[list[SyncFacade]]()
 """The stash key for the clusters of a test."""
 
 
@@ -27,7 +28,7 @@ def register(config: pytest.Config) -> None:
         plugins.register(plugin)
 
 
-def check_faults_of(test: pytest.Item, cluster: FacadeWithFaults) -> None:
+def check_faults_of(test: pytest.Item, cluster: SyncFacade) -> None:
     """Checks the faults of a cluster at the end of the test."""
     register(test.config)
     test.stash.setdefault(CLUSTERS, []).append(cluster)
@@ -50,7 +51,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     if call.excinfo is not None:
         # The user's own fixtures check their clusters when they leave the `with` block.
         for cluster in (*item.stash.get(CLUSTERS, ()), *(getattr(item, "funcargs", None) or {}).values()):
-            if isinstance(cluster, FacadeWithFaults):
+            if isinstance(cluster, SyncFacade):
                 with_fault_rules(cluster, FaultRules.waive)
     if call.when == "teardown" and CLUSTERS in item.stash:
         del item.stash[CLUSTERS]  # pytest keeps all items, which would keep their clusters in memory

@@ -12,8 +12,6 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.testing import sync
-from apiserver.testing.node_handles import NodeMethods
 from tests.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -38,12 +36,6 @@ def test_type_checkers_see_exactly_the_lazy_exports(path: Path):
     declared = {(statement.module, alias.name) for statement in branch.body for alias in statement.names}
     exports = ast.literal_eval(branch.orelse[0].value.args[1])
     assert {(module, name) for module, names in exports.items() for name in names} == declared
-
-
-def test_the_lazy_base_class_of_a_fake_cluster_has_all_methods():
-    assert {name for name in vars(sync.NodeMethods) if name[0] != "_"} == {
-        name for name in vars(NodeMethods) if name[0] != "_"
-    }
 
 
 @pytest.mark.integration

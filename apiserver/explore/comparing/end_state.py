@@ -30,7 +30,7 @@ from apiserver.testing.operator.redaction import REDACTED, choose_hidden_values,
 from kvcluster.client import Event, Watcher
 
 if TYPE_CHECKING:
-    from apiserver.cluster.in_process import InProcessCluster
+    from apiserver.testing.aio import AsyncLocalCluster
 
 POD, NODE, SECRET, SERVICE = ("", "Pod"), ("", "Node"), ("", "Secret"), ("", "Service")
 IGNORED_KINDS = frozenset(
@@ -120,7 +120,7 @@ class StateRecorder:
         writes: The number of writes that it has recorded so far.
     """
 
-    def __init__(self, cluster: InProcessCluster) -> None:
+    def __init__(self, cluster: AsyncLocalCluster) -> None:
         self.writes = 0
         self._store = cluster.store.client()
         self._registry = cluster.registry
@@ -216,7 +216,7 @@ class StateRecorder:
             state.secrets.update(list_secret_values(obj))
 
 
-def _find_own_values(cluster: InProcessCluster) -> dict[str, str]:
+def _find_own_values(cluster: AsyncLocalCluster) -> dict[str, str]:
     """Returns what differs between the copies of a cluster, and may still agree between references on one copy."""
     ca = cluster.trust.ca
     values = {

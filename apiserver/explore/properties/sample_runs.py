@@ -99,7 +99,7 @@ class SampleRun(BaseRun[Result]):
         self._earlier_exits = len(operator.exit_codes)
         self._recorder.mark_step()
         for method, arguments, options in (call for step in steps for call in parse_step(step, Path())):
-            invoke = self.restart_operator if method == RESTART else getattr(self._seat.kube.commands, method)
+            invoke = self.restart_operator if method == RESTART else getattr(self._seat.kube.backend.objects, method)
             blocked_s = 0.0
             while True:
                 sent_s = monotonic()

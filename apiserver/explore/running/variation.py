@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from apiserver.cluster.in_process import InProcessCluster
+    from apiserver.testing.aio import AsyncLocalCluster
 
 REVISIONS_PER_RUN = 1_000_000
 """The distance between the first revisions of two runs. It is far more than the writes of one run."""
 
 
-async def reset_varied(cluster: InProcessCluster, number: int) -> None:
+async def reset_varied(cluster: AsyncLocalCluster, number: int) -> None:
     """Restores the baseline, with other resourceVersions, UIDs, generated names, cluster IPs, node ports and pod IPs.
 
     Existing objects change only their resourceVersions. The scheduler keeps its seed, since another placement could

@@ -191,55 +191,19 @@ class Fleet:
             await (self._socket.close() if self._closes_socket else self._socket.disconnect())
 
     def node(self, name: str) -> NodeHandle:
-        """Returns a handle to fail, recover or drain a node.
-
-        Args:
-            name: The name of the node, such as "node-0".
-
-        Raises:
-            ValueError: The fleet has no such node.
-        """
+        """Returns a handle to fail, recover or drain a node. Raises ValueError if the fleet has no such node."""
         node = self._nodes.get(name)
         return NodeHandle(node, self._nodes, self._client, self._clock, self._node_health_changed, self._check_running)
 
     def pods(self, selector: str = "", *, namespace: str = "", name: str = "", container: str = "") -> PodSelection:
-        """Selects existing and future pods for fault injection: `pods("app=web").crash_loop()`.
-
-        Without arguments, it selects all pods.
-
-        Args:
-            selector: A label selector.
-            namespace: The namespace of the pods.
-            name: The name of the pods, which may contain the wildcard `*`.
-            container: Limits the rules to the container with this name.
-
-        Returns:
-            The selection. Each of its methods adds a rule.
-
-        Raises:
-            ValueError: The selector is invalid.
-        """
+        """Selects existing and future pods for fault injection. `LocalCluster.pods` documents the arguments."""
         with using_features(self._features):
             return PodSelection(self.rules, selector, namespace=namespace, name=name, container=container)
 
     async def add_node(
         self, name: str, *, labels: Mapping[str, str] | None = None, capacity: Mapping[str, str] | None = None
     ) -> NodeHandle:
-        """Registers another node while the fleet runs.
-
-        Args:
-            name: The name of the node.
-            labels: Additional labels of the node.
-            capacity: Resources that differ from those of the other nodes, such as `{"cpu": "2"}`.
-
-        Returns:
-            A handle for the new node.
-
-        Raises:
-            ValueError: A node with this name already exists.
-            StatusError: The API server rejects the Node, for example for an invalid label.
-            RuntimeError: The fleet has stopped.
-        """
+        """Registers another node while the fleet runs. `LocalCluster.add_node` documents the arguments and errors."""
         await self.registered.wait()
         self._check_running()
         with using_features(self._features):

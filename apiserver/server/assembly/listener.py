@@ -90,6 +90,11 @@ class Listener:
             from apiserver.server.http import HttpServer  # noqa: F401 - loaded early
         return self._url
 
+    @property
+    def bound_url(self) -> str:
+        """The same as `url`, for a caller that only prints it and so needs no HTTP server."""
+        return self._url
+
     def bind(self) -> None:
         """Binds the port, and loads or generates the certificates. Raises OSError or PkiError; call `close` then."""
         config = self._config

@@ -22,7 +22,8 @@ from apiserver.server.fault_injection.contents import find_metadata, object_name
 from apiserver.server.fault_injection.matching import Match, RequestMatcher, is_builtin_component
 from apiserver.server.http import Request, Response, Serve, decode_content
 from apiserver.server.registry import Registry
-from kvcluster.support.faults.request_log import BODY_DROPPED, MAX_REQUESTS, RequestBuffer, in_order
+from kvcluster.support.faults.request_log import BODY_DROPPED, MAX_REQUESTS, RequestBuffer, in_order, summarize_log
+from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.clock import Clock
 
 
@@ -283,6 +284,14 @@ class RequestLog:
 
     def __str__(self) -> str:
         return self.tail()
+
+    def __repr__(self) -> str:
+        return format_repr(self, lambda: self.summary)
+
+    @property
+    def summary(self) -> str:
+        """The number of requests, for `repr`. Unlike the methods, it can be read from any thread."""
+        return summarize_log(len(self))
 
     def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
         """Formats the most recent requests as a table, for debugging.

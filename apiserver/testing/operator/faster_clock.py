@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from apiserver.cluster.in_process import InProcessCluster
+    from apiserver.testing.aio import AsyncLocalCluster
 
 MAX_RATE = 100
 """At this rate, a client's timeout of ten seconds already expires during a short stall of the host."""
@@ -59,7 +59,7 @@ def find_faster_clock(rate: float, operator: Sequence[str]) -> FasterClock | Non
     return FasterClock(rate, library)
 
 
-def set_cluster_rate(cluster: InProcessCluster, rate: float) -> None:
+def set_cluster_rate(cluster: AsyncLocalCluster, rate: float) -> None:
     """Makes the cluster's clock keep step with an operator's. With `time="manual"`, it still stands still."""
     cluster.clock.set_rate(rate)
 

@@ -1,7 +1,7 @@
-"""Runs an operator during an ordinary test, as `explore` does during a run: in place of its pod, and with its rights.
+"""`kube.run_operator`: runs an operator during a test, in place of its pod and with the rights of its ServiceAccount.
 
-OperatorRunner lives in the cluster's event loop, and Operator is its facade. The process and the definition of idle are
-those of `explore` (Supervisor). Unlike there, an operator that exits is not restarted: the test fails.
+OperatorRunner lives in the cluster's event loop, and Operator is its facade. The Supervisor starts the process and decides
+when the operator is idle. An operator that exits by itself is not restarted, as it would be in `explore`: the test fails.
 """
 
 from __future__ import annotations
@@ -24,17 +24,18 @@ from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.terminal import sanitize
 
 if TYPE_CHECKING:
-    from apiserver.cluster.in_process import InProcessCluster
+    from apiserver.testing.aio import AsyncLocalCluster
 
 log = logging.getLogger(__name__)
 
 
 class OperatorRunner:
-    """The processes of an operator between `start` and `stop`. The cluster closes and opens it around a restore.
+    """The processes of an operator between `start` and `stop`.
+
+    A restore of the cluster calls `close` and then `open`, because the operator's token and caches belong to the old state.
 
     Args:
-        cluster: The cluster.
-        operators: The cluster's list, which it joins when it starts.
+        cluster: The cluster. The runner adds itself to `cluster.operators` when it starts.
         command: How to start the operator, without its Deployment.
         deployment: The name of that Deployment, as for `choose_deployment`.
         timeout_s: How long a start may take.
@@ -43,8 +44,7 @@ class OperatorRunner:
 
     def __init__(
         self,
-        cluster: InProcessCluster,
-        operators: list[OperatorRunner],
+        cluster: AsyncLocalCluster,
         command: Command,
         deployment: str | None,
         timeout_s: float,
@@ -52,7 +52,6 @@ class OperatorRunner:
     ) -> None:
         self.is_running = False
         self._cluster = cluster
-        self._operators = operators
         self._command = command
         self._deployment = deployment
         self._timeout_s = timeout_s
@@ -76,8 +75,8 @@ class OperatorRunner:
         if self.is_running:
             raise RuntimeError("the operator is already running")
         self.is_running = True
-        if self not in self._operators:
-            self._operators.append(self)
+        if self not in self._cluster.operators:
+            self._cluster.operators.append(self)
         try:
             await self.open()
         except BaseException:
@@ -86,7 +85,12 @@ class OperatorRunner:
             raise
 
     async def stop(self) -> None:
-        """Kills the operator. Raises AssertionError if it has exited, even if a call has: the test may have caught that."""
+        """Kills the operator.
+
+        Raises:
+            AssertionError: The operator has exited by itself. This is raised even if an earlier call of the test has
+                raised it, because the test may have caught that error.
+        """
         self.is_running = False
         try:
             await self.check_exit()
@@ -101,49 +105,71 @@ class OperatorRunner:
         self._resources.push_async_callback(supervisor.kill)  # it releases the Leases, for the next operator
         self._observing = asyncio.create_task(self._observe(), name="operator")
         self._resources.push_async_callback(cancel_tasks, [self._observing])
-        self._notes = [*filter(None, [chosen.note, supervisor.pod.limitations])]
+        self._notes = []
+        if chosen.note:
+            self._notes.append(chosen.note)
         if supervisor.pod.limitations:
+            self._notes.append(supervisor.pod.limitations)
             log.warning("%s", supervisor.pod.limitations)
         await self._start_process()
 
     async def close(self) -> None:
         """Kills the operator, and keeps what a failure report needs. This method is idempotent."""
         if self._open_supervisor is not None:
-            self._earlier_log, self._earlier_rules = self._read_log(), self.list_missing_rules()
+            self._earlier_log = self._read_log()
+            self._earlier_rules = self.list_missing_rules()
             self._open_supervisor = None
         await self._resources.aclose()
 
     async def _start_process(self) -> None:
+        """Starts a process, and waits until the operator watches and its webhooks respond."""
         supervisor = self.supervisor
-        self._exit_message, self._is_exit_reported = "", False
+        self._exit_message = ""
+        self._is_exit_reported = False
         await supervisor.start()
         watched, watched_since_s = supervisor.watched, supervisor.now_s
 
         def has_started() -> bool:
-            """As before the first step of a reference. An operator that finds work need not finish it."""
+            """An operator has started if it is idle, or if it has opened no further watch for BACKOFF_S.
+
+            The second condition is for an operator that finds work at once. The test need not wait until that is done.
+            """
             nonlocal watched, watched_since_s
             if supervisor.watched != watched:
                 watched, watched_since_s = supervisor.watched, supervisor.now_s
             has_all_watches = bool(watched) and supervisor.now_s - watched_since_s >= BACKOFF_S
             return supervisor.is_ready and (has_all_watches or supervisor.idle_s >= 2 * QUIET_S)
 
-        if not await self._wait(has_started, self._timeout_s):
-            problem = supervisor.pod.webhook_problem if supervisor.has_connected else "it has sent no request"
-            message = f"the operator has not started within {self._timeout_s:g} s: {problem or 'it watches nothing'}"
-            raise TimeoutError(await self._add_evidence(message))
+        if await self._wait(has_started, self._timeout_s):
+            return
+        if not supervisor.has_connected:
+            problem = "it has sent no request"
+        elif supervisor.pod.webhook_problem:
+            problem = supervisor.pod.webhook_problem
+        else:
+            problem = "it watches nothing"
+        message = f"the operator has not started within {self._timeout_s:g} s: {problem}"
+        raise TimeoutError(await self._add_evidence(message))
 
     async def _observe(self) -> None:
+        """Samples the operator's activity. If the operator exits, it fails the call that the test is waiting for."""
         while (supervisor := self._open_supervisor) is not None:
             await supervisor.observe(POLL_S + MAX_DELAY_S)
             supervisor.habits = Habits.assume(supervisor.watched)
-            if not self._is_exit_reported and (error := await self._find_exit()) is not None:
-                self._is_exit_reported |= self._interrupt(error)
+            if not self._is_exit_reported:
+                error = await self._find_exit()
+                # If the test is in no call, there is nothing to interrupt, and the next sample tries again.
+                if error is not None and self._interrupt(error):
+                    self._is_exit_reported = True
             await asyncio.sleep(POLL_S)
 
     async def _find_exit(self) -> AssertionError | None:
+        """Returns the error for the test if the operator has exited by itself, and otherwise None."""
         async with self._finding_exit:
             if (supervisor := self._open_supervisor) is not None:
-                await supervisor.restart_if_exited()  # some exits are routine, and get no entry in `exit_codes`
+                # Some exits are routine, such as one after another process has taken the operator's port. The
+                # supervisor restarts the operator then, and adds nothing to `exit_codes`.
+                await supervisor.restart_if_exited()
                 if supervisor.exit_codes:
                     await supervisor.kill()
                     message = f"the operator exited with code {supervisor.exit_codes[-1]}"
@@ -153,16 +179,25 @@ class OperatorRunner:
 
     async def check_exit(self, *, is_once: bool = False) -> None:
         """Raises AssertionError if the operator has exited; with `is_once`, only if no call has raised it yet."""
-        if (error := await self._find_exit()) is not None and not (is_once and self._is_exit_reported):
-            self._is_exit_reported = True
-            raise error
+        error = await self._find_exit()
+        if error is None:
+            return
+        if is_once and self._is_exit_reported:
+            return
+        self._is_exit_reported = True
+        raise error
 
     async def _wait(self, is_done: Callable[[], bool], timeout_s: float) -> bool:
-        """Returns false after the timeout, which leaves out the time in which the operator waits for a CPU."""
+        """Waits until `is_done` returns true. Returns false after the timeout.
+
+        The timeout is measured on the supervisor's clock, which stands still while the operator waits for a CPU.
+        """
         deadline_s = self.supervisor.now_s + timeout_s
         while self.supervisor.now_s < deadline_s:
-            if (await asyncio.wait([self._observing], timeout=POLL_S))[0]:
-                self._observing.result()  # the clock would stand still
+            finished, _ = await asyncio.wait([self._observing], timeout=POLL_S)
+            if finished:
+                # Only that task advances the clock. If it has failed, this loop would never reach the deadline.
+                self._observing.result()
             await self.check_exit()
             if is_done():
                 return True
@@ -174,14 +209,14 @@ class OperatorRunner:
         Its Leases are released, so that its successor becomes the leader at once.
 
         Raises:
-            AssertionError: It had exited by itself, and no call has said so.
+            AssertionError: The operator had exited by itself, and no earlier call has raised this error.
         """
         await self.check_exit(is_once=True)
         await self.supervisor.kill()
         self._exit_message = ""
 
     def note_failure(self, error: object) -> None:
-        """Takes the error that ends the block. If it is the operator's exit, `stop` does not repeat it."""
+        """Takes the error that ends the `with` block. If that error reports the exit, `stop` will not raise it again."""
         if isinstance(error, AssertionError) and error.args == (self._exit_message,):
             self._exit_message = ""
 
@@ -222,13 +257,19 @@ class OperatorRunner:
         return "".join(f"{line}\n" for line in self._read_log())
 
     def _read_log(self) -> list[str]:
-        supervisor = self._open_supervisor
-        return [*self._earlier_log, *(() if supervisor is None else supervisor.read_whole_log())]
+        lines = list(self._earlier_log)
+        if self._open_supervisor is not None:
+            lines += self._open_supervisor.read_whole_log()
+        return lines
 
     def list_missing_rules(self) -> list[MissingRule]:
-        supervisor = self._open_supervisor
-        requests = () if supervisor is None else supervisor.own_requests
-        return [*dict.fromkeys([*self._earlier_rules, *list_missing_rules(requests)])]
+        """Returns the RBAC rules that would have allowed the denied requests, each rule once."""
+        rules = list(self._earlier_rules)
+        if self._open_supervisor is not None:
+            for rule in list_missing_rules(self._open_supervisor.own_requests):
+                if rule not in rules:
+                    rules.append(rule)
+        return rules
 
     async def describe(self) -> str:
         """Returns the operator's part of a failure report, without the values of Secrets."""
@@ -246,7 +287,7 @@ class OperatorRunner:
         return f"{message}\n\n{await self.describe()}"
 
 
-class Operator(SyncFacade[OperatorRunner]):
+class Operator(SyncFacade):
     """An operator that runs as a process during a `with` block, as returned by `kube.run_operator`.
 
     If it exits by itself, the call that the test is waiting for raises AssertionError with its log. So does the end of the
@@ -261,6 +302,8 @@ class Operator(SyncFacade[OperatorRunner]):
             operator.wait_idle()
             print(operator.logs())
     """
+
+    _inner: OperatorRunner
 
     kill = blocking(OperatorRunner.kill)
     restart = blocking(OperatorRunner.restart)
@@ -293,10 +336,6 @@ class Operator(SyncFacade[OperatorRunner]):
     def __exit__(self, *error: object) -> None:
         self._inner.note_failure(error[1])
         self.stop()
-
-    async def __aexit__(self, *error: object) -> None:
-        self._inner.note_failure(error[1])
-        await super().__aexit__(*error)
 
     def _warn_of_missing_rules(self) -> None:
         for missing in self._inner.list_missing_rules():

@@ -23,7 +23,7 @@ from kvcluster.support.security.pki import PrivateKey, make_kubeconfig_key
 from kvcluster.support.terminal import sanitize
 
 if TYPE_CHECKING:
-    from apiserver.cluster.in_process import InProcessCluster
+    from apiserver.testing.aio import AsyncLocalCluster
 
 MAX_BACKOFF_S = 5.0
 """The longest delay before an operator that keeps exiting is restarted.
@@ -114,7 +114,7 @@ class Supervisor:
         is_busy: Whether the operator needed a CPU at the last `observe`.
     """
 
-    def __init__(self, cluster: InProcessCluster, command: Command) -> None:
+    def __init__(self, cluster: AsyncLocalCluster, command: Command) -> None:
         self._prefix = f"operator-{next(_run_numbers)}-"
         self.processes = f"{self._prefix}*"
         self.requests: list[LoggedRequest] = []

@@ -6,7 +6,7 @@
     transport  lets a test write only what belongs to the run, and records what it creates
     cleanup    deletes these objects, and finds what other runs have left
     commands   limits "all namespaces" to those of the test
-    cluster    offers the methods of `KubeCluster` for a real cluster
+    namespace  the backend of a `KubeCluster` on a real cluster
     session    applies the objects of `apply=` once, and decides which tests can run
     hooks      the pytest hooks that begin and end a run, also after SIGTERM
 

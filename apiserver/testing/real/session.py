@@ -9,10 +9,13 @@ from typing import Any
 
 from apiserver.client import Object, load_manifests
 from apiserver.testing.aio import AsyncLocalCluster
-from apiserver.testing.real.cluster import RealCluster, build_real_cluster, format_skip_reason
+from apiserver.testing.backend import AsyncKubeCluster
+from apiserver.testing.kube import KubeCluster
+from apiserver.testing.real.namespace import RealNamespace, format_skip_reason
 from apiserver.testing.real.run import Run, Scope, Skip
 from kvcluster.support.configuration.arguments import check_call
 from kvcluster.support.kubeconfig import ContextDocument
+from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.timing.virtual_clock import build_clock
 
 NAMESPACE_PREFIX = "pytest-"
@@ -34,7 +37,9 @@ class RealSession:
         self._skip = skip
         self._run = run
         self._applied: list[Object] = []
-        self.cluster = build_real_cluster(kubeconfig, self._new_scope())
+        self._thread = LoopThread("the cluster")
+        self._namespace = self._new_namespace()
+        self.cluster = KubeCluster(self._thread, AsyncKubeCluster(self._namespace))
 
     def __enter__(self) -> RealSession:
         self.cluster.start()
@@ -43,8 +48,14 @@ class RealSession:
     def __exit__(self, *_: object) -> None:
         self.cluster.stop()
 
-    def _new_scope(self) -> Scope:
-        return Scope(NAMESPACE_PREFIX + secrets.token_hex(5), self._run, self._skip)
+    def _new_namespace(self) -> RealNamespace:
+        name = NAMESPACE_PREFIX + secrets.token_hex(5)
+        return RealNamespace(self._kubeconfig, Scope(name, self._run, self._skip))
+
+    def read_version(self) -> str:
+        """Returns the Kubernetes version of the real cluster, such as "1.34"."""
+        version: str = self._thread.run(self._namespace.read_version)
+        return version
 
     def check_marker(self, arguments: Mapping[str, Any]) -> None:
         """Skips the test if the real cluster does not match these arguments of its markers.
@@ -57,24 +68,30 @@ class RealSession:
                 if build_clock(value).mode != "real":
                     self._skip(format_skip_reason("virtual time"))
             elif name == "version":
-                if value and value != (version := self.cluster.version()):
+                version = self.read_version()
+                if value and value != version:
                     self._skip(f"needs Kubernetes {value}, but the real cluster has {version}")
             elif name == "nodes":
-                if value > (count := len(self.cluster.list("nodes"))):
+                count = len(self.cluster.list("nodes"))
+                if value > count:
                     self._skip(f"needs nodes={value}, but the real cluster has {count}")
             elif name not in IGNORED_ARGUMENTS:
                 self._skip(format_skip_reason(f"the argument {name}"))
 
-    def apply(self, cluster: RealCluster, arguments: Mapping[str, Any]) -> None:
-        """Applies the objects of `apply=`: those of the namespace "default" for `cluster`, the others once per session."""
+    def apply(self, cluster: KubeCluster, arguments: Mapping[str, Any]) -> None:
+        """Applies the objects of `apply=`.
+
+        The objects of the namespace "default" are applied to the namespace of `cluster`, so each test gets its own. All
+        other objects, such as CRDs, are applied only once in a session.
+        """
         new = [obj for obj in load_manifests(arguments.get("apply") or ()) if obj not in self._applied]
-        in_default = self.cluster.apply_outside_default(new)
+        in_default = self._thread.run(self._namespace.objects.apply_outside_default, new)
         self._applied += [obj for obj in new if obj not in in_default]
         cluster.apply(in_default)
 
     @contextmanager
-    def open_test(self, arguments: Mapping[str, Any]) -> Iterator[RealCluster]:
+    def open_test(self, arguments: Mapping[str, Any]) -> Iterator[KubeCluster]:
         """Yields the cluster of one test, with a new namespace. Deletes the test's objects when the block exits."""
-        with build_real_cluster(self._kubeconfig, self._new_scope()) as cluster:
+        with KubeCluster(LoopThread("the cluster"), AsyncKubeCluster(self._new_namespace())) as cluster:
             self.apply(cluster, arguments)
             yield cluster

@@ -48,6 +48,7 @@ from kvcluster.server import Driver
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
+from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.timers import LoopClock
 from kvcluster.support.timing.virtual_clock import Time, find_clock
 
@@ -162,6 +163,24 @@ class AsyncCluster:
         self._gc_tuner = GcTuner(max_young=MAX_YOUNG_EMBEDDED) if tune_gc else None
         self.faults = LocalFaults(self, self._members)
         self.snapshots = Snapshots(self, self._members, self._clients, self._gc_tuner, self._restoring)
+
+    def __repr__(self) -> str:
+        return format_repr(self, lambda: self.summary)
+
+    @property
+    def summary(self) -> str:
+        """The state and the main settings, for `repr`."""
+        urls = [url for url in self.urls if url]
+        if self._members.is_stopped:
+            state = "stopped"
+        elif not self._was_started:
+            state = "not started"
+        elif urls:
+            state = f"running at {urls[0]}"
+        else:
+            state = "running"
+        time = "real" if self.clock is None else self.clock.mode
+        return f"{state}, members={len(self._members)}, time={time}"
 
     async def __aenter__(self) -> AsyncCluster:
         await self.start()

@@ -22,7 +22,14 @@ from kvcluster.cluster.in_process.request_matching import (
     describe_keys,
     find_ranges,
 )
-from kvcluster.support.faults.request_log import BODY_DROPPED, MAX_CONTENT_BYTES, MAX_REQUESTS, RequestBuffer
+from kvcluster.support.faults.request_log import (
+    BODY_DROPPED,
+    MAX_CONTENT_BYTES,
+    MAX_REQUESTS,
+    RequestBuffer,
+    summarize_log,
+)
+from kvcluster.support.reprs import format_repr
 from kvcluster.wire import ServiceCall, codes
 
 MAX_ARRIVAL_BYTES = MAX_CONTENT_BYTES // MAX_REQUESTS
@@ -150,6 +157,16 @@ class RequestLog:
 
     def __str__(self) -> str:
         return self.tail()
+
+    def __repr__(self) -> str:
+        return format_repr(self, lambda: self.summary)
+
+    @property
+    def summary(self) -> str:
+        """The number of requests, for `repr`. Unlike the methods, it can be read from any thread."""
+        # `len` would turn the arrivals into entries, which only the cluster's thread may do.
+        count = len(self.buffer.of_clients) + len(self.arrivals)
+        return summarize_log(min(count, MAX_REQUESTS))
 
     def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
         """Finds logged requests.

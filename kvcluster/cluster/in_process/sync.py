@@ -22,9 +22,9 @@ from kvcluster.cluster.in_process.request_faults import RequestFaults
 from kvcluster.cluster.in_process.request_log import LoggedRequest, RequestLog
 from kvcluster.cluster.in_process.snapshots import Snapshots
 from kvcluster.support.configuration.arguments import with_arguments_of
-from kvcluster.support.faults.handles import FacadeWithFaults, Fault, LogHandle
-from kvcluster.support.faults.rules import FaultRules
-from kvcluster.support.process.loop_thread import AsyncFacade, LoopThread, blocking
+from kvcluster.support.faults.handles import Fault, LogHandle, check_faults_and_stop
+from kvcluster.support.process.loop_thread import AsyncFacade, LoopThread, SyncFacade, blocking
+from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, build_clock
 
 
@@ -47,10 +47,16 @@ class Requests(LogHandle[LoggedRequest]):
     clear = blocking(RequestLog.clear)
 
 
-class ClusterFacade(FacadeWithFaults):
+class ClusterFacade(SyncFacade):
     """The methods of `Cluster` and of its awaitable form."""
 
     _inner: AsyncCluster
+
+    def __repr__(self) -> str:
+        return format_repr(self, lambda: self._inner.summary)
+
+    def __exit__(self, *error: object) -> None:
+        check_faults_and_stop(self, error[0])
 
     @property
     def urls(self) -> list[str]:
@@ -108,9 +114,6 @@ class ClusterFacade(FacadeWithFaults):
         """The requests to the client ports since the start or the last `reset`. `put`, `get` and `keys` send none."""
         self._check_started()
         return Requests(self._thread, self._inner.requests)
-
-    def _find_fault_rules(self) -> FaultRules | None:
-        return self._inner.fault_rules
 
     fail = blocking(RequestFaults.fail, of="request_faults", handle=Fault)
     delay = blocking(RequestFaults.delay, of="request_faults", handle=Fault)

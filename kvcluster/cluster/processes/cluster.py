@@ -45,6 +45,7 @@ from kvcluster.errors import ConfigError
 from kvcluster.links import Links
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.process.private_dir import write_private_file
+from kvcluster.support.reprs import format_repr
 
 READY_S = 20.0
 """The default timeout of a start. It covers imports and several elections on a busy host; a large WAL may need more."""
@@ -142,6 +143,19 @@ class ProcessCluster:
         cluster._has_proxy = cluster._directory.proxy() is not None
         cluster._planner = MemberPlanner.from_member(cluster._directory, first)
         return cluster
+
+    def __repr__(self) -> str:
+        return format_repr(self, self._summarize)
+
+    def _summarize(self) -> str:
+        directory = f"state_dir={self._directory.path}"
+        try:
+            members = self.members
+        except (ClusterError, OSError):
+            return f"its state file is unreadable, {directory}"
+        if not members:
+            return f"not running, {directory}"
+        return f"started at {members[0].client_url}, members={len(members)}, {directory}"
 
     async def __aenter__(self) -> Self:
         await self.start(exit_with_parent=True)

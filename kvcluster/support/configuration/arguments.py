@@ -1,6 +1,6 @@
 """Signature helpers: forwards a constructor's arguments, and suggests the right name for a misspelt one.
 
-    class LocalCluster(SyncFacade[AsyncLocalCluster]):
+    class LocalCluster(SyncFacade):
         @with_arguments_of(AsyncLocalCluster)
         def __init__(self, **options: Any) -> None: ...
 

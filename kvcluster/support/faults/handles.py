@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from collections.abc import Callable, Iterator
 from typing import Any, Generic, TypeVar
 
 from kvcluster.support.faults.rules import FaultRule, FaultRules
 from kvcluster.support.process.loop_thread import Handle, LoopThread, SyncFacade, blocking
+from kvcluster.support.reprs import format_repr
 
 Entry = TypeVar("Entry")
 
@@ -65,33 +65,36 @@ class LogHandle(Handle, Generic[Entry]):
     def __len__(self) -> int:
         return int(self._call(len, self._inner))
 
-
-class FacadeWithFaults(SyncFacade[Any]):
-    """The base class of clusters with faults. A `with` block that exits normally checks that each had an effect."""
-
-    def _find_fault_rules(self) -> FaultRules | None:
-        """Runs in the thread, and returns the rules of the cluster, if it has any."""
-        raise NotImplementedError
-
-    def __exit__(self, *error: object) -> None:
-        try:
-            if not any(error):
-                with_fault_rules(self, FaultRules.check)
-        finally:
-            self.stop()
-
-    async def __aexit__(self, *error: object) -> None:
-        await asyncio.to_thread(self.__exit__, *error)
+    def __repr__(self) -> str:
+        return format_repr(self, lambda: self._inner.summary)
 
 
-def with_fault_rules(cluster: FacadeWithFaults, function: Callable[[FaultRules], object]) -> None:
-    """Calls a function with the rules of a cluster: in its thread, or here if the cluster was stopped."""
+def with_fault_rules(cluster: SyncFacade, function: Callable[[FaultRules], object]) -> None:
+    """Calls a function with the fault rules of a cluster: in the cluster's thread, or in this one after `stop`.
+
+    It does nothing if the facade's inner object has no `fault_rules`, or if they are None.
+    """
 
     def call() -> None:
-        if (rules := cluster._find_fault_rules()) is not None:
+        rules = getattr(cluster._inner, "fault_rules", None)
+        if rules is not None:
             function(rules)
 
     if cluster._thread.is_running:
         cluster._thread.run(call)
     else:
         call()
+
+
+def check_faults_and_stop(cluster: SyncFacade, error: object) -> None:
+    """Ends the `with` block of a cluster. `error` is the exception that leaves the block, or None.
+
+    Raises:
+        UnusedFaultError: The block has ended normally, but a fault has had no effect.
+    """
+    try:
+        # After an exception, a fault is probably unused only because the block has ended early.
+        if error is None:
+            with_fault_rules(cluster, FaultRules.check)
+    finally:
+        cluster.stop()

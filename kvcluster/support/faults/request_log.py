@@ -156,6 +156,15 @@ class RequestBuffer(Generic[Entry]):
         self._kept_bytes = 0
 
 
+def summarize_log(count: int) -> str:
+    """Returns the text for the `repr` of a request log. It names no request, because a key or a path may be secret."""
+    if count == 0:
+        return "no requests"
+    if count == 1:
+        return "1 request; print() shows it"
+    return f"{count} requests; print() shows the last ones"
+
+
 def in_order(entries: Iterable[Entry]) -> list[Entry]:
     """Sorts requests by arrival. A server may add them in another order, such as that of their responses."""
     return sorted(entries, key=lambda entry: entry.number)

@@ -5,7 +5,7 @@ thread.run(cluster.start)                      # blocks until the coroutine retu
 await thread.run_from_loop(cluster.stop)       # the same from a coroutine of another event loop
 thread.stop()
 
-class ClusterFacade(SyncFacade[AsyncCluster]):
+class ClusterFacade(SyncFacade):
     leader = blocking(AsyncCluster.leader)     # same arguments, same errors, but it blocks
 """
 
@@ -20,7 +20,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from enum import Flag, auto
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, overload
+from typing import Any, Concatenate, ParamSpec, Protocol, Self, TypeVar, overload
 
 from kvcluster.support.configuration.argument_types import check_types
 from kvcluster.support.configuration.arguments import check_call
@@ -37,9 +37,6 @@ class Service(Protocol):
     async def start(self) -> None: ...
 
     async def stop(self) -> None: ...
-
-
-Inner = TypeVar("Inner", bound=Service)
 
 
 class LoopThread:
@@ -186,15 +183,15 @@ class LoopCaller:
         return result if handle is None else handle(self._thread, result)
 
 
-class SyncFacade(LoopCaller, Generic[Inner]):
+class SyncFacade(LoopCaller):
     """Base class for blocking facades: passes calls on to `inner`, which runs in the event loop of a thread.
 
-    `with` or `async with` starts and stops both.
+    `with` or `async with` starts and stops both. A subclass declares the type of its `_inner`.
     """
 
-    _inner: Inner
+    _inner: Service
 
-    def __init__(self, thread: LoopThread, inner: Inner) -> None:
+    def __init__(self, thread: LoopThread, inner: Service) -> None:
         self._thread = thread
         self._inner = inner
 
@@ -255,11 +252,11 @@ class SyncFacade(LoopCaller, Generic[Inner]):
             raise
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await asyncio.to_thread(self.stop)
+    async def __aexit__(self, *error: object) -> None:
+        await asyncio.to_thread(self.__exit__, *error)
 
 
-class AsyncFacade(SyncFacade[Any]):
+class AsyncFacade(SyncFacade):
     """The awaitable form of a facade: `await cluster.aio.wait(…)` leaves the caller's event loop free.
 
     A facade has no state but its thread and its inner object, so both forms are constructed from the same two.
@@ -303,7 +300,7 @@ class BlockingMethod(Protocol[P, Result]):
 
 
 class Effect(Flag):
-    """What a method does with the stored objects. A facade that intercepts calls, as `explore` does, goes by it."""
+    """What a method does with the stored objects. `explore` reads it to decide which calls of a scenario are steps."""
 
     NONE = 0
     READS = auto()
@@ -317,7 +314,11 @@ H = TypeVar("H", bound=Handle)
 
 @overload
 def blocking(
-    method: Callable[Concatenate[Any, P], Any], of: str = "", *, handle: type[H], prepare: str = ...
+    method: Callable[Concatenate[Any, P], Any],
+    of: str = "",
+    *,
+    handle: Callable[[LoopThread, Any], H],
+    prepare: str = ...,
 ) -> BlockingMethod[P, H]: ...
 @overload
 def blocking(
@@ -331,7 +332,7 @@ def blocking(
     method: Callable[..., Any],
     of: str = "",
     *,
-    handle: type[Handle] | None = None,
+    handle: Callable[[LoopThread, Any], Handle] | None = None,
     effect: Effect = Effect.NONE,
     prepare: str = "",
 ) -> Any:
@@ -342,9 +343,9 @@ def blocking(
     Args:
         method: The method to wrap.
         of: The dotted path of the inner object's attribute that has the method.
-        handle: The wrapper for a result whose own methods must be called in the loop too.
+        handle: Wraps a result whose own methods must be called in the loop too. It is a subclass of Handle, or a function.
         effect: What the method does with the stored objects. `effect_of` returns it.
-        prepare: The name of a coroutine method of the inner object, which first gets the keyword arguments.
+        prepare: The dotted path of a coroutine method of the inner object, which first gets the keyword arguments.
     """
     find = operator.attrgetter(of) if of else None
 
@@ -352,7 +353,7 @@ def blocking(
         return _bind(method, find(inner) if find else inner)(*arguments, **options)
 
     async def invoke_prepared(inner: object, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
-        await getattr(inner, prepare)(options)
+        await operator.attrgetter(prepare)(inner)(options)
         result = invoke(inner, arguments, options)
         return await result if inspect.isawaitable(result) else result
 
@@ -360,9 +361,8 @@ def blocking(
     def in_loop(inner: object, *arguments: Any, **options: Any) -> Any:
         return (invoke_prepared if prepare else invoke)(inner, arguments, options)
 
-    @functools.wraps(
-        method, updated=()
-    )  # without its attributes, or the wrapper of an abstract method would be abstract
+    # The attributes of the method are not copied, because the wrapper of an abstract method would be abstract too.
+    @functools.wraps(method, updated=())
     def call(self: LoopCaller, *arguments: Any, **options: Any) -> Any:
         check_types(method, (self._inner, *arguments), options)
         return self._call(in_loop, self._inner, *arguments, **options)

@@ -24,7 +24,7 @@ START_S = 1_800_000_000
 @contextmanager
 def open_cluster(*, on_demand: bool = True, **arguments: Any) -> Iterator[LocalCluster]:
     kube = LocalCluster(time=VirtualClock("manual", START_S), seed=1, **arguments)
-    kube._inner._settings = kube._inner._settings._replace(are_on_demand=on_demand)
+    kube._inner.backend._settings = kube._inner.backend._settings._replace(are_on_demand=on_demand)
     with kube:
         yield kube
 
@@ -38,7 +38,7 @@ def stored_objects(kube: LocalCluster) -> dict[str, Object]:
     kube.settle()
 
     async def read() -> list[Any]:
-        return (await kube._inner.store.client().range(b"/registry/", b"/registry0")).kvs
+        return (await kube._inner.backend.store.client().range(b"/registry/", b"/registry0")).kvs
 
     objects = {kv.key.decode(): json.loads(kv.value) for kv in kube._thread.run(read)}
     for key, obj in objects.items():
@@ -71,7 +71,7 @@ def test_waking_writes_nothing():
     with open_cluster(nodes=2) as kube:
         kube.delete("storageclass/standard")  # a new provisioner would create it again
         before = stored_objects(kube)
-        kube._thread.run(kube._inner.components.dormancy.wake_all)
+        kube._thread.run(kube._inner.backend.components.dormancy.wake_all)
         assert awake(kube) == set(TRIGGERS)
         assert stored_objects(kube) == before
 
@@ -137,13 +137,13 @@ def test_a_write_to_the_store_wakes_a_component():
         claim["metadata"]["deletionTimestamp"] = claim["metadata"]["creationTimestamp"]
         del claim["metadata"]["resourceVersion"]
         key, value = b"/registry/persistentvolumeclaims/default/data", json.dumps(claim).encode()
-        kube._thread.run(lambda: kube._inner.store.client().put(key, value))
+        kube._thread.run(lambda: kube._inner.backend.store.client().put(key, value))
         kube.wait("pvc/data", "deleted", timeout_s=WAIT_S)  # its finalizer is removed
 
 
 def test_all_components_wake_if_changes_of_the_store_may_be_missed():
     with open_cluster() as kube:
-        watch = kube._inner._api_server.registry._store_watch
+        watch = kube._inner.backend.api_server.registry._store_watch
         kube._thread.run(lambda: watch._watcher.close())
         kube.settle()
         assert awake(kube) == set(TRIGGERS)
@@ -187,7 +187,7 @@ def test_a_fault_for_a_dormant_component_hits_its_open_watches_and_not_its_first
 @pytest.mark.parametrize("interrupt", ["kill_one", "pause_one"])
 def test_a_dormant_component_can_be_stopped_and_started(interrupt: str):
     with open_cluster() as kube:
-        components = kube._inner.components
+        components = kube._inner.backend.components
         kube._thread.run(getattr(components, interrupt), "controllers")
         kube.apply(deployment())
         kube.settle()

@@ -95,7 +95,7 @@ REASONS = {
 
 def read_dashboard(kube: LocalCluster) -> dict[str, str]:
     """Returns the unready objects from the dashboard's event stream."""
-    url = kube._call(AsyncLocalCluster.dashboard, kube._inner)
+    url = kube._call(AsyncLocalCluster.dashboard, kube._inner.backend)
     with urlopen(f"{url}events", timeout=WAIT_S) as lines:
         problems = next(filter(None, (json.loads(line).get("problems") for line in lines)))
     rows = [row for row in problems["rows"] if row["level"] == "problem"]

@@ -144,7 +144,7 @@ def test_a_controller_watches_an_empty_resource_only_after_its_first_change():
 async def test_a_write_in_flight_does_not_outlive_a_reset(monkeypatch: pytest.MonkeyPatch):
     async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
         await cluster.set_baseline()
-        registry, has_arrived, may_continue = cluster._api_server.registry, asyncio.Event(), asyncio.Event()
+        registry, has_arrived, may_continue = cluster.api_server.registry, asyncio.Event(), asyncio.Event()
         create = registry.create
 
         async def create_slowly(*arguments: Any) -> Any:  # like a slow admission webhook

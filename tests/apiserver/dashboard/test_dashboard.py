@@ -123,7 +123,7 @@ def open_live(tab: Any, url: str) -> Any:
 
 def url_of(kube: LocalCluster) -> str:
     """The dashboard's URL. `kube.dashboard` would also open it in another browser."""
-    url: str = kube._call(AsyncLocalCluster.dashboard, kube._inner)
+    url: str = kube._call(AsyncLocalCluster.dashboard, kube._inner.backend)
     return url
 
 

@@ -27,7 +27,7 @@ def running():
 
 @pytest.fixture(scope="module")
 def url(running: LocalCluster):
-    return running._call(AsyncLocalCluster.dashboard, running._inner)
+    return running._call(AsyncLocalCluster.dashboard, running._inner.backend)
 
 
 def send(url: str, path: str = "", body: str | None = None, client: str = "127.0.0.1", **headers: str) -> int:

@@ -142,7 +142,7 @@ def test_why_and_try_call_a_kind_that_cannot_be_listed_unknown(kube: LocalCluste
     manifests = [Manifest("all.yaml", obj) for obj in (CRD, cache(status=conditions(Ready="True")))]
     kube.apply(CRD)
     with kube.fail(500, verb="list", resource="caches", user_agent="*"):
-        findings = kube._call(check_manifests, kube._inner, manifests)
+        findings = kube._call(check_manifests, kube._inner.backend, manifests)
         code, lines = why(kube)
     assert [(each.problem, each.message) for each in findings] == [("unknown", "could not list caches.example.com")]
     assert (code, lines[0]) == (3, "unknown: could not list caches.example.com")
@@ -231,7 +231,7 @@ def test_an_undeclared_probe_port_is_not_suspect_once_a_real_kubelet_has_probed_
 
 def test_each_format_of_try_says_what_is_unknown(kube: LocalCluster):
     manifests = [Manifest("all.yaml", obj) for obj in (CRD, cache(), config_map())]
-    findings = kube._call(check_manifests, kube._inner, manifests)
+    findings = kube._call(check_manifests, kube._inner.backend, manifests)
     inputs = Inputs(manifests, [], [])
     text, as_json, junit = (FORMATS[name](inputs, findings) for name in ("text", "json", "junit"))
     assert text.splitlines() == [

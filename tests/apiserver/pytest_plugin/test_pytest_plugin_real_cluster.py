@@ -195,12 +195,17 @@ def test_theirs(kube, tmp_path):
 def test_everything_that_only_the_fake_cluster_has_skips_and_a_misspelt_name_fails(kube, tmp_path: Path):
     names = sorted(name for name in {*dir(LocalCluster)} - {*dir(KubeCluster), "end_faults"} if name[0] != "_")
     suite = f"""
+from apiserver import LocalCluster
+
 def test_all(kube):
     for name in {names}:
         with pytest.raises(pytest.skip.Exception, match=f"needs kube.{{name}}, which only the fake cluster has"):
             getattr(kube, name)()
     with pytest.raises(AttributeError):
         kube.aply
+    host = kube.url.split("/")[2]
+    assert repr(kube) == f"<KubeCluster: running, namespace {{kube.namespace}} of the real cluster at {{host}}>"
+    assert not isinstance(kube, LocalCluster)
 """
     assert "explore" in names and "1 passed" in run_on(kube, tmp_path, suite)
 

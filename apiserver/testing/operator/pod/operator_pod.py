@@ -52,7 +52,7 @@ from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
 
 if TYPE_CHECKING:
-    from apiserver.cluster.in_process import InProcessCluster
+    from apiserver.testing.aio import AsyncLocalCluster
 
 LOCALHOST = "127.0.0.1"
 API_PORT = 443
@@ -103,7 +103,7 @@ class OperatorPod:
         has_webhooks: Whether the process serves webhooks. It is valid after the first `start`.
     """
 
-    def __init__(self, cluster: InProcessCluster, deployment: Object | None, executable: str) -> None:
+    def __init__(self, cluster: AsyncLocalCluster, deployment: Object | None, executable: str) -> None:
         self.process: OperatorProcess | None = None
         self.webhook_problem = ""
         self.has_webhooks = False

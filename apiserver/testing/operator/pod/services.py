@@ -20,7 +20,7 @@ from apiserver.server.upstreams import Upstream, connect, tls_context
 from kvcluster.support.security import pki
 
 if TYPE_CHECKING:
-    from apiserver.cluster.in_process import InProcessCluster
+    from apiserver.testing.aio import AsyncLocalCluster
 
 DEFAULT_PORT = 9443
 DEFAULT_CERT_DIR = "k8s-webhook-server/serving-certs"
@@ -52,7 +52,7 @@ class PodServices:
         dial: Connects to the process.
     """
 
-    def __init__(self, cluster: InProcessCluster, pod: Object | None, address: str, dial: Dial) -> None:
+    def __init__(self, cluster: AsyncLocalCluster, pod: Object | None, address: str, dial: Dial) -> None:
         self._registry = cluster.registry
         self._addresses = cluster.service_addresses
         self._pod = pod

@@ -1,0 +1,133 @@
+"""ClusterStore: the store of a fake cluster, which is embedded in the same event loop or is an external etcd."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+import kvcluster  # it loads AsyncCluster and the network client only when they are used
+from apiserver.cluster.store_access import StoreAccess
+from kvcluster.client import Client as KvClient
+from kvcluster.client import TlsConfig
+from kvcluster.support.process.user_files import read_file
+from kvcluster.support.timing.virtual_clock import VirtualClock
+
+if TYPE_CHECKING:
+    from kvcluster import AsyncCluster
+    from kvcluster.cluster import MemberStatus
+
+
+class StoreSettings(NamedTuple):
+    """The store of a cluster. `AsyncLocalCluster` documents these arguments; `port` is its `store_port`."""
+
+    members: int
+    port: int | None
+    socket_dir: Path | None
+    snapshot: str | Path | None
+    etcd_servers: Sequence[str]
+    tune_gc: bool
+
+
+class OpenStore(NamedTuple):
+    """A store that a command has already opened, as `apiserver serve` does.
+
+    Attributes:
+        client: A client of the store.
+        embedded: The store itself, if it runs in this event loop.
+        endpoints: Otherwise, the URLs at which the status of its members is queried.
+        tls: The certificate files for those URLs.
+    """
+
+    client: KvClient
+    embedded: AsyncCluster | None
+    endpoints: Sequence[str]
+    tls: TlsConfig
+
+
+class ClusterStore:
+    """Opens and closes the store of a fake cluster. An embedded store has no TCP port by default (store_access.py).
+
+    Attributes:
+        settings: What the user has asked for.
+        adopted: A store to use instead of the one that `settings` describes. Set it before `open`.
+        embedded: The store, if it runs in this event loop; None before `open`, and for an external etcd.
+        urls: The URL of each member, for etcd clients; empty if the store has neither ports nor sockets.
+    """
+
+    def __init__(self, settings: StoreSettings) -> None:
+        self.settings = settings
+        self.adopted: OpenStore | None = None
+        self.embedded: AsyncCluster | None = None
+        self.urls: list[str] = []
+        self._access: StoreAccess | None = None
+
+    @property
+    def starts_empty(self) -> bool:
+        """Whether the settings ask for a new store, without a snapshot."""
+        return self.settings.snapshot is None and not self.settings.etcd_servers
+
+    @property
+    def client_tls(self) -> TlsConfig:
+        """The client certificate files for `urls`; empty if they require none."""
+        return TlsConfig() if self._access is None else self._access.client_tls
+
+    async def open(self, clock: VirtualClock | None, seed: int | None, *, is_secured: bool) -> KvClient:
+        """Starts the embedded store or connects to the external one, and returns a client. Call `close` even if it fails.
+
+        Args:
+            clock: The cluster's virtual clock, or None for real time.
+            seed: The cluster's seed.
+            is_secured: Whether the ports of an embedded store require client certificates.
+        """
+        settings = self.settings
+        if self.adopted is not None:
+            self.embedded = self.adopted.embedded
+            return self.adopted.client
+        if settings.etcd_servers:
+            self.urls = list(settings.etcd_servers)
+            return await kvcluster.connect(settings.etcd_servers)
+
+        # A single member sends no heartbeats, and ticks are most of the cost of an idle cluster.
+        tick_ms, election_ticks = (100, 2) if settings.members == 1 else (20, 10)
+        store = self.embedded = kvcluster.AsyncCluster(
+            members=settings.members,
+            tick_ms=tick_ms,
+            election_ticks=election_ticks,
+            time=clock or "real",
+            seed=seed or 0,  # with the same member IDs, a copy of the cluster can restore its snapshots
+            tune_gc=settings.tune_gc,
+        )
+        await store.start()
+
+        if settings.snapshot is not None:
+            from kvcluster.server import extract_database  # noqa: PLC0415 - few clusters start from a snapshot
+
+            await store.snapshots.load(extract_database(read_file(settings.snapshot)))
+            await store.faults.free_quota()  # a snapshot includes the alarms of its cluster
+
+        # If the members have both sockets and ports, `urls` names the ports.
+        access = self._access = StoreAccess(settings.members, settings.socket_dir, settings.port, is_secured=is_secured)
+        socket_urls = [await store.listen(member, path=str(path)) for member, path in enumerate(access.sockets)]
+        port_urls = [
+            await store.listen(member, port, tls=access.server_tls) for member, port in enumerate(access.ports)
+        ]
+        self.urls = port_urls or socket_urls
+        return store.client()
+
+    async def query_members(self) -> Sequence[MemberStatus]:
+        """Returns the status of each member."""
+        if self.embedded is not None:
+            return await self.embedded.status()
+        from kvcluster.cluster import endpoint_status  # noqa: PLC0415 - only an external store needs the network client
+
+        if self.adopted is not None:
+            return await endpoint_status(self.adopted.endpoints, self.adopted.tls)
+        return await endpoint_status(self.settings.etcd_servers)
+
+    async def close(self) -> None:
+        """Stops an embedded store, and removes its certificates. Idempotent."""
+        if self.embedded is not None:
+            await self.embedded.stop()
+        if self._access is not None:
+            self._access.close()

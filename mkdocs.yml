@@ -64,6 +64,7 @@ nav:
       - envtest.md
       - try.md
       - cluster.md
+      - embedding.md
       - watching.md
       - client.md
       - store-service.md
@@ -78,6 +79,7 @@ nav:
       - fast.md
       - adding-a-kind.md
   - Reference:
+      - commands.md
       - Python API:
           - reference.md
           - api/apiserver.md

@@ -17,7 +17,7 @@ import yaml
 from apiserver.cli.app import app as apiserver_app
 from kvcluster.cli.app import app as kvcluster_app
 from kvcluster.cli.serving import main_serve
-from tests.processes import RUN_PYTEST
+from tests.processes import RUN_PYTEST, run_etcd
 from tests.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -25,6 +25,10 @@ PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
 SNIPPET = re.compile(r"^```(\w+)\n(.*?)^```", re.M | re.S)
 TEST = re.compile(r"^(async )?def test_", re.M)
 """Pytest runs the snippets that contain a test function."""
+OUTPUT = re.compile(r'^```text title="output"\n(.*?)^```', re.M | re.S)
+"""What a page shows as the output of its snippets."""
+ETCD_URL = "http://127.0.0.1:12379"
+"""The address at which the pages tell the reader to start a real etcd. The tests replace it with that of their own etcd."""
 
 
 def snippets(language: str) -> list[pytest.param]:
@@ -69,17 +73,20 @@ sys.exit(f"failed: {failed}" if failed else 0)
 
 @pytest.mark.integration
 def test_python_snippets_run(tmp_path: Path):
-    files = []
-    for page, script in scripts().items():
-        files.append(tmp_path / page / "script.py")
-        files[-1].parent.mkdir()
-        files[-1].write_text(script)
     environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT), "HOME": str(tmp_path)}
-    run = subprocess.run(
-        [sys.executable, "-W", "error::DeprecationWarning:__main__", "-c", RUN_SCRIPTS, *map(str, files)],
-        cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=WAIT_S, check=False,
-    )  # fmt: skip
+    with run_etcd(tmp_path / "etcd") as url:
+        files = []
+        for page, script in scripts().items():
+            files.append(tmp_path / page / "script.py")
+            files[-1].parent.mkdir()
+            files[-1].write_text(script.replace(ETCD_URL, url))
+        run = subprocess.run(
+            [sys.executable, "-W", "error::DeprecationWarning:__main__", "-c", RUN_SCRIPTS, *map(str, files)],
+            cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=WAIT_S, check=False,
+        )  # fmt: skip
     assert run.returncode == 0, run.stderr
+    shown = "".join(OUTPUT.findall((ROOT / "docs/embedding.md").read_text()))
+    assert shown and shown in run.stdout
 
 
 MANY_NODES = "nodes=5000"

@@ -1,4 +1,4 @@
-"""The JavaScript example, the snippets of docs/test-api.md and the commands of the tutorials work as documented."""
+"""The JavaScript example, the snippets of docs/test-api.md and the commands of the README and the tutorials work."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from apiserver.real_nodes.runtimes.node_network import open_node
+from tests.docs.test_docs_snippets import OUTPUT
 from tests.processes import find_binary, run_etcd
 from tests.waiting import WAIT_S
 
@@ -133,6 +134,25 @@ def test_the_tutorial_about_load_tests(tmp_path: Path):
     assert [curve["name"].split()[0] for curve in curves] == ["kvcluster", "etcd"]
     assert all(curve["steps"][0]["result"]["watch"]["delivered"] for curve in curves)
     assert (tmp_path / "knee.png").read_bytes().startswith(b"\x89PNG")
+
+
+@pytest.mark.parametrize(
+    "heading", ["A fake cluster in tests", "A three-member store on a laptop", "Load tests of watches"]
+)
+def test_the_examples_of_the_readme_print_what_it_shows(heading: str, tmp_path: Path):
+    """tests/apiserver/explore/test_explore_docs.py runs the example about an operator."""
+    section = (ROOT / "README.md").read_text().partition(f"\n## {heading}\n")[2].partition("\n##")[0]
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
+    for code in re.findall(r"^```python\n(.*?)^```", section, re.M | re.S):
+        (tmp_path / "test_site.py").write_text(code)
+    [commands] = re.findall(r"^```sh\n(.*?)^```", section, re.M | re.S)
+    commands = commands.replace("kvcluster up", "kvcluster up --base-port 0")
+    # On a busy host, an election can take longer than etcdctl waits by default.
+    begin = f"export ETCDCTL_COMMAND_TIMEOUT={WAIT_S}s; trap 'kvcluster down' EXIT"
+    printed = run(tmp_path, "sh", "-ec", f"{begin}\n{commands}trap - EXIT")
+    printed = re.sub(r"killed m\d", "killed m2", printed)  # any member can be the leader
+    [shown] = OUTPUT.findall(section)
+    assert [line for line in shown.splitlines() if line not in printed] == [], printed
 
 
 def test_the_compatibility_page_has_the_tested_versions_of_third_party_software():

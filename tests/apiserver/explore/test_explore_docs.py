@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 import sys
+import textwrap
 from pathlib import Path
 
 import pytest
@@ -76,6 +77,7 @@ def read_job_command(page: str) -> str:
 
 def test_the_one_command_shows_the_alarm_of_the_tutorial_and_of_the_readme():
     [command] = re.findall(r"^    (apiserver explore .*BUG=.*\n.*)", TUTORIAL, re.M)
+    assert textwrap.dedent(f"    {command}") in README
     result = run_command(command, ROOT / "examples/website_operator")
     assert result.returncode == 1, result.stderr
     for page in (TUTORIAL, README):

@@ -33,7 +33,7 @@ HOOKS = {
 }
 
 
-class MissingApplicationError(ImportError):
+class MissingApplicationError(ModuleNotFoundError):
     """The package of an application is not part of this installation."""
 
 

@@ -47,6 +47,14 @@ class Group(click.Group):
             return super().invoke(ctx)
         except KeyboardInterrupt:  # click would exit with 1, which is a verdict of `try`, `why` and `status`
             sys.exit(INTERRUPTED)
+        except ModuleNotFoundError as error:
+            # An application, such as apiserver.explore, is a package that an installation may leave out.
+            parent, _, _ = (error.name or "").rpartition(".")
+            if parent not in ("kvcluster", "apiserver"):
+                raise
+            message = f"this command needs the package {error.name}, which is not part of this installation"
+            echo(f"{parent}: {message}", file=sys.stderr)
+            sys.exit(2)  # as for an invalid flag, because 1 is a verdict
 
 
 def option(*names: str, **attributes: Any) -> Decorator:

@@ -51,7 +51,7 @@ from kvcluster.cli.running import STOP_S, UsageError
 from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.settings import arguments_of
 from kvcluster.support.errors import ConfigError
-from kvcluster.support.process.child import exit_with_stdin
+from kvcluster.support.process.guard import exit_with_stdin
 from kvcluster.support.process.listening import is_loopback
 from kvcluster.support.process.private_dir import PrivateDir, hide_from_pods, is_locked, try_lock, write_private_file
 from kvcluster.support.process.user_files import read_text_file

@@ -3,7 +3,7 @@
     kvcluster serve × members  ◀── Unix sockets ── apiserver serve ◀── HTTP ── apiserver scheduler | controllers | nodes
 
 Each child runs this Python interpreter in its own session. Children are stopped in reverse order, with SIGTERM and
-after GRACE_S with SIGKILL. They also exit if the supervisor is killed (process/child.py). The scheduler, controllers,
+after GRACE_S with SIGKILL. They also exit if the supervisor is killed (process/guard.py). The scheduler, controllers,
 nodes (components.py) and store members are restarted if they exit. `wait_failed` returns if the API server exits,
 another process exits repeatedly, or the store's data is lost.
 
@@ -39,7 +39,7 @@ from apiserver.server.http import Request
 from kvcluster.client import TlsConfig
 from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster, describe_alarms, describe_disks
 from kvcluster.support.configuration.settings import arguments_of
-from kvcluster.support.process.child import child_command
+from kvcluster.support.process.guard import child_command
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
 

@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 
 from kvcluster.cluster.processes.state import MemberProcess, process_start_time
-from kvcluster.support.process.child import child_command
+from kvcluster.support.process.guard import child_command
 
 
 class Children:

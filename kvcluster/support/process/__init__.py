@@ -1,7 +1,6 @@
 """Operating system helpers: processes, threads, sockets, files and memory. Each module can be used on its own.
 
-child           child processes that exit with their parent
-guard           an init process that kills an executable and all its descendants
+guard           child processes that exit with their parent, and an init process for those that cannot do so themselves
 fast_exit       a fast exit for processes with a large heap
 tasks           background tasks that are cancelled together
 loop_thread     an event loop in a thread, with synchronous facades

@@ -1,12 +1,21 @@
-"""A small init process for an executable, so that none of its descendants outlives it or the parent of the guard.
+"""Makes child processes exit with their parent, even if the parent is killed with SIGKILL.
+
+There is one mechanism, `exit_with_stdin`. The parent holds a pipe to the stdin of the child. Every system closes a pipe when
+the process that holds it exits, so the end of the file means that the parent is gone. The child then sends SIGTERM to itself.
+If the parent forks without closing its files (multiprocessing's "fork"), the forked processes hold the pipe too, and the child
+exits after the last of them.
+
+One of our own modules, such as a member of the store, runs in the child itself (`child_command`). So the parent has the
+member's PID, and can pause or kill the member.
+
+Any other executable, such as an operator, cannot call `exit_with_stdin`. So the child is a *guard* (`COMMAND`): a small init
+process, which calls it on behalf of the executable.
 
     parent ──stdin──▶ guard ──▶ executable ──▶ its children, in any process group or session
 
-The guard kills all descendants when the executable exits, on SIGTERM, and when its own stdin is closed, as it is even if
-the parent is killed with SIGKILL. Then it exits with the code of the executable; 128 + N stands for signal N.
-
-On Linux, the guard adopts the orphans among its descendants (PR_SET_CHILD_SUBREAPER of prctl(2)), so a daemon cannot
-escape. On other systems, it kills only the executable's process group.
+The guard kills all descendants on SIGTERM, and when the executable exits. Then it exits with the code of the executable;
+128 + N stands for signal N. On Linux, the guard adopts the orphans among its descendants (PR_SET_CHILD_SUBREAPER of
+prctl(2)), so a daemon cannot escape. On other systems, it kills only the executable's process group.
 
 This file runs as a script, before each start of an operator, so it imports only small modules of the standard library.
 """
@@ -15,16 +24,54 @@ from __future__ import annotations
 
 import marshal
 import os
-import select
 import signal
 import sys
+import threading
+import time
 
+GRACE_S = 5.0
+"""The grace period after SIGTERM.
+
+A member needs it only to flush its WAL and close its connections. One that hangs exits with 1 afterwards.
+"""
 PR_SET_CHILD_SUBREAPER = 36
 CANNOT_START = 127
 """The exit code if the executable cannot be started, as in a shell."""
 STOP_SIGNALS = ("SIGHUP", "SIGINT", "SIGTERM")
 COMMAND = (sys.executable, "-I", "-S", __file__)
 """Starts a guard. Write `encode_order` to its stdin."""
+
+
+def exit_with_stdin(grace_s: float | None = GRACE_S) -> None:
+    """Sends SIGTERM to this process once its stdin is closed, as it is when the other end of the pipe exits.
+
+    Args:
+        grace_s: The seconds after SIGTERM at which a process that still runs exits with 1. None sets no limit.
+    """
+
+    def wait() -> None:
+        while os.read(0, 4096):
+            pass
+        os.kill(os.getpid(), signal.SIGTERM)
+        if grace_s is not None:
+            time.sleep(grace_s)
+            os._exit(1)
+
+    threading.Thread(target=wait, daemon=True).start()
+
+
+def child_command(module: str, *arguments: str) -> list[str]:
+    """Returns the command `python -m module arguments`, which exits with its parent. Start it with a pipe as stdin."""
+    return [sys.executable, "-m", "kvcluster.support.process.guard", module, *arguments]
+
+
+def _run_module() -> None:
+    """Runs the module of `child_command` in this process."""
+    import runpy  # noqa: PLC0415 - a guard need not load it
+
+    del sys.argv[0]
+    exit_with_stdin()
+    runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
 
 
 def encode_order(executable: str, arguments: list[str], env: dict[str, str], leftovers: tuple[str, ...] = ()) -> bytes:
@@ -55,6 +102,7 @@ def main() -> int:
     for name in ("SIGCHLD", *STOP_SIGNALS):
         signal.signal(getattr(signal, name), lambda *_: None)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())  # the mask of the parent's thread is inherited
+    exit_with_stdin(grace_s=None)  # the guard must not exit before its descendants, however long they take
     try:
         pid = os.posix_spawn(
             executable,
@@ -68,7 +116,7 @@ def main() -> int:
         os.write(2, f"{arguments[0]} cannot be started: {error}\n".encode(errors="replace"))
         return CANNOT_START
     status = None
-    while status is None and 0 not in select.select([0, signals], [], [])[0]:
+    while status is None:
         if set(os.read(signals, 4096)) != {signal.SIGCHLD}:
             break
         while status is None and (exited := os.waitpid(-1, os.WNOHANG))[0]:
@@ -126,4 +174,7 @@ def _find_children() -> list[int]:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    if len(sys.argv) > 1:
+        _run_module()
+    else:
+        sys.exit(main())

@@ -22,7 +22,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Two runs of pip must not change one environment at the same time.
 .NOTPARALLEL:
 
-.PHONY: help up demo test integration test-core fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-knee bench-large bench-ordinary bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
+.PHONY: help up demo test integration test-core fast test-fast slow repeat lint proto kinds bench sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -122,48 +122,31 @@ kinds: | $(BIN)/pip  ## Rebuild the tables about Kubernetes from the packages in
 	  $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --target build/kinds/$$models $$models || exit; done
 	$(BIN)/python tools/build_kinds.py build/kinds
 
+# `make bench NAME=store` runs BENCH_store. benchmarks/README.md describes each benchmark and its variables.
+BENCHMARKS := basic crds envtest explore growth knee large ordinary resets scale store tests
+MEASURE = PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m
+FETCH = $(BIN)/python tools/binaries
+BEFORE_FLAG = $(if $(BEFORE),--before $(BEFORE))
+BENCH_basic = $(MEASURE) benchmarks.run
+BENCH_crds = $(FETCH) kube-apiserver kubectl && $(MEASURE) benchmarks.custom_resources $(PAIRS)
+BENCH_envtest = $(FETCH) kube-apiserver && $(MEASURE) benchmarks.envtest $(PAIRS)
+BENCH_explore = $(MEASURE) benchmarks.explore $(BEFORE_FLAG) $(if $(PAIRS),--pairs $(PAIRS))
+BENCH_growth = $(MEASURE) benchmarks.growth && $(MEASURE) benchmarks.growth_apiserver
+BENCH_knee = $(MEASURE) benchmarks.knee
+BENCH_large = $(MEASURE) benchmarks.large_requests $(if $(KEYS),--keys $(KEYS))
+BENCH_ordinary = $(MEASURE) benchmarks.ordinary --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
+BENCH_resets = $(MEASURE) benchmarks.resets $(BEFORE_FLAG)
+# Only some rows need the binaries of Kubernetes, so the benchmark also runs if they cannot be fetched.
+BENCH_scale = $(FETCH) kube-apiserver kube-controller-manager kube-scheduler; $(MEASURE) benchmarks.scale_report $(or $(BEFORE),ef363ddd)
+BENCH_store = $(MEASURE) benchmarks.store --pairs $(or $(PAIRS),5) $(ROWS)
+BENCH_tests = $(MEASURE) benchmarks.testing
+
 # An etcd on the user's PATH comes before the old one in $(BIN).
-bench bench-crds bench-envtest bench-growth bench-scale bench-tests: export ETCD ?= $(shell command -v etcd)
+bench: export ETCD ?= $(shell command -v etcd)
 
-bench: $(TEST_STAMP)  ## Measure ours against etcd in paired runs (ETCD=path of the binary)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.run
-
-bench-ordinary: $(TEST_STAMP)  ## Measure twelve phases of ordinary work against etcd and an older commit; needs Go (PAIRS=3 BEFORE=977b393b)
-	$(BIN)/python -m benchmarks.ordinary --pairs $(or $(PAIRS),3) $(if $(BEFORE),--before $(BEFORE))
-
-bench-large: $(TEST_STAMP)  ## Check that large requests on three members cause no election (KEYS=1000000)
-	$(BIN)/python -m benchmarks.large_requests $(if $(KEYS),--keys $(KEYS))
-
-bench-store: $(TEST_STAMP)  ## Measure restart, catch-up, memory, watched puts, three members and the knee against etcd (PAIRS=5 ROWS='restart knee')
-	$(BIN)/python -m benchmarks.store --pairs $(or $(PAIRS),5) $(ROWS)
-
-bench-knee: $(TEST_STAMP)  ## Sweep the rate of writes under watchers, ours and etcd, and draw docs/knee.png
-	$(BIN)/python -m benchmarks.knee
-
-bench-crds: $(TEST_STAMP)  ## Measure custom resources against kube-apiserver in paired runs (PAIRS=5)
-	@$(BIN)/python tools/binaries kube-apiserver kubectl
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.custom_resources $(PAIRS)
-
-bench-envtest: $(TEST_STAMP)  ## Measure the start and stop of `apiserver envtest` against the real binaries in paired runs (PAIRS=5)
-	@$(BIN)/python tools/binaries kube-apiserver
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.envtest $(PAIRS)
-
-bench-explore: $(TEST_STAMP)  ## Measure explorations and their first alarm, beside an older commit (BEFORE=184bbf75; PAIRS=1)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.explore $(if $(BEFORE),--before $(BEFORE)) $(if $(PAIRS),--pairs $(PAIRS))
-
-bench-growth: $(TEST_STAMP)  ## Measure how costs grow with keys and watchers, and draw docs/growth.png
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.growth
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.growth_apiserver
-
-bench-scale: $(TEST_STAMP)  ## Measure 5,000 nodes, 50,000 pods, requests and tests, beside an older commit (BEFORE=ef363ddd)
-	@$(BIN)/python tools/binaries kube-apiserver kube-controller-manager kube-scheduler || true  # some rows need them
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.scale_report $(or $(BEFORE),ef363ddd)
-
-bench-tests: $(TEST_STAMP)  ## Measure what a test pays for a cluster: start, reset, a pod
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.testing
-
-bench-resets: $(TEST_STAMP)  ## Measure what a test with the fixture kube costs, in five pairs with an older commit (BEFORE=5927dad4, or a checkout)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.resets $(if $(BEFORE),--before $(BEFORE))
+# A wrong NAME is reported before anything is installed.
+bench: $(if $(BENCH_$(NAME)),$(INTEGRATION_STAMP))  ## Run one benchmark (NAME=ordinary; without NAME, it lists the names)
+	$(or $(BENCH_$(NAME)),$(error Set NAME to one of: $(BENCHMARKS). benchmarks/README.md describes them))
 
 sim: $(TEST_STAMP)  ## A long run of the deterministic simulation (SEEDS=200)
 	$(BIN)/python -m tests.simulation --seeds $(or $(SEEDS),200)

@@ -1,4 +1,4 @@
-"""Measures how long a follower needs to fetch 1,000,000 keys while its leader is under load: a row of `make bench-store`.
+"""Measures how long a follower needs to fetch 1,000,000 keys while its leader is under load: a row of `make bench NAME=store`.
 
     once        three members start ──▶ one is stopped ──▶ the keys are written ──▶ the others are stopped
     each run    two members start from a copy of that data ──▶ the highest rate of puts is measured ──▶ puts at half of it

@@ -1,4 +1,4 @@
-"""Benchmarks custom resources against kube-apiserver: `make bench-crds`, `python -m benchmarks.custom_resources [PAIRS]`
+"""Benchmarks custom resources against kube-apiserver: `make bench NAME=crds`, `python -m benchmarks.custom_resources [PAIRS]`
 
 It measures the time to install a CRD with many CEL rules (benchmarks/pipeline_crd.py), and the throughput of requests for its
 objects. Both servers use TLS and RBAC, and are restarted for each pair. Ours is `apiserver up` with its controllers;

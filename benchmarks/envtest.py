@@ -1,4 +1,4 @@
-"""Benchmarks the binaries of `apiserver envtest` against the real ones: `make bench-envtest`.
+"""Benchmarks the binaries of `apiserver envtest` against the real ones: `make bench NAME=envtest`.
 
     python -m benchmarks.envtest [PAIRS]
 

@@ -1,4 +1,4 @@
-"""Benchmarks `apiserver explore` against an older commit: `make bench-explore`.
+"""Benchmarks `apiserver explore` against an older commit: `make bench NAME=explore`.
 
     python -m benchmarks.explore [--before COMMIT] [--pairs N] [--rows ROW…]
 

@@ -1,6 +1,6 @@
-"""Finds the knee of kvcluster and of etcd under watchers, and draws docs/knee.png: `make bench-knee`.
+"""Finds the knee of kvcluster and of etcd under watchers, and draws docs/knee.png: `make bench NAME=knee`.
 
-The row `knee` of `make bench-store` repeats the same sweeps in pairs.
+The row `knee` of `make bench NAME=store` repeats the same sweeps in pairs.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Checks that no request stops a member: three members, 1,000,000 keys and a mix of large requests. `make bench-large`
+"""Checks that no request stops a member: three members, 1,000,000 keys and a mix of large requests. `make bench NAME=large`
 
     python -m benchmarks.large_requests [--keys N] [--seconds S] [--only TEXT] [--on-disk] [--etcd]
 

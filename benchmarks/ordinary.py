@@ -1,4 +1,4 @@
-"""Measures twelve phases of ordinary work on this checkout, an older commit and etcd: `make bench-ordinary`.
+"""Measures twelve phases of ordinary work on this checkout, an older commit and etcd: `make bench NAME=ordinary`.
 
     python -m benchmarks.ordinary [--pairs N] [--before COMMIT] [--client BINARY] [--python PYTHON] [--no-write]
 

@@ -1,6 +1,6 @@
 """Measures the CPU time of a test with the fixture `kube`, in pairs with an older commit.
 
-    make bench-resets
+    make bench NAME=resets
     python -m benchmarks.resets [--before COMMIT_OR_DIRECTORY] [--pairs 5] [--tests 100] [--rows write crds web process]
 
 For the rows of single tests, a pytest process runs many equal tests. The time is that of all its threads,

@@ -1,4 +1,4 @@
-"""Runs `make bench` and updates the tables in benchmarks/README.md: `python -m benchmarks.run [PAIRS]`
+"""Runs `make bench NAME=basic` and updates the tables in benchmarks/README.md: `python -m benchmarks.run [PAIRS]`
 
 Takes about twelve minutes with the default of 3 pairs. A benchmark that fails keeps its old results, and is named at
 the end.

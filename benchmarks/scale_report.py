@@ -1,4 +1,4 @@
-"""Fills in the table "Thousands of nodes" of README.md, for an older commit and the present one: `make bench-scale`
+"""Fills in the table "Thousands of nodes" of README.md, for an older commit and the present one: `make bench NAME=scale`
 
     python -m benchmarks.scale_report BEFORE         # a commit; takes about half an hour
 

@@ -185,7 +185,7 @@ def etcd_binary() -> str:
     name = os.environ.get("ETCD") or "etcd"
     binary = shutil.which(name, path=f"{os.environ.get('PATH', '')}{os.pathsep}{Path(sys.executable).parent}")
     if binary is None:
-        raise RuntimeError(f"{name} was not found: set ETCD to an etcd binary, or run `make bench`, which installs one")
+        raise RuntimeError(f"{name} was not found: set ETCD to an etcd binary, or run `make test`, which installs one")
     return binary
 
 

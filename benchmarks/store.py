@@ -1,4 +1,4 @@
-"""Measures the store under its heaviest loads, against etcd: `make bench-store`.
+"""Measures the store under its heaviest loads, against etcd: `make bench NAME=store`.
 
     python -m benchmarks.store [--pairs N] [ROW ...]
 

@@ -1,4 +1,4 @@
-"""Measures the per-test cost of a fake cluster or etcd: `make bench-tests`, `python -m benchmarks.testing [RUNS]`
+"""Measures the per-test cost of a fake cluster or etcd: `make bench NAME=tests`, `python -m benchmarks.testing [RUNS]`
 
 Prints a table with the CPU time and the elapsed time of each step, each the median of RUNS measurements. The last row
 is the start of an etcd process, for comparison; its CPU time is not measured, because it mostly waits for its own

@@ -1,4 +1,4 @@
-"""`make bench-large` passes only if every kind has succeeded on both roles, under one leader."""
+"""`make bench NAME=large` passes only if every kind has succeeded on both roles, under one leader."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`make bench-ordinary` publishes every phase of its Go client, and fails with that client."""
+"""`make bench NAME=ordinary` publishes every phase of its Go client, and fails with that client."""
 
 from __future__ import annotations
 

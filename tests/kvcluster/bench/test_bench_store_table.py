@@ -1,4 +1,4 @@
-"""`make bench-store` names the etcd that it has measured, and keeps the rows that it has not."""
+"""`make bench NAME=store` names the etcd that it has measured, and keeps the rows that it has not."""
 
 from __future__ import annotations
 

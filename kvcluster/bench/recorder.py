@@ -1,11 +1,11 @@
-"""Records one worker's latencies and errors in an HdrHistogram and a per-second timeline.
+"""Records one worker's latencies and errors in a histogram and a per-second timeline.
 
     begin (after the warm-up) ─▶ count, count, …  ─▶ tick (about once a second) ─▶ …  ─▶ partial_result
 
 Each tick records its real time, because a worker on a busy host ticks late. `merge` assigns the operations to whole seconds.
 
-The histogram is an HdrHistogram (package `hdrhistogram`; three significant digits, 1 µs to 60 s). Recording a value takes a
-microsecond, so equal values of one second are recorded together. Partial results are plain JSON; `merge` adds them.
+Adding a value to the histogram costs far more than counting it in a dict, so equal values of one second are added together.
+Partial results are plain JSON; `merge` adds them.
 
 Upstream: etcd's pkg/report.
 """
@@ -15,19 +15,16 @@ from __future__ import annotations
 import time
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from hdrh.histogram import HdrHistogram
-
 from kvcluster.bench.backlog import LatencyTrend
+from kvcluster.bench.histogram import Histogram
 
 HIGHEST_US = 60_000_000
 """Twice the default timeout of a run. Longer latencies are recorded as this value."""
-DIGITS = 3
-"""Significant digits: an error of 0.1 %, far below the noise of a run. Each further one takes ten times the memory."""
 PRECISION_BITS = 11
-"""The bits of a latency that a histogram with DIGITS keeps. Callers clear the others before they count an operation.
+"""The leading bits of a latency that are kept. Callers clear the other bits, which lowers a latency by at most 0.1 %.
 
 Otherwise a second could have as many different values as operations, and its tick would stall the worker.
 """
@@ -49,10 +46,6 @@ OTHER_ERRORS = "(other errors)"
 PERCENTILES = (("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("p99.99", 99.99))
 
 PartialResult = Mapping[str, Any]
-
-
-def new_histogram() -> Any:
-    return HdrHistogram(1, HIGHEST_US, DIGITS)
 
 
 class Recorder:
@@ -81,7 +74,7 @@ class Recorder:
         self.timeline: list[dict[str, Any]] = []
         """A row for each tick, with its start (`s`) and its duration (`span_s`) in seconds."""
         self._begun_s = self._ticked_s = self._now()
-        self._histogram = new_histogram()
+        self._histogram = Histogram()
         self._second_errors = 0
 
     def fail(self, message: str) -> None:
@@ -94,7 +87,7 @@ class Recorder:
 
     def slowest_s(self) -> float:
         """Returns the highest latency so far."""
-        return float(max(self._histogram.get_max_value(), *self.counts, 0)) / 1e6
+        return float(max(self._histogram.percentile_us(100), *self.counts, 0)) / 1e6
 
     def tick(self) -> None:
         """Flushes the counts since the last call to the histogram and the timeline. Call it once a second."""
@@ -107,7 +100,7 @@ class Recorder:
             "errors": self._second_errors,
         }
         self._second_errors = 0
-        record = self._histogram.record_value
+        record = self._histogram.add
         for latency_us, frequency in counts.items():
             record(min(max(latency_us, 1), HIGHEST_US), frequency)
         second["ops"] = operations = sum(counts.values())
@@ -126,7 +119,7 @@ class Recorder:
             "moved_bytes": self.moved_bytes,
             "timeline": self.timeline,
             "latency_growth": self.trend.growth() if self.trend else 0.0,
-            "histogram": self._histogram.encode().decode("ascii"),
+            "histogram": self._histogram.encode(),
         }
 
 
@@ -144,11 +137,10 @@ def percentiles_of(counts: Mapping[Any, int]) -> dict[str, float]:
 
 def merge(partial_results: Sequence[PartialResult]) -> dict[str, Any]:
     """Merges the partial results of workers that ran at the same time into one, and adds `latency_ms`."""
-    histogram = new_histogram()
+    histogram = Histogram()
     messages: Counter[str] = Counter()
     for partial_result in partial_results:
-        if partial_result["operations"]:  # an empty histogram would make the minimum 0
-            histogram.decode_and_add(partial_result["histogram"])
+        histogram.merge(Histogram.decode(partial_result["histogram"]))
         messages.update(partial_result["error_messages"])
     return {
         "operations": sum(partial_result["operations"] for partial_result in partial_results),
@@ -156,7 +148,7 @@ def merge(partial_results: Sequence[PartialResult]) -> dict[str, Any]:
         "error_messages": dict(messages),
         "moved_bytes": sum(partial_result["moved_bytes"] for partial_result in partial_results),
         "timeline": _merge_timelines([partial_result["timeline"] for partial_result in partial_results]),
-        "histogram": histogram.encode().decode("ascii"),
+        "histogram": histogram.encode(),
         "latency_ms": latencies_ms(histogram),
     }
 
@@ -215,36 +207,15 @@ def _add(total: dict[str, Any], row: Mapping[str, Any], ops: int, errors: int) -
     total["errors"] += errors
 
 
-def buckets_of(histogram: Any) -> Iterator[tuple[float, int]]:
-    """Yields (midpoint, count) for each non-empty histogram bucket, in order.
-
-    The library's own iterators visit all 26,000 buckets with several calls each.
-    """
-    for index, count in enumerate(histogram.counts):
-        if count:
-            lowest = histogram.get_value_from_index(index)
-            yield (lowest + histogram.get_highest_equivalent_value(lowest)) / 2, count
-
-
-def latencies_ms(histogram: Any) -> dict[str, float]:
+def latencies_ms(histogram: Histogram) -> dict[str, float]:
     """Returns the mean, min, stddev, percentiles and max of a histogram in ms, or zeros if it is empty."""
-    if not histogram.get_total_count():
+    if not histogram.count:
         return dict.fromkeys(("mean", "min", "stddev", *(name for name, _ in PERCENTILES), "max"), 0.0)
-    cells = list(buckets_of(histogram))
-    mean = sum(middle * count for middle, count in cells) / histogram.get_total_count()
-    variance = sum((middle - mean) ** 2 * count for middle, count in cells) / histogram.get_total_count()
-    latencies = {"mean": mean / 1e3, "min": histogram.get_min_value() / 1e3, "stddev": variance**0.5 / 1e3}
-    values = histogram.get_percentile_to_value_dict([percent for _, percent in PERCENTILES])
-    latencies.update((name, values[percent] / 1e3) for name, percent in PERCENTILES)
-    latencies["max"] = histogram.get_max_value() / 1e3
-    return {name: round(value, 4) for name, value in latencies.items()}
-
-
-def decode_histogram(encoded: str) -> Any:
-    """Decodes an encoded HdrHistogram. Raises ValueError for invalid data."""
-    histogram = new_histogram()
-    try:
-        histogram.decode_and_add(encoded)
-    except Exception as error:  # the library raises whatever zlib, base64 and struct do
-        raise ValueError(f"not an encoded histogram: {error}") from error
-    return histogram
+    buckets = list(histogram.buckets())
+    mean = sum(latency_us * count for latency_us, count in buckets) / histogram.count
+    variance = sum((latency_us - mean) ** 2 * count for latency_us, count in buckets) / histogram.count
+    latencies_us = {"mean": mean, "min": histogram.percentile_us(0), "stddev": variance**0.5}
+    for name, percent in PERCENTILES:
+        latencies_us[name] = histogram.percentile_us(percent)
+    latencies_us["max"] = histogram.percentile_us(100)
+    return {name: round(value / 1e3, 4) for name, value in latencies_us.items()}

@@ -24,7 +24,8 @@ from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import merge
 from kvcluster.bench.workloads import import_workload
 
-VERSION = 1
+VERSION = 2
+"""The version of the JSON. Version 1 differs only in the encoding of `histogram` (histogram.py)."""
 SATURATED = 0.9
 """Below 1, because a worker's own queueing distorts latencies before it is fully busy."""
 _IDLE = {"cpu_share": 0.0, "waited_share": 0.0}

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from kvcluster.bench.doubts import find_doubts
-from kvcluster.bench.recorder import decode_histogram
+from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.report.metrics import describe_environment
 from kvcluster.errors import ConfigError
 
@@ -117,12 +117,11 @@ def plot_latency(axes: Any, result: Mapping[str, Any]) -> None:
 
 
 def plot_percentiles(axes: Any, result: Mapping[str, Any]) -> None:
-    histogram = decode_histogram(result["histogram"])
-    total = histogram.get_total_count()
+    histogram = Histogram.decode(result["histogram"])
+    total = histogram.count
     percents = [percent for percent in PERCENTILES if total * (100 - percent) >= 100 or percent == 0]
     positions = [100 / (100 - percent) for percent in percents]
-    values_us = histogram.get_percentile_to_value_dict(percents)
-    values = [max(values_us[percent] / 1e3, 1e-3) for percent in percents]
+    values = [max(histogram.percentile_us(percent) / 1e3, 1e-3) for percent in percents]
     axes.plot(positions, values, color=BLUE, marker="o", markersize=3)
     axes.set_xscale("log")
     ticks = [percent for percent in TICKS if percent <= percents[-1]]

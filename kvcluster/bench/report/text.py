@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kvcluster.bench.doubts import explain_doubts
-from kvcluster.bench.recorder import buckets_of, decode_histogram
+from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.report.metrics import (
     METRICS,
     SCENARIO_METRICS,
@@ -47,7 +47,7 @@ def build_text(result: Mapping[str, Any]) -> str:
         ),
     ]
     if result.get("histogram"):
-        lines += _histogram(decode_histogram(result["histogram"]))
+        lines += _histogram(Histogram.decode(result["histogram"]))
     if result.get("watch"):
         lines += _watch(result)
     lines += _resource_usage(result)
@@ -95,22 +95,21 @@ def _ms(value: float) -> str:
     return f"{value / 1e3:.6f} s" if value >= 1000 else f"{value:.3f} ms"
 
 
-def _histogram(histogram: Any) -> list[str]:
-    if not histogram.get_total_count():
+def _histogram(histogram: Histogram) -> list[str]:
+    if not histogram.count:
         return ["", "No operation completed during the measurement."]
-    low, high = histogram.get_min_value(), histogram.get_max_value()
+    low, high = histogram.percentile_us(0), histogram.percentile_us(100)
     lines = ["", "Response time histogram:"]
     width_us = max((high - low) / ROWS, 1)
     counts = [0] * (ROWS + 1)
-    for value_us, count in buckets_of(histogram):
+    for value_us, count in histogram.buckets():
         counts[min(-int(-(value_us - low) // width_us), ROWS)] += count
     most = max(counts)
     for number, count in enumerate(counts):
         bar = "∎" * round(BAR_WIDTH * count / most)
         lines.append(f"  {(low + number * width_us) / 1e3:10.3f} ms [{count}]\t|{bar}")
     lines += ["", "Latency distribution:"]
-    values = histogram.get_percentile_to_value_dict(DISTRIBUTION)
-    lines += [f"  {percent:g}% in {_ms(values[percent] / 1e3)}." for percent in DISTRIBUTION]
+    lines += [f"  {percent:g}% in {_ms(histogram.percentile_us(percent) / 1e3)}." for percent in DISTRIBUTION]
     return lines
 
 

@@ -8,7 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvcluster.bench.recorder import HIGHEST_US, MAX_ERROR_MESSAGES, OTHER_ERRORS, Recorder, decode_histogram, merge
+from kvcluster.bench.histogram import Histogram
+from kvcluster.bench.recorder import HIGHEST_US, MAX_ERROR_MESSAGES, OTHER_ERRORS, Recorder, merge
 
 pytestmark = pytest.mark.integration
 
@@ -45,7 +46,7 @@ def test_merged_results_have_the_percentiles_of_all_operations(workers: list[lis
         assert is_close(latency["p50"], everything[(len(everything) - 1) // 2] / 1e3)
         percentiles = [latency[name] for name in ("p50", "p90", "p99", "p99.9", "p99.99", "max")]
         assert percentiles == sorted(percentiles)
-    assert decode_histogram(merged["histogram"]).get_total_count() == len(everything)
+    assert Histogram.decode(merged["histogram"]).count == len(everything)
 
 
 def test_each_second_has_its_own_percentiles():

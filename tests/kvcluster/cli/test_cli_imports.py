@@ -9,7 +9,7 @@ from tests.processes import list_modules
 from tests.waiting import WAIT_S
 
 LARGE_MODULES = {
-    "aiohttp", "argparse", "click", "google.protobuf.json_format", "grpc", "hdrh",
+    "aiohttp", "argparse", "click", "google.protobuf.json_format", "grpc", "ddsketch",
     "kvcluster.cluster", "kvcluster.embedded", "kvcluster.bench", "matplotlib", "multiprocessing",
     "prometheus_client", "random", "rich", "secrets", "shutil", "yaml",
 }  # fmt: skip

@@ -35,6 +35,7 @@ from kvcluster.bench.usage import CpuUsage
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workloads import clock_of, count_processes
 from kvcluster.errors import KvClusterError
+from kvcluster.support.process.event_loop import new_fastest_loop
 from kvcluster.support.process.gc_tuning import GcTuner
 from kvcluster.version import build_version
 
@@ -130,7 +131,8 @@ class _ProcessWorker(Worker):
         super().__init__()
         # the type stubs know the result only for a literal argument
         context: Any = multiprocessing.get_context(START_METHOD)
-        context.set_forkserver_preload([__name__])
+        if START_METHOD == "forkserver":
+            context.set_forkserver_preload([__name__])
         self.pipe, child_pipe = context.Pipe()
         self.process = context.Process(target=_main, args=(plan, index, child_pipe), daemon=True)
         self.process.start()
@@ -338,10 +340,8 @@ class _PipeChannel:
 
 def _main(plan: Plan, index: int, pipe: Connection) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C also reaches the parent, which sends "stop"
-    import uvloop  # noqa: PLC0415 - Unix only
-
     GcTuner().start()  # collections would cost CPU time, and their pauses would count as latency
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+    with asyncio.Runner(loop_factory=new_fastest_loop) as runner:
         runner.run(_report(plan, index, pipe))
 
 

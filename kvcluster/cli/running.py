@@ -9,6 +9,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable
 
+from kvcluster.support.process.event_loop import new_fastest_loop
 from kvcluster.support.process.listening import raise_open_files_limit
 from kvcluster.support.terminal import echo
 
@@ -25,14 +26,6 @@ LoopFactory = Callable[[], asyncio.AbstractEventLoop]
 
 class UsageError(ValueError):
     """An invalid flag; exit code 2."""
-
-
-def _new_loop() -> asyncio.AbstractEventLoop:
-    try:
-        import uvloop  # noqa: PLC0415 - Unix only
-    except ImportError:  # Windows, whose default loop lacks `add_reader`
-        return asyncio.SelectorEventLoop()
-    return uvloop.new_event_loop()
 
 
 async def _until_stopped(command: Callable[[], Awaitable[int]], stop_s: float) -> int:
@@ -78,7 +71,7 @@ def run_command(
     """
     raise_open_files_limit()
     try:
-        with asyncio.Runner(loop_factory=new_event_loop or _new_loop) as runner:
+        with asyncio.Runner(loop_factory=new_event_loop or new_fastest_loop) as runner:
             code = runner.run(_until_stopped(command, stop_s))
         return code if _is_stdout_open() else SIGPIPE_EXIT_CODE
     except UsageError as error:

@@ -200,11 +200,12 @@ INSTALL_lowest = $(TOOLS)/uv pip install --quiet --python $(USER_PYTHON) --compi
   --only-binary :all: --requirements pyproject.toml --extra pytest$(EXTRAS:%=,%) dist/*.whl
 
 # -I and -c keep the checkout's packages and settings out of the tests.
-dist: $(TOOLS)/uv  ## Build dist/, and run every command of the installed wheel (VERSIONS=newest or lowest, EXTRAS=plots,dask,explain)
+dist: $(TOOLS)/uv  ## Build dist/, check the wheels of all platforms, and run every command of the installed wheel (VERSIONS=newest or lowest, EXTRAS=plots,dask,explain)
 	$(if $(INSTALL_$(or $(VERSIONS),newest)),,$(error VERSIONS must be newest or lowest))
 	rm -rf dist build/dist *.egg-info
 	$(TOOLS)/python -m build --quiet
 	$(TOOLS)/twine check --strict dist/*
+	$(TOOLS)/python tools/check_wheels.py
 	$(PYTHON) -m venv build/dist
 	$(INSTALL_$(or $(VERSIONS),newest))
 	PATH="$$PATH:$(CURDIR)/$(BIN)" $(USER_PYTHON) tools/binaries kubectl etcdctl

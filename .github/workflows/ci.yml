@@ -51,6 +51,23 @@ jobs:
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: make test
 
+  # Real nodes are not prepared here, so their tests are skipped.
+  test-on-arm-and-macos:
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04-arm, macos-15]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: make test
+
   dist:
     runs-on: ubuntu-24.04
     timeout-minutes: 15

@@ -70,7 +70,9 @@ class ClusterStore:
     @property
     def client_tls(self) -> TlsConfig:
         """The client certificate files for `urls`; empty if they require none."""
-        return TlsConfig() if self._access is None else self._access.client_tls
+        if self._access is None:
+            return TlsConfig()
+        return self._access.client_tls
 
     async def open(self, clock: VirtualClock | None, seed: int | None, *, is_secured: bool) -> KvClient:
         """Starts the embedded store or connects to the external one, and returns a client. Call `close` even if it fails.
@@ -80,6 +82,7 @@ class ClusterStore:
             seed: The cluster's seed.
             is_secured: Whether the ports of an embedded store require client certificates.
         """
+        assert self.embedded is None, "the store is already open"
         settings = self.settings
         if self.adopted is not None:
             self.embedded = self.adopted.embedded
@@ -88,9 +91,12 @@ class ClusterStore:
             self.urls = list(settings.etcd_servers)
             return await kvcluster.connect(settings.etcd_servers)
 
-        # A single member sends no heartbeats, and ticks are most of the cost of an idle cluster.
-        tick_ms, election_ticks = (100, 2) if settings.members == 1 else (20, 10)
-        store = self.embedded = kvcluster.AsyncCluster(
+        if settings.members == 1:
+            # Ticks are most of the cost of an idle cluster. A single member sends no heartbeats, so it can tick slowly.
+            tick_ms, election_ticks = 100, 2
+        else:
+            tick_ms, election_ticks = 20, 10
+        store = kvcluster.AsyncCluster(
             members=settings.members,
             tick_ms=tick_ms,
             election_ticks=election_ticks,
@@ -98,20 +104,25 @@ class ClusterStore:
             seed=seed or 0,  # with the same member IDs, a copy of the cluster can restore its snapshots
             tune_gc=settings.tune_gc,
         )
+        self.embedded = store  # before the start, so that `close` stops a store whose start has failed
         await store.start()
 
         if settings.snapshot is not None:
             from kvcluster.server import extract_database  # noqa: PLC0415 - few clusters start from a snapshot
 
             await store.snapshots.load(extract_database(read_file(settings.snapshot)))
-            await store.faults.free_quota()  # a snapshot includes the alarms of its cluster
+            await store.faults.free_quota()  # the snapshot may contain a NOSPACE alarm, which would block writes
+
+        access = StoreAccess(settings.members, settings.socket_dir, settings.port, is_secured=is_secured)
+        self._access = access
+        socket_urls = []
+        for member, path in enumerate(access.sockets):
+            socket_urls.append(await store.listen(member, path=str(path)))
+        port_urls = []
+        for member, port in enumerate(access.ports):
+            port_urls.append(await store.listen(member, port, tls=access.server_tls))
 
         # If the members have both sockets and ports, `urls` names the ports.
-        access = self._access = StoreAccess(settings.members, settings.socket_dir, settings.port, is_secured=is_secured)
-        socket_urls = [await store.listen(member, path=str(path)) for member, path in enumerate(access.sockets)]
-        port_urls = [
-            await store.listen(member, port, tls=access.server_tls) for member, port in enumerate(access.ports)
-        ]
         self.urls = port_urls or socket_urls
         return store.client()
 

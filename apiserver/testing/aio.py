@@ -2,8 +2,9 @@
 
 It is the backend of `LocalCluster` (sync.py), which runs it in a thread. It assembles the parts in apiserver/cluster/.
 
-The class itself holds only the front of the cluster: settings, addresses and credentials. A restore replaces everything
-behind the front, which is the members of the store and the ControlPlane (apiserver/cluster/control_plane.py).
+The class itself holds only the *front* of the cluster: the settings, addresses and credentials, which never change. A
+restore replaces everything else: the members of the store, and the ControlPlane (apiserver/cluster/control_plane.py). So
+a client keeps its URL and its kubeconfig across `reset`, although it then talks to a new API server.
 
 The components call the API server in process; its port is for external clients. A scheduler, controller manager or set
 of nodes that fails is restarted (apiserver/cluster/components.py). After repeated failures the component stays down:
@@ -17,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, cast
 from weakref import WeakKeyDictionary
@@ -255,7 +256,8 @@ class AsyncLocalCluster:
         self._version = features.version
         self._virtual_clock = find_clock(time)
         self._clock: TimerClock = self._virtual_clock or LoopClock()
-        is_audited = bool(server.audit.log_path)  # the audit log must have the components' first requests
+        # Components that start on demand do not send their initial requests, which an audit log would have to show.
+        is_audited = bool(server.audit.log_path)
         are_on_demand = self._virtual_clock is not None and self._store.starts_empty and not is_audited
         self._settings = components._replace(are_on_demand=are_on_demand)
         self._front: Front | None = None
@@ -354,16 +356,19 @@ class AsyncLocalCluster:
             raise
 
     def _has_own_nodes(self) -> bool:
+        """Returns the value of `ApiServerConfig.has_own_nodes` for this cluster."""
         if self._settings.nodes > 0:
             return True
         if self._store.adopted is not None:
             return self._server_config.has_own_nodes
-        # `apiserver nodes` may add nodes later. The Nodes of a snapshot belong to another cluster.
+        # A cluster that starts without nodes may get some later, from `apiserver nodes`. But if it starts from a
+        # snapshot, the Node objects in its store describe the machines of another cluster.
         return self._store.settings.snapshot is None
 
     async def _store_crds(self, plane: ControlPlane) -> None:
         """Writes the CRDs of `apply` into a new store before the API server starts, which is faster than applying them."""
-        applied, config = self._applied, self._server_config
+        applied = self._applied
+        config = self._server_config
         if not applied.crds or not self._store.starts_empty:
             return
         server = ApiServerConfig(
@@ -386,10 +391,13 @@ class AsyncLocalCluster:
         if objects:
             await self.wait_ready()
             loaded = load_manifests(objects)
-            if is_installation(loaded, is_operator_expected=self._expects_operator or bool(applied.crds)):
-                await cast(InstallingCommands, self.objects).install(loaded)
+            commands = self.objects
+            is_operator_expected = self._expects_operator or bool(applied.crds)
+            if is_installation(loaded, is_operator_expected=is_operator_expected):
+                assert isinstance(commands, InstallingCommands)
+                await commands.install(loaded)
             else:
-                await self.objects.apply(loaded)
+                await commands.apply(loaded)
             await self.settle_briefly()
         if applied.crds or applied.others:
             await self.set_baseline()
@@ -484,6 +492,7 @@ class AsyncLocalCluster:
     def _add_certificate(
         self, trust: Credentials, user: str, groups: Sequence[str], key: PrivateKey | None = None
     ) -> Credentials:
+        """Returns `trust` with a new client certificate for a user, signed by the cluster's certificate authority."""
         from kvcluster.support.security.pki import KeyPair, issue_client, make_kubeconfig_key
 
         authority = KeyPair(*self._listener.signing_key_pair)
@@ -516,7 +525,8 @@ class AsyncLocalCluster:
             return build_kubeconfig(url, self._add_certificate(trust, name, [MASTERS], key))
         namespace, _, account_name = service_account.partition("/")
         await self.enforce_rbac()
-        if (account := await self.registry.find_cached("serviceaccounts", namespace, account_name)) is None:
+        account = await self.registry.find_cached("serviceaccounts", namespace, account_name)
+        if account is None:
             raise not_found("", "serviceaccounts", account_name)
         token = self.api_server.issue_process_token(account, name)
         return build_kubeconfig(url, trust._replace(token=token), namespace)
@@ -627,7 +637,13 @@ class AsyncLocalCluster:
         return self._started_plane.builtin.intercept_requests()
 
     async def prepare_fault(self, options: Mapping[str, Any]) -> None:
-        """Wakes the dormant components that a fault with these keyword arguments selects. Call it before the fault."""
+        """Wakes the dormant components that a fault selects. Call it before the fault is injected.
+
+        A dormant component has no watches. So a fault such as `drop_watches(user_agent=…)` would find nothing to drop.
+
+        Args:
+            options: The keyword arguments of the fault. Its `user` and `user_agent` select the components.
+        """
         await self._started_plane.builtin.wake_clients(options.get("user", ""), options.get("user_agent", ""))
 
     @property
@@ -682,7 +698,9 @@ class AsyncLocalCluster:
     @property
     def nodes(self) -> Fleet | RealNodes | None:
         """The simulated or the real nodes; None without nodes."""
-        return None if self._plane is None else self._plane.nodes
+        if self._plane is None:
+            return None
+        return self._plane.nodes
 
     async def members(self) -> Sequence[MemberStatus]:
         """Queries the status of the store's members. This also works with `etcd_servers`.
@@ -733,11 +751,13 @@ class AsyncLocalCluster:
         # The commands cache the discovery documents of an API server, so each control plane needs its own commands.
         plane = self._started_plane
         if plane not in self._commands:
-            is_manual = self._virtual_clock is not None and self._virtual_clock.mode == "manual"
+            timeout_hint = ""
+            if self._virtual_clock is not None and self._virtual_clock.mode == "manual":
+                timeout_hint = MANUAL_TIME_HINT
             client = self.client(user_agent="test/kvcluster")
             self._commands[plane] = InstallingCommands(
                 client,
-                timeout_hint=MANUAL_TIME_HINT if is_manual else "",
+                timeout_hint=timeout_hint,
                 settle=self.settle_briefly,
                 on_note=self._note,
             )
@@ -755,9 +775,10 @@ class AsyncLocalCluster:
         return ObjectCommands(client, manager)
 
     def service(self, name: str, url: str) -> None:
-        """Routes a Service to a URL, until a `reset` to a baseline without it.
+        """Makes the API server send its requests for a Service to a URL.
 
-        Use it when an APIService refers to a Service, but the server runs in your test. Webhooks have `install_webhooks`.
+        Use it when an APIService refers to a Service, but the server runs in your test. For webhooks, use
+        `install_webhooks`. A `reset` removes the route, unless the route is part of the baseline.
 
         Args:
             name: The Service as "NAMESPACE/NAME". It need not exist.
@@ -813,9 +834,12 @@ class AsyncLocalCluster:
     async def restore(self, snapshot: ClusterSnapshot) -> None:
         """Replaces the cluster by a new one with the state of a snapshot. Its address and its credentials stay.
 
-        The store's members, the API server, the scheduler, the controllers and the nodes are new, so faults, pod rules
-        and the request log end. Watches fail with 410 Expired, and clients relist. No resourceVersion goes back: an
-        object that is changed back gets a new one. Writes in flight fail with 503, and an `advance` is aborted.
+        The store's members, the API server, the scheduler, the controllers and the nodes are new. So all faults and pod
+        rules are removed, and the request log starts empty. Watches fail with 410 Expired, and clients relist. Writes in
+        flight fail with 503, and a running `advance` is aborted.
+
+        A resourceVersion never decreases. If an object has changed since the snapshot, it gets its old content back with
+        a new resourceVersion.
 
         Args:
             snapshot: A result of `snapshot`.
@@ -825,7 +849,8 @@ class AsyncLocalCluster:
                 example because an admission policy in the snapshot denies it.
             UnusedFaultError: A fault has had no effect, and is not optional. The snapshot is restored nevertheless.
         """
-        front, store = self._front, self._store.embedded
+        front = self._front
+        store = self._store.embedded
         has_stopped = self.failed is not None and self.failed.cancelled()
         if front is None or store is None or has_stopped:
             raise RuntimeError("the cluster is not running, or it uses an external store")
@@ -840,14 +865,18 @@ class AsyncLocalCluster:
         try:
             async with self._restoring:
                 rules = self.fault_rules
-                with nullcontext() if rules is None else rules.checking():
+                if rules is None:
                     await self._replace_plane(front, store, snapshot)
+                else:
+                    with rules.checking():  # raises UnusedFaultError, after the restore
+                        await self._replace_plane(front, store, snapshot)
         finally:
             for operator in self.operators:
                 await operator.open()
 
     async def _replace_plane(self, front: Front, store: AsyncCluster, snapshot: ClusterSnapshot) -> None:
         """Stops the control plane, and starts a new one from the snapshot. Requests that arrive meanwhile wait."""
+        assert self._restoring.locked()
         old_plane = self._started_plane
         switch = front.listener.switch
         switch.suspend()
@@ -866,7 +895,7 @@ class AsyncLocalCluster:
     async def set_baseline(self) -> None:
         """Makes the current state, with its faults, pod rules and failed nodes, the baseline that `reset` restores.
 
-        With `etcd_servers`, it only starts the history anew.
+        It also clears the `history`. A cluster with `etcd_servers` has no baseline, so there it does nothing else.
         """
         if self._store.embedded is not None:
             self.baseline = await self.save()

@@ -1,7 +1,8 @@
 """AsyncKubeCluster: the side of a `KubeCluster` that runs in the event loop, with a fake or a real backend.
 
-It has what both kinds of clusters do in the same way, and asks its Backend for the rest. The fake backend is
-`AsyncLocalCluster` (aio.py), and the real one is `RealNamespace` (real/namespace.py).
+It implements what is the same for a fake and a real cluster, such as the kubeconfigs of ServiceAccounts, and delegates
+the rest to its Backend. The fake backend is `AsyncLocalCluster` (aio.py), and the real one is `RealNamespace`
+(real/namespace.py).
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
 """The logic of the pytest fixtures `kube` and `kube_session`. kvcluster/pytest_plugin.py is the entry point.
 
+The first line that applies decides which cluster a test gets as `kube`:
+
 --kvcluster-kubeconfig or -context            a new namespace of the real cluster (real/)
 the test depends on `kube_session`            the session's cluster, restored after the test (session.py)
 otherwise                                     a new cluster
@@ -25,8 +27,10 @@ from kvcluster.testing.unused_faults import check_faults_of
 if TYPE_CHECKING:
     from apiserver.testing.real import RealSession, RunHooks
 
-MAX_CHANGES, MAX_UNREADY, MAX_REQUESTS = 28, 5, 8
-"""The maximum numbers of history lines, unready objects and requests in a failure report. Together they fill one screen."""
+# The maximum numbers of lines for each subject of a failure report. Together they fill one screen.
+MAX_CHANGES = 28
+MAX_UNREADY = 5
+MAX_REQUESTS = 8
 
 
 class KubeFixtures:
@@ -81,14 +85,22 @@ def open_real_session(hooks: RunHooks, version: str | None) -> Iterator[RealSess
     from apiserver.testing.real import RealSession  # noqa: PLC0415 - aiohttp is slow to load
 
     with RealSession(hooks.kubeconfig, hooks.run, pytest.skip) as real:
-        if version and version != (actual := real.read_version()):
-            pytest.fail(f"--kvcluster-version is {version}, but the real cluster has {actual}", pytrace=False)
+        if version:
+            actual = real.read_version()
+            if actual != version:
+                pytest.fail(f"--kvcluster-version is {version}, but the real cluster has {actual}", pytrace=False)
         yield real
 
 
 def _describe_unready(kube: KubeCluster, context: str) -> str:
-    unready = "\n".join(f"  {line}" for line in kube.why().splitlines()[:MAX_UNREADY])
-    return f"Not ready:\n{unready}\n" if unready else ""
+    """Returns the lines of a failure report that say what is not ready; "" if everything is ready."""
+    lines = kube.why().splitlines()
+    if not lines:
+        return ""
+    report = "Not ready:\n"
+    for line in lines[:MAX_UNREADY]:
+        report += f"  {line}\n"
+    return report
 
 
 def _describe(kube: LocalCluster, context: str) -> str:

@@ -87,8 +87,9 @@ def _override(names: MutableMapping[str, Any], name: str, value: str | None) -> 
 class KubeCluster(SyncFacade):
     """What a test can do with any cluster: the fake one, or a namespace of a real one (`pytest --kvcluster-kubeconfig=FILE`).
 
-    Annotate the tests, fixtures and helpers that must work on both with this class. A type checker then rejects the
-    methods that only `LocalCluster` has, and at which a real cluster would skip the test.
+    Use this class in the annotations of tests, fixtures and helpers that must work on both kinds of cluster. A type
+    checker then rejects the methods that only `LocalCluster` has, such as `advance`. On a real cluster, a call of such a
+    method skips the test.
 
     Its methods block until they are done and can be called from any thread; `aio` offers them as coroutines. Objects are
     named as in kubectl, such as "deployment/blog" or "sites.example.com/blue".
@@ -140,7 +141,8 @@ class KubeCluster(SyncFacade):
     def kubeconfig_path(self) -> Path:
         """The path of a kubeconfig, for kubectl and client libraries.
 
-        It is the administrator's, which exists until `stop`. Inside `env(service_account=…)`, it is that account's.
+        The file has the administrator's credentials, and exists until `stop`. Inside `env(service_account=…)`, this is
+        the path of a kubeconfig for that ServiceAccount.
         """
         self._check_started()
         return self._inner.kubeconfig_path
@@ -150,13 +152,14 @@ class KubeCluster(SyncFacade):
         """Points KUBECONFIG at this cluster inside a `with` block.
 
         Use it for subprocesses and client libraries that load their configuration from the environment. It also unsets
-        the in-cluster variables, which would lead clients to another cluster if this process runs in a pod. KUBECACHEDIR
-        gives kubectl a cache of this cluster's own.
+        the in-cluster variables, which would lead clients to another cluster if this process runs in a pod. It sets
+        KUBECACHEDIR too, so that kubectl keeps a separate cache for this cluster.
 
         Args:
             service_account: An existing ServiceAccount, as "NAMESPACE/NAME". Clients then use its token and its
                 namespace, so an operator runs with its own RBAC rules. `kubeconfig_path`, `kubeconfig()`, `client()` and
-                a nested `env()` follow the block; commands such as `apply` do not. The default is the administrator.
+                a nested `env()` also use the ServiceAccount inside the block, but commands such as `apply` still act as the
+                administrator. The default is the administrator.
 
         Yields:
             The path of the kubeconfig. It exists until `stop`, so a process may outlive the block.
@@ -172,7 +175,8 @@ class KubeCluster(SyncFacade):
             if service_account is not None:
                 file = self._thread.run(cluster.write_account_kubeconfig, service_account)
                 # The blocks can be nested, so the end of this block selects the account of the outer one again.
-                undo.callback(setattr, cluster, "account_kubeconfig_path", cluster.account_kubeconfig_path)
+                outer_file = cluster.account_kubeconfig_path
+                undo.callback(setattr, cluster, "account_kubeconfig_path", outer_file)
                 cluster.account_kubeconfig_path = file
 
             # Some clients try the in-cluster configuration first, and would never read KUBECONFIG.

@@ -1,4 +1,7 @@
-"""The cluster of `kube_session`: it keeps what wider fixtures do, and is restored after each test that depends on it.
+"""The cluster of `kube_session`, which is restored after each test that depends on it.
+
+A *wider* fixture is one whose scope is wider than a function, such as a session fixture that installs an operator. The
+changes of wider fixtures stay in the cluster. The changes of a test and of its function fixtures are undone:
 
     wider fixtures ─▶ begin_test ─▶ function fixtures ─▶ test ─▶ their teardown ─▶ restore ─▶ teardown of wider fixtures
 
@@ -7,7 +10,7 @@ The hooks of kvcluster/pytest_plugin.py tell the scopes apart, so the order of a
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from itertools import count
@@ -39,11 +42,20 @@ class SessionScopes:
         self._restored: ClusterSnapshot | None = None
         """The state that was restored after the last test; None if a wider fixture has run since."""
         self.hidden_dependents: set[str] = set()
-        """The wider fixtures that got the cluster from `getfixturevalue`. pytest forgets that after their first test."""
+        """The names of the wider fixtures that got the cluster from `getfixturevalue` instead of an argument.
+
+        pytest knows of such a dependency only in the test that sets the fixture up. Later tests that use the fixture
+        depend on the cluster too, so the names are kept here.
+        """
         self._uid_series = count(1)
 
     def begin_test(self, test: pytest.Item, request: pytest.FixtureRequest | None) -> None:
-        """Saves the state, before the first function fixture or the test runs. `request` is any request of the test."""
+        """Saves the state, before the first function fixture or the test runs.
+
+        Args:
+            test: The test that begins.
+            request: The request of the test or of one of its fixtures, if there is one.
+        """
         declared = getattr(test, "fixturenames", ())
         if request is not None and not self.hidden_dependents.isdisjoint(declared):
             request.getfixturevalue(FIXTURE)  # so that `kube` is this cluster
@@ -70,10 +82,13 @@ class SessionScopes:
         """Restores the state that `begin_test` has saved, if the test has used the cluster."""
         before_test = self._before_test
         self._before_test = None
-        # Only the request knows the fixtures that `getfixturevalue` has added.
-        is_used = request is None or not {FIXTURE, *self.hidden_dependents}.isdisjoint(request.fixturenames)
-        if not self._thread.is_running or not is_used:
+        if not self._thread.is_running:
             return
+        if request is not None:
+            # Unlike the test, the request also knows the fixtures that `getfixturevalue` has added.
+            fixtures_with_cluster = {FIXTURE, *self.hidden_dependents}
+            if fixtures_with_cluster.isdisjoint(request.fixturenames):
+                return
         assert before_test is not None
 
         # An operator of a wider fixture outlives the test. If the next test's objects got the same UIDs again, the
@@ -94,11 +109,17 @@ class SessionScopes:
         if self._before_test is None or not self._thread.is_running:
             yield
             return
-        self._thread.run(self._cluster.settle_briefly)  # so that the consequences of the test's writes do not count
-        before = self._thread.run(self._cluster.save)
+
+        # The controllers must first react to the test's own writes. Otherwise their reactions would count as changes of
+        # the fixture, and would outlive the test.
+        self._thread.run(self._cluster.settle_briefly)
+        before_setup = self._thread.run(self._cluster.save)
         yield
+        after_setup = self._thread.run(self._cluster.save)
+
+        # If the test has set a baseline of its own, that baseline stays until the test ends.
         is_baseline = self._cluster.baseline is self._before_test
-        self._before_test = add_changes(self._before_test, before, self._thread.run(self._cluster.save))
+        self._before_test = add_changes(self._before_test, before_setup, after_setup)
         if is_baseline:
             self._cluster.baseline = self._before_test
 
@@ -123,24 +144,33 @@ def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSn
         token_keys=(*new_keys, *base.server.token_keys),
         routes=_merge(base.server.routes, before.server.routes, after.server.routes),
     )
+
+    # The clock moves on by the time that the fixture has taken.
     assert base.clock is not None and before.clock is not None and after.clock is not None
     clock = base.clock._replace(
         now_s=base.clock.now_s + after.clock.now_s - before.clock.now_s,
         system_s=base.clock.system_s + after.clock.system_s - before.clock.system_s,
     )
-    states = (base, before, after)
-    rules = _merge(*(dict.fromkeys(state.pod_rules, True) for state in states))
-    down_nodes = _merge(*(dict.fromkeys(state.down_nodes, True) for state in states))
-    faults = _merge(*({fault.first: fault for fault in state.faults} for state in states))
+
+    faults = _merge(
+        {fault.first: fault for fault in base.faults},
+        {fault.first: fault for fault in before.faults},
+        {fault.first: fault for fault in after.faults},
+    )
+
+    kubeconfig = after.kubeconfig
+    if base.kubeconfig != before.kubeconfig:  # the test has changed the file
+        kubeconfig = base.kubeconfig
+
     return base._replace(
         store=store,
         server=server,
         components=base.components.add_changes(before.components, after.components),
         clock=clock,
-        pod_rules=tuple(rules),
-        down_nodes=tuple(down_nodes),
+        pod_rules=_merge_items(base.pod_rules, before.pod_rules, after.pod_rules),
+        down_nodes=_merge_items(base.down_nodes, before.down_nodes, after.down_nodes),
         faults=tuple(faults.values()),
-        kubeconfig=after.kubeconfig if base.kubeconfig == before.kubeconfig else base.kubeconfig,
+        kubeconfig=kubeconfig,
     )
 
 
@@ -153,3 +183,9 @@ def _merge(base: Mapping[Key, Value], before: Mapping[Key, Value], after: Mappin
         if key in source:  # otherwise the entry was deleted, or was created by the test
             merged[key] = source[key]
     return merged
+
+
+def _merge_items(base: Iterable[Key], before: Iterable[Key], after: Iterable[Key]) -> tuple[Key, ...]:
+    """Merges collections as `_merge` merges mappings. The order of the items is kept."""
+    merged = _merge(dict.fromkeys(base, True), dict.fromkeys(before, True), dict.fromkeys(after, True))
+    return tuple(merged)

@@ -58,7 +58,7 @@ class FakeCluster(KubeCluster):
         backend = self._inner.backend
         await backend.wait_ready()
         await backend.set_baseline()
-        # After a reset, the log has no request of the start. A new cluster must look the same.
+        # A reset leaves the request log empty. A new cluster must look the same, so the requests of the start are dropped.
         backend.fault_injector.requests.clear()
 
     @property
@@ -193,7 +193,9 @@ class LocalCluster(FakeCluster):
     ) -> Operator:
         """Runs an operator as a process during a `with` block, in place of its pod if the cluster has its Deployment.
 
-        The block begins when the operator watches and its webhooks respond. If the operator exits, the test fails at once.
+        The block begins when the operator has opened its watches and its webhooks respond. If the operator exits, the
+        test fails at once.
+
         With a Deployment, the operator has the rights of its ServiceAccount, and the cluster enforces RBAC from then on.
 
         Args:
@@ -202,17 +204,17 @@ class LocalCluster(FakeCluster):
             env: Additional environment variables, with the same placeholders.
             deployment: The operator's Deployment, as "NAME" or "NAMESPACE/NAME"; or "none". By default, it is the only one
                 whose ServiceAccount is bound to a role.
-            timeout_s: How long a start may take, in seconds, without those in which the operator waits for a CPU.
+            timeout_s: How long a start may take, in seconds. Time in which the operator waits for a CPU does not count.
 
         Returns:
             The operator, which the `with` statement starts.
 
         Raises:
             AssertionError: The operator has exited. The message has its log.
-            TimeoutError: It has not started in time, for example because a webhook does not respond.
+            TimeoutError: The operator has not started in time, for example because a webhook does not respond.
             TypeError: `command` is not a list.
-            ValueError: It cannot be started, several Deployments could be the operator's, or the cluster has real nodes or
-                an external store.
+            ValueError: The command cannot be started, several Deployments could be the operator's, or the cluster has
+                real nodes or an external store.
         """
         from apiserver.testing.operator.runner import Operator  # noqa: PLC0415 - few tests run an operator
 
@@ -246,8 +248,9 @@ class LocalCluster(FakeCluster):
     ) -> Exploration:
         """Checks properties of samples, and runs a scenario repeatedly, each time with one fault at another write.
 
-        From each sample and its CRD, it derives scenarios that need no knowledge of the operator: a restart changes nothing,
-        a change ends like a direct create, a deletion leaves nothing, and so on.
+        From each sample and its CRD, it derives scenarios that need no knowledge of the operator. For example, a restart
+        of the operator must change no object. Creating a resource and then changing it must lead to the same state as
+        creating it with the changed value. Deleting the resource must leave no object behind.
 
         The faults find the bugs that appear when an operator crashes, loses a response or acts on a stale cache. After each
         step, a run must reach the same state as three runs without a fault. The runs take place on copies of this cluster
@@ -264,7 +267,8 @@ class LocalCluster(FakeCluster):
                 of the same source, and custom resources that a sample names, are applied before it.
             properties: The properties to check: "convergence", "restart", "path-independence", "drift", "cleanup",
                 "independence" and "recovery". The default is all; with an empty list, only the faults run.
-            all_fields: Whether to change each field of the schema. By default, 20 are added to those of the sample.
+            all_fields: Whether to change each field of the schema. By default, it changes the fields that the
+                sample sets, and 20 further fields.
             env: Additional environment variables of the operator, with the same placeholders.
             deployment: The Deployment whose pod the operator replaces, as "NAME" or "NAMESPACE/NAME"; or "none". By
                 default, it is the only one whose ServiceAccount is bound to a role. The operator has the rights of that
@@ -276,16 +280,18 @@ class LocalCluster(FakeCluster):
             only: The runs to execute: ids from a report, or patterns such as "kill:*". An id overrides all other arguments
                 that select runs.
             skip: The runs to leave out, as ids or patterns.
-            all_writes: Whether to try every write. By default, one of each class of equal writes is tried.
+            all_writes: Whether to inject faults at every write. By default, equal writes are grouped, and one write
+                of each group gets the faults.
             shard: The part of the runs to execute, such as `(2, 4)` for the second of four.
-            budget_s: The seconds after which no further check or fault starts. The most promising are tried first.
-                Those that have begun are decided, which can take a few times `patience_s`.
-            list_only: Whether to stop after the runs without a fault. The result has the faults in `planned`. Since nothing
-                is tested, it raises ExplorationError with the list, unless `check` is false.
-            jobs: The number of parallel runs, besides those that wait for a retry. By default, a run starts whenever a
-                core is free.
-            patience_s: How long the operator may take to recover, in seconds on its clock. No wait of the scenario times
-                out sooner.
+            budget_s: The seconds after which no further run starts. The most promising runs start first. A run that has
+                begun continues until it has a verdict, which can take a few times `patience_s`.
+            list_only: Whether to stop after the runs without a fault, and only list the faults that would be injected.
+                Such a call has tested nothing, so it raises ExplorationError with the list. If `check` is false, it
+                returns a result that has the list in `planned`.
+            jobs: The number of parallel runs. A run that only waits for the operator's next retry does not count. By
+                default, a run starts whenever a core is free.
+            patience_s: How long the operator may take to recover, in seconds on its clock. If a `wait` of the scenario has
+                a shorter timeout, it gets this timeout instead.
             clock_rate: How much faster the clocks of the operator and the cluster run. It needs libfaketime, and does not
                 work for Go. Failures are confirmed at normal speed.
             accepted: A YAML file of accepted alarms, each with a reason.

@@ -64,38 +64,46 @@ async def delete_created(
     Args:
         client: A client that may delete them.
         inventory: All objects that the run has created.
-        objects: The objects to delete. Those in one of these namespaces are left to the namespace controller.
+        objects: The objects to delete. If they include a namespace, the objects in that namespace are left to the
+            namespace controller.
         in_background: A namespace not to wait for. It stays in the inventory.
 
     Raises:
         TimeoutError: Objects remain after CLEANUP_S. The message names them.
     """
     namespaces = {obj.name for obj in objects if obj.resource == NAMESPACES}
-    remaining = {obj: "" for obj in reversed(list(objects)) if obj.namespace not in namespaces}
-    for obj in set(objects) - set(remaining):
-        inventory.remove(obj)
-    start_s, delay_s = time.monotonic(), POLL_S
+    remaining: dict[Created, str] = {}  # each object that still exists, with the reason for the error message
+    for obj in reversed(list(objects)):
+        if obj.namespace in namespaces:
+            inventory.remove(obj)
+        else:
+            remaining[obj] = ""
+
+    start_s = time.monotonic()
+    delay_s = POLL_S
     while remaining:
         for obj in list(remaining):
             try:
                 if await _delete(client, obj):
                     del remaining[obj]
                     inventory.remove(obj)
-                elif (obj.resource, obj.name) == (NAMESPACES, in_background):
+                elif obj.resource == NAMESPACES and obj.name == in_background:
                     del remaining[obj]
                 else:
                     remaining[obj] = "it is still terminating"
             except (StatusError, ServerUnreachableError) as error:
                 remaining[obj] = str(error)
+        if not remaining:
+            return
+
         elapsed_s = time.monotonic() - start_s
-        if remaining and elapsed_s > CLEANUP_S:
+        if elapsed_s > CLEANUP_S:
             reasons = "".join(f"\n  {obj}: {reason}" for obj, reason in remaining.items())
             raise TimeoutError(f"these objects remain in the real cluster after {CLEANUP_S:g} s:{reasons}")
-        if remaining:
-            if elapsed_s > FINALIZER_GRACE_S:
-                await _remove_finalizers(client, inventory.list_objects())
-            await asyncio.sleep(delay_s)
-            delay_s = min(2 * delay_s, MAX_POLL_S)
+        if elapsed_s > FINALIZER_GRACE_S:
+            await _remove_finalizers(client, inventory.list_objects())
+        await asyncio.sleep(delay_s)
+        delay_s = min(2 * delay_s, MAX_POLL_S)
 
 
 async def _delete(client: Client, obj: Created) -> bool:
@@ -107,6 +115,7 @@ async def _delete(client: Client, obj: Created) -> bool:
                 current = await client.delete(
                     obj.resource, obj.name, obj.namespace, uid=obj.uid, propagation_policy="Background"
                 )
+            # The server responds with a Status if the object is gone, and with the object if it is terminating.
             return current.get("kind") == "Status"
     return True
 
@@ -119,17 +128,20 @@ async def _remove_finalizers(client: Client, created: Collection[Created]) -> No
     """
     uids = {entry.uid for entry in created}
     namespaces = {entry.name for entry in created if entry.resource == NAMESPACES}
-    for crd in (entry for entry in created if entry.resource == CRDS):
+    crds = [entry for entry in created if entry.resource == CRDS]
+    for crd in crds:
         with suppress(StatusError, ServerUnreachableError):  # the next check tries again
             stored_crd = await client.get(CRDS, crd.name)
             spec = stored_crd["spec"]
-            version = next((entry["name"] for entry in spec["versions"] if entry["served"]), None)
-            if stored_crd["metadata"]["uid"] != crd.uid or version is None:
+            served_versions = [version["name"] for version in spec["versions"] if version["served"]]
+            if stored_crd["metadata"]["uid"] != crd.uid or not served_versions:
                 continue
-            resource = ResourceName(spec["group"], version, spec["names"]["plural"])
-            for obj in filter(is_deleting, (await client.list_all(resource))[0]):
+            resource = ResourceName(spec["group"], served_versions[0], spec["names"]["plural"])
+            objects, _ = await client.list_all(resource)
+            for obj in objects:
                 metadata = obj["metadata"]
-                if metadata["uid"] in uids or metadata.get("namespace") in namespaces:
+                belongs_to_run = metadata["uid"] in uids or metadata.get("namespace") in namespaces
+                if belongs_to_run and is_deleting(obj):
                     patch = {"metadata": {"uid": metadata["uid"], "finalizers": None}}
                     await client.patch(resource, metadata["name"], patch, metadata.get("namespace"))
 
@@ -152,24 +164,43 @@ class Leftovers(NamedTuple):
 
 async def find_leftovers(client: Client) -> list[Leftovers]:
     """Returns the objects of all runs, as far as the user may list them."""
-    resources = [resource for resource in (await discover(client)).resources if {"list", "delete"} <= resource.verbs]
-    labelled = await _list_labelled(client, [resource for resource in resources if not resource.namespaced])
-    if labelled:  # lists across all namespaces are expensive, and a killed run also leaves its own namespace
-        namespaces = {obj["metadata"]["name"] for resource, obj in labelled if resource == NAMESPACES}
-        namespaced = await _list_labelled(client, [resource for resource in resources if resource.namespaced])
-        labelled += [(resource, obj) for resource, obj in namespaced if obj["metadata"]["namespace"] not in namespaces]
+    discovery = await discover(client)
+    resources = [resource for resource in discovery.resources if {"list", "delete"} <= resource.verbs]
+    cluster_scoped = [resource for resource in resources if not resource.namespaced]
+    namespaced = [resource for resource in resources if resource.namespaced]
+
+    # A killed run always leaves its own Namespace, which is cluster-scoped. So if no cluster-scoped object has the label,
+    # the expensive lists across all namespaces are not needed.
+    labelled = await _list_labelled(client, cluster_scoped)
+    if not labelled:
+        return []
+
+    # The objects in a run's own namespaces are not reported, because they are deleted with those namespaces.
+    namespaces = {obj["metadata"]["name"] for resource, obj in labelled if resource == NAMESPACES}
+    for resource, obj in await _list_labelled(client, namespaced):
+        if obj["metadata"]["namespace"] not in namespaces:
+            labelled.append((resource, obj))
+
     by_run: defaultdict[str, list[tuple[ResourceName, Object]]] = defaultdict(list)
     for resource, obj in labelled:
-        by_run[obj["metadata"]["labels"][RUN_LABEL]].append((resource, obj["metadata"]))
-    return [
-        Leftovers(
-            run_id,
-            min(metadata["creationTimestamp"] for _, metadata in entries),
-            [str(Created(resource, metadata["name"], metadata.get("namespace"), "")) for resource, metadata in entries],
-            list(dict.fromkeys(f"{resource.plural}.{resource.group}".rstrip(".") for resource, _ in entries)),
-        )
-        for run_id, entries in by_run.items()
-    ]
+        run_id = obj["metadata"]["labels"][RUN_LABEL]
+        by_run[run_id].append((resource, obj))
+    return [_summarize_run(run_id, objects) for run_id, objects in by_run.items()]
+
+
+def _summarize_run(run_id: str, objects: list[tuple[ResourceName, Object]]) -> Leftovers:
+    names = []
+    resources = []
+    for resource, obj in objects:
+        metadata = obj["metadata"]
+        names.append(str(Created(resource, metadata["name"], metadata.get("namespace"), uid="")))
+        kubectl_name = resource.plural
+        if resource.group:
+            kubectl_name += f".{resource.group}"
+        if kubectl_name not in resources:
+            resources.append(kubectl_name)
+    started = min(obj["metadata"]["creationTimestamp"] for _, obj in objects)
+    return Leftovers(run_id, started, names, resources)
 
 
 async def _list_labelled(client: Client, resources: list[ServedResource]) -> list[tuple[ResourceName, Object]]:

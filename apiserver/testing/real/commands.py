@@ -11,14 +11,18 @@ from apiserver.testing.real.run import Scope
 from apiserver.testing.served_resources import ServedResources
 
 DISCOVERY_ATTEMPTS = 10
-"""How often discovery is read before a resource counts as unknown. It lists a new CRD a moment after it is established.
+"""How often discovery is read before a resource counts as unknown.
 
-All attempts together take about a second, which a misspelt name costs before its error.
+A real API server adds a new CRD to its discovery documents a moment after the CRD is established. All attempts together
+take about a second, so the error for a misspelt resource comes that much later.
 """
 
 
 class ScopedCommands(ObjectCommands):
-    """Commands that limit "all namespaces" to the test's own, so that it sees only its own objects, as on the fake cluster."""
+    """Commands for which "all namespaces" means the namespaces that the test has created.
+
+    So a test sees only its own objects, as it does on the fake cluster.
+    """
 
     def __init__(self, client: Client, scope: Scope) -> None:
         super().__init__(client, manager="test")
@@ -33,7 +37,8 @@ class ScopedCommands(ObjectCommands):
         """Applies the objects that are cluster-scoped or in a namespace other than "default". Returns the others."""
         others = []
         for obj in objects:
-            namespace = (obj.get("metadata") or {}).get("namespace") or "default"
+            metadata = obj.get("metadata") or {}
+            namespace = metadata.get("namespace") or "default"
             if namespace == "default" and (await self._resources.resolve_kind(obj)).namespaced:
                 others.append(obj)
             else:

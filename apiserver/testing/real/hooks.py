@@ -53,7 +53,10 @@ class RunHooks:
         self.run = Run(run_id, Inventory(self._directory), frozenset(allowed_namespaces))
 
     def _handle_sigterm(self, config: pytest.Config) -> None:
-        """Makes SIGTERM, with which a CI job is cancelled, end the run as Ctrl-C does. Another handler has precedence."""
+        """Makes SIGTERM, with which a CI job is cancelled, end the run as Ctrl-C does.
+
+        If the process already has a handler for SIGTERM, that handler stays.
+        """
 
         def interrupt(*_: object) -> None:
             if not self._is_ending:  # GitHub Actions sends SIGINT first; the SIGTERM must not abort the cleanup
@@ -71,7 +74,8 @@ class RunHooks:
     def pytest_keyboard_interrupt(self) -> None:
         self._is_ending = True
 
-    # As the innermost wrapper, it continues after the fixtures and the workers have ended, and before the summary.
+    # `trylast` makes this hook the innermost wrapper. So the code after `yield` runs when the fixtures are torn down and
+    # the workers have exited, but before pytest prints its summary.
     @pytest.hookimpl(wrapper=True, trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> Generator[None]:
         self._is_ending = True
@@ -103,12 +107,17 @@ class RunHooks:
                     self._lines.append(str(error))
                 for leftovers in await find_leftovers(client):
                     self._lines += self._describe(leftovers)
-        if (remaining := inventory.list_objects()) and not self._lines:
-            self._lines.append(f"these objects remain in the real cluster: {', '.join(map(str, remaining))}")
+        remaining = inventory.list_objects()
+        if remaining and not self._lines:
+            names = ", ".join(str(obj) for obj in remaining)
+            self._lines.append(f"these objects remain in the real cluster: {names}")
         return not remaining
 
     def _describe(self, leftovers: Leftovers) -> list[str]:
-        names = leftovers.names[:MAX_NAMES] + ["…"] * (len(leftovers.names) > MAX_NAMES)
+        """Returns the lines that name the leftovers of one run, and the kubectl command that deletes them."""
+        names = leftovers.names[:MAX_NAMES]
+        if len(leftovers.names) > MAX_NAMES:
+            names.append("…")
         kubectl = ["kubectl", f"--kubeconfig={self._source}", f"--context={self.kubeconfig['current-context']}"]
         arguments = [",".join(leftovers.resources), "--all-namespaces", f"--selector={RUN_LABEL}={leftovers.run_id}"]
         return [

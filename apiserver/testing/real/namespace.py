@@ -112,7 +112,7 @@ class RealNamespace:
         return time.time()
 
     def end_faults(self) -> None:
-        """Does nothing, so that a fixture can call it after each test."""
+        """Does nothing. A fixture may call `kube.end_faults()` after each test, which must not skip those tests."""
 
     def find_substitute(self, name: str) -> Callable[..., object] | None:
         """Returns a method that skips the test, in place of a method of LocalCluster."""
@@ -125,7 +125,7 @@ class RealNamespace:
         def skip(*_: object, **__: object) -> NoReturn:
             self.scope.skip(format_skip_reason(f"kube.{name}"))
 
-        # A test never calls a property such as `kube.requests`, so it is skipped at once.
+        # A method skips the test when it is called. A property such as `kube.requests` is only read, so it must skip now.
         if not callable(member):
             skip()
         return skip

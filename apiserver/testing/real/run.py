@@ -35,11 +35,18 @@ class Created(NamedTuple):
     uid: str
 
     def __str__(self) -> str:
-        return f"{self.resource.plural}/{self.name}" + (f" in {self.namespace}" if self.namespace else "")
+        reference = f"{self.resource.plural}/{self.name}"
+        if self.namespace:
+            return f"{reference} in {self.namespace}"
+        return reference
 
 
 class Inventory:
-    """The created objects, and their owners: the tests and sessions that use them, named by their namespaces."""
+    """The objects that the run has created, and their owners.
+
+    An owner is a test or a session that uses the object. It is identified by the name of its namespace, such as
+    "pytest-0a1b2c3d4e". An object has several owners if, for example, two parallel tests apply the same CRD.
+    """
 
     def __init__(self, directory: str) -> None:
         self._directory = Path(directory)
@@ -54,7 +61,8 @@ class Inventory:
             return database.execute(statement, values).fetchall()
 
     def claim(self, obj: Created, owner: str) -> None:
-        self._execute("INSERT OR IGNORE INTO claims VALUES (?, ?, ?, ?, ?, ?, ?)", *obj.resource, *obj[1:], owner)
+        row = (*obj.resource, obj.name, obj.namespace, obj.uid, owner)
+        self._execute("INSERT OR IGNORE INTO claims VALUES (?, ?, ?, ?, ?, ?, ?)", *row)
 
     def release(self, obj: Created, owner: str) -> None:
         self._execute("DELETE FROM claims WHERE uid = ? AND owner = ?", obj.uid, owner)
@@ -68,11 +76,18 @@ class Inventory:
     def list_objects(self, owner: str | None = None) -> list[Created]:
         """Returns the objects of one owner, or of all, in the order of their creation."""
         rows = self._execute("SELECT * FROM claims WHERE owner = coalesce(?, owner) ORDER BY rowid", owner)
-        return list(dict.fromkeys(Created(ResourceName(*row[:3]), *row[3:6]) for row in rows))
+        objects = []
+        for group, version, plural, name, namespace, uid, _ in rows:
+            objects.append(Created(ResourceName(group, version, plural), name, namespace, uid))
+        return list(dict.fromkeys(objects))  # an object has one row for each of its owners
 
     @asynccontextmanager
     async def locked(self) -> AsyncIterator[None]:
-        """Excludes all other tests of the run, so that none claims an object between a check and its deletion."""
+        """Locks the inventory against all other tests of the run.
+
+        Without the lock, one test could claim a CRD just after another test has found itself to be the last owner, and
+        the CRD would be deleted while it is in use.
+        """
         while True:
             try:
                 unlock = acquire_lock_file(self._directory / "lock")
@@ -106,7 +121,8 @@ class Scope(NamedTuple):
     """A test or a session.
 
     Attributes:
-        namespace: Its own namespace, which takes the place of "default". It also names it as an owner.
+        namespace: The scope's own namespace, which takes the place of "default". The inventory uses this name for the
+            scope as an owner.
         run: The run that it belongs to.
         skip: Skips a test that cannot run on a real cluster.
     """
@@ -116,5 +132,6 @@ class Scope(NamedTuple):
     skip: Skip
 
     def list_namespaces(self) -> list[str]:
-        """Returns its own namespace, and the others that it has created."""
-        return [obj.name for obj in self.run.inventory.list_objects(self.namespace) if obj.resource == NAMESPACES]
+        """Returns the scope's own namespace, and the other namespaces that the scope has created."""
+        created = self.run.inventory.list_objects(owner=self.namespace)
+        return [obj.name for obj in created if obj.resource == NAMESPACES]

@@ -20,11 +20,13 @@ from kvcluster.support.timing.virtual_clock import build_clock
 
 NAMESPACE_PREFIX = "pytest-"
 IGNORED_ARGUMENTS = ("apply", "authorization", "seed", "tls", "tune_gc")
-"""The arguments of a marker that do not prevent a test from running on any real cluster."""
+"""The arguments of a marker with which a test runs on every real cluster. `check_marker` decides about the others."""
 
 
 class RealSession:
-    """Provides the clusters of the fixtures `kube` and `kube_session`. `with` starts and stops the session's own.
+    """Provides the clusters of the fixtures `kube` and `kube_session`.
+
+    A `with` block creates and deletes the namespace of `kube_session`. Each test gets another namespace from `open_test`.
 
     Args:
         kubeconfig: A kubeconfig with one context.
@@ -84,9 +86,12 @@ class RealSession:
         The objects of the namespace "default" are applied to the namespace of `cluster`, so each test gets its own. All
         other objects, such as CRDs, are applied only once in a session.
         """
-        new = [obj for obj in load_manifests(arguments.get("apply") or ()) if obj not in self._applied]
+        objects = load_manifests(arguments.get("apply") or ())
+        new = [obj for obj in objects if obj not in self._applied]
         in_default = self._thread.run(self._namespace.objects.apply_outside_default, new)
-        self._applied += [obj for obj in new if obj not in in_default]
+        for obj in new:
+            if obj not in in_default:
+                self._applied.append(obj)
         cluster.apply(in_default)
 
     @contextmanager

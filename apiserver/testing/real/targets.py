@@ -1,4 +1,4 @@
-"""Parses the path of a request, so that the guard and the API server agree on what it addresses.
+"""Parses the path of a request, so that ScopedTransport checks the same object that the API server will change.
 
 Upstream: apiserver/pkg/endpoints/request/requestinfo.go.
 """
@@ -31,9 +31,12 @@ class Target(NamedTuple):
         return path_of(self.resource, self.namespace, self.name)
 
     def replace_namespace(self, old: str, new: str) -> Target:
-        if (self.resource, self.name) == (NAMESPACES, old):
+        """Returns the target with `new` in place of `old`, both for an object in that namespace and for the Namespace."""
+        if self.resource == NAMESPACES and self.name == old:
             return self._replace(name=new)
-        return self._replace(namespace=new) if self.namespace == old else self
+        if self.namespace == old:
+            return self._replace(namespace=new)
+        return self
 
 
 def parse_target(path: str) -> Target | None:
@@ -42,8 +45,10 @@ def parse_target(path: str) -> Target | None:
     Raises:
         ValueError: A client, a proxy or the server might resolve the path to another one, as with "..".
     """
-    root, *segments = (unquote(segment) for segment in path.removesuffix("/").split("/"))
-    if root or "#" in path or any(segment in ("", ".", "..") or "/" in segment for segment in segments):
+    root, *segments = [unquote(segment) for segment in path.removesuffix("/").split("/")]
+    is_relative = root != ""
+    has_ambiguous_segment = any(segment in ("", ".", "..") or "/" in segment for segment in segments)
+    if is_relative or has_ambiguous_segment or "#" in path:
         raise ValueError(f'{path!r}: on a real cluster, a path must start with "/", and have no "..", "." or "//"')
     match segments:
         case ["api", version, *rest] if rest:
@@ -52,10 +57,17 @@ def parse_target(path: str) -> Target | None:
             pass
         case _:
             return None
+
+    # "namespaces/a/pods" addresses the pods in a namespace, but "namespaces/a/status" is a subresource of the Namespace.
     namespace = None
-    if rest[0] == "namespaces" and len(rest) > 2 and (group or rest[2] not in _NAMESPACE_SUBRESOURCES):
-        _, namespace, *rest = rest
+    if rest[0] == "namespaces" and len(rest) > 2:
+        is_namespace_subresource = group == "" and rest[2] in _NAMESPACE_SUBRESOURCES
+        if not is_namespace_subresource:
+            namespace = rest[1]
+            rest = rest[2:]
+
     name = rest[1] if len(rest) > 1 else None
     subresource = "/".join(rest[2:])
-    is_directory = subresource.startswith("proxy") and path.endswith("/")  # the proxied server sees the difference
-    return Target(ResourceName(group, version, rest[0]), namespace, name, subresource + "/" * is_directory)
+    if subresource.startswith("proxy") and path.endswith("/"):
+        subresource += "/"  # for the server behind the proxy, "docs" and "docs/" are different paths
+    return Target(ResourceName(group, version, rest[0]), namespace, name, subresource)

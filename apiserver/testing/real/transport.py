@@ -1,12 +1,12 @@
 """A transport that lets a test write only what belongs to its run, and records the objects that it creates.
 
 The rules are enforced here, below the client, so that they hold for every command of `kube`, and for `raw` requests.
-A request that no rule allows skips the test:
+What a test may do depends on where the object is. A request that no rule allows skips the test.
 
-    in the test's namespace                    everything
-    in another namespace of the run            everything; what it creates is recorded
-    cluster-scoped, or in an allowed namespace creates, and changes of what the run has created
-    elsewhere                                  reads, reviews, tokens, and writes that would change nothing
+    in the test's namespace                     every request
+    in another namespace of the run             every request; the objects that it creates are recorded
+    cluster-scoped, or in an allowed namespace  create objects, and change the objects that the run has created
+    anywhere                                    read, send reviews, request tokens, and send writes that change nothing
 """
 
 from __future__ import annotations
@@ -59,10 +59,17 @@ def _hiding_credentials() -> Iterator[None]:
 
 
 def _read_content(response: TransportResponse) -> Object:
-    """Returns the object of a response, without what an apply of the same values changes, such as the run's label."""
+    """Returns the object of a response, for a comparison that tells whether a write would change it.
+
+    An apply changes some metadata even if all values stay the same: managedFields, the resourceVersion and the label of
+    the run. These are left out.
+    """
     obj = orjson.loads(response.body)
-    metadata = {k: v for k, v in obj["metadata"].items() if k not in ("managedFields", "resourceVersion")}
-    metadata["labels"] = {k: v for k, v in (metadata.get("labels") or {}).items() if k != RUN_LABEL}
+    metadata = obj["metadata"]
+    metadata.pop("managedFields", None)
+    metadata.pop("resourceVersion", None)
+    metadata["labels"] = metadata.get("labels") or {}
+    metadata["labels"].pop(RUN_LABEL, None)
     return {**obj, "metadata": metadata}
 
 
@@ -108,17 +115,35 @@ class _Write(NamedTuple):
     @property
     def whole_object(self) -> Object | None:
         """The object of a create, an update or an apply, if it has a name. None for all other requests."""
-        content_type = next((value for name, value in self.headers if name.lower() == "content-type"), "")
-        is_whole = self.method in ("POST", "PUT") or (self.method == "PATCH" and "apply-patch" in content_type)
-        if not is_whole or self.target.subresource or not isinstance(self.body, dict):
+        is_apply = self.method == "PATCH" and "apply-patch" in self.content_type
+        if self.method not in ("POST", "PUT") and not is_apply:
+            return None
+        if self.target.subresource or not isinstance(self.body, dict):
             return None
         metadata = self.body.get("metadata")
-        return self.body if isinstance(metadata, dict) and metadata.keys() & {"name", "generateName"} else None
+        if not isinstance(metadata, dict):
+            return None
+        if "name" not in metadata and "generateName" not in metadata:
+            return None
+        return self.body
+
+    @property
+    def content_type(self) -> str:
+        for name, value in self.headers:
+            if name.lower() == "content-type":
+                return value
+        return ""
 
     @property
     def is_dry_run(self) -> bool:
-        """A DELETE with a body, and some subresources, ignore the parameter."""
-        return ("dryRun", "All") in self.query and self.method != "DELETE" and not self.target.subresource
+        """Whether the server is certain to store nothing.
+
+        The query parameter `dryRun` is not enough. The server ignores it for a DELETE that has a body, and for some
+        subresources. So these requests are checked like real writes.
+        """
+        if self.method == "DELETE" or self.target.subresource:
+            return False
+        return ("dryRun", "All") in self.query
 
 
 class ScopedTransport(KubeconfigTransport):
@@ -126,7 +151,7 @@ class ScopedTransport(KubeconfigTransport):
 
     Args:
         kubeconfig: The credentials for the requests, which may be those of a ServiceAccount.
-        admin_kubeconfig: The credentials with which it reads what it needs for its decisions.
+        admin_kubeconfig: The credentials for the transport's own reads, such as the check whether an object exists.
         scope: The test or session that sends the requests.
     """
 
@@ -142,19 +167,24 @@ class ScopedTransport(KubeconfigTransport):
     ) -> TransportResponse:
         method = method.upper()
         path, target, query = self._resolve(method, path, query)
-        if target is None or _is_harmless(method, target) or _is_connection(target):
-            body = self._replace_default(body) if target and not _is_connection(target) else body
+        if target is None or _is_connection(target):  # the body, if any, is not a Kubernetes object
             return await super().request(method, path, query=query, headers=headers, body=body)
         body = self._replace_default(body)
+        if _is_harmless(method, target):
+            return await super().request(method, path, query=query, headers=headers, body=body)
+
+        # The write runs in a task of its own. If Ctrl-C cancels the caller, the server may still create the object, and
+        # the task must record it for the cleanup.
         write = asyncio.create_task(self._write(_Write(method, target, query, headers, _decode(body))))
         self._writes.add(write)
         write.add_done_callback(self._writes.discard)
-        return await asyncio.shield(write)  # after Ctrl-C, the response must still be recorded
+        return await asyncio.shield(write)
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
         method = method.upper()
         path, target, query = self._resolve(method, path, query)
-        if method not in _READS and not (target and _is_connection(target)):
+        is_connection = target is not None and _is_connection(target)
+        if method not in _READS and not is_connection:
             raise ValueError(f"{method} {path}: on a real cluster, a write cannot be sent as a stream")
         return await super().stream(method, path, query=query, headers=headers)
 
@@ -165,7 +195,10 @@ class ScopedTransport(KubeconfigTransport):
         await self._admin.transport.close()
 
     def _resolve(self, method: str, path: str, query: Pairs) -> tuple[str, Target | None, Pairs]:
-        """Returns the path to send, its target and the whole query. The path is built from the target that is checked."""
+        """Returns the path to send, its target and the whole query.
+
+        The path is built anew from the target. So the server cannot address another object than the one that was checked.
+        """
         path, _, in_path = path.partition("?")
         query = [*parse_qsl(in_path, keep_blank_values=True), *query]
         target = parse_target(path)
@@ -179,6 +212,7 @@ class ScopedTransport(KubeconfigTransport):
         return target.path, target, query
 
     def _replace_default(self, body: bytes) -> bytes:
+        """Returns the body with the test's namespace in place of the namespace "default"."""
         obj = _decode(body)
         if not isinstance(obj, dict) or not isinstance(obj.get("metadata"), dict):
             return body
@@ -188,7 +222,9 @@ class ScopedTransport(KubeconfigTransport):
         return orjson.dumps(obj)
 
     def _is_in_run(self, namespace: str | None) -> bool:
-        return any((obj.resource, obj.name) == (NAMESPACES, namespace) for obj in self._run.inventory.list_objects())
+        """Returns whether any test or session of the run has created the namespace."""
+        created = self._run.inventory.list_objects()
+        return any(obj.resource == NAMESPACES and obj.name == namespace for obj in created)
 
     def _skip(self, action: str, remedy: str = "this needs the fake cluster") -> NoReturn:
         self._scope.skip(f"the test {action}; {remedy}")
@@ -200,44 +236,72 @@ class ScopedTransport(KubeconfigTransport):
         )
 
     def _label(self, write: _Write) -> _Write:
+        """Adds the label of the run to the object of a create, an update or an apply."""
         obj = write.whole_object
-        return write._replace(body=add_run_label(write.target.resource, obj, self._run.id)) if obj else write
+        if obj is None:
+            return write
+        return write._replace(body=add_run_label(write.target.resource, obj, self._run.id))
 
     async def _write(self, write: _Write) -> TransportResponse:
         if write.is_dry_run or write.target.namespace == self._scope.namespace:  # nothing needs to be recorded
             return await self._send(self._label(write))
         async with self._run.inventory.locked():
-            return await (self._delete(write) if write.method == "DELETE" else self._write_outside(write))
+            if write.method == "DELETE":
+                return await self._delete(write)
+            return await self._write_outside(write)
 
     async def _write_outside(self, write: _Write) -> TransportResponse:
         """Sends a POST, PUT or PATCH outside the test's namespace, and claims the object if the run has created it."""
         target = write.target
-        if obj := write.whole_object:
+        assert write.method != "DELETE" and target.namespace != self._scope.namespace
+        obj = write.whole_object
+        if obj is not None:
             write = write._replace(body=await confine_admission(self._admin, target.resource, obj, self._scope))
-        current = None if target.name is None else await self._admin.transport.request("GET", target.object_path)
-        if current is not None and current.status not in (HTTPStatus.OK, HTTPStatus.NOT_FOUND):
-            return current
-        is_new = current is None or current.status == HTTPStatus.NOT_FOUND
+
+        # Read the present object. A POST to a collection has no name in its path, and always creates a new object.
+        current = None
+        if target.name is not None:
+            current = await self._admin.transport.request("GET", target.object_path)
+            if current.status not in (HTTPStatus.OK, HTTPStatus.NOT_FOUND):
+                return current
+
+        # Outside the namespaces of the run, the object may belong to another user.
         if not self._is_in_run(target.namespace):
-            if current is not None and not is_new and not self._run.has_created(orjson.loads(current.body)):
-                return await self._change_nothing(write, current)
-            if current is not None and is_new and not write.whole_object:
-                return current  # if another user created it now, the write would change it
-            if is_new and target.namespace and target.namespace not in self._run.allowed_namespaces:
+            if current is not None and current.status == HTTPStatus.OK:
+                if not self._run.has_created(orjson.loads(current.body)):
+                    return await self._change_nothing(write, current)
+            elif current is not None and write.whole_object is None:
+                # This is a patch of a missing object, so the test gets the 404. The patch is not sent, because another
+                # user might create the object in the meantime.
+                return current
+            elif target.namespace and target.namespace not in self._run.allowed_namespaces:
                 return await self._reject_create(write)
-        if target.namespace is None and not target.subresource and (error := await self._check_effects(write)):
-            return error
+
+        # Even the run's own cluster-scoped objects can affect other users, for example a default StorageClass.
+        if target.namespace is None and not target.subresource:
+            error = await self._check_effects(write)
+            if error is not None:
+                return error
+
         response = await self._send(self._label(write))
-        if response.status in (HTTPStatus.OK, HTTPStatus.CREATED) and write.whole_object:
+
+        # Record the object for the cleanup. Only status 201 proves that this write has created it. An apply over an
+        # existing object has status 200, and then the test becomes a further owner only if the run has created the object.
+        if response.status in (HTTPStatus.OK, HTTPStatus.CREATED) and write.whole_object is not None:
             stored = orjson.loads(response.body)
-            # Only status 201 proves that the write has created the object; an apply over an existing one has 200.
-            if (response.status == HTTPStatus.CREATED or self._run.has_created(stored)) and "uid" in stored["metadata"]:
-                name, uid = stored["metadata"]["name"], stored["metadata"]["uid"]
-                self._run.inventory.claim(Created(target.resource, name, target.namespace, uid), self._scope.namespace)
+            metadata = stored["metadata"]
+            belongs_to_run = response.status == HTTPStatus.CREATED or self._run.has_created(stored)
+            if belongs_to_run and "uid" in metadata:
+                created = Created(target.resource, metadata["name"], target.namespace, metadata["uid"])
+                self._run.inventory.claim(created, self._scope.namespace)
         return response
 
     async def _change_nothing(self, write: _Write, current: TransportResponse) -> TransportResponse:
-        """Responds to a write of another user's object that would fail or change nothing, as for an installed CRD."""
+        """Handles a write to another user's object, without changing that object.
+
+        A dry run shows what the write would do. If it would fail, the test gets the error. If it would change nothing, as
+        when a test applies a CRD that is already installed, the test gets the present object. Otherwise the test is skipped.
+        """
         if not write.target.subresource:
             check = await self._send(write, ("dryRun", "All"))
             if check.status >= HTTPStatus.BAD_REQUEST:
@@ -247,7 +311,10 @@ class ScopedTransport(KubeconfigTransport):
         return self._skip(f"changes {write.target.object_path}, which it has not created")
 
     async def _reject_create(self, write: _Write) -> TransportResponse:
-        """Skips the test, unless the create would fail. A ReplicaSet in another user's namespace would adopt their pods."""
+        """Handles a create in another user's namespace: returns its error if it would fail, and otherwise skips the test.
+
+        Even a new object can do harm there. For example, a ReplicaSet would adopt the pods of that user.
+        """
         check = await self._send(write, ("dryRun", "All"))
         if check.status >= HTTPStatus.BAD_REQUEST:
             return check
@@ -259,7 +326,8 @@ class ScopedTransport(KubeconfigTransport):
 
     async def _check_effects(self, write: _Write) -> TransportResponse | None:
         """Skips the test if a cluster-scoped object would affect other users. Returns the error of an invalid patch."""
-        resource, obj = write.target.resource, write.whole_object
+        resource = write.target.resource
+        obj = write.whole_object
         if obj is None:  # only the server knows the result of a patch
             check = await self._send(write, ("dryRun", "All"))
             if check.status >= HTTPStatus.BAD_REQUEST:
@@ -271,7 +339,11 @@ class ScopedTransport(KubeconfigTransport):
         return None
 
     async def _delete(self, write: _Write) -> TransportResponse:
-        """Deletes anything in the scope's namespaces; elsewhere, only an object with a UID that only the scope claims."""
+        """Sends a DELETE, or skips the test if the object is not the test's to delete.
+
+        In the namespaces that the scope has created, the test may delete anything. Elsewhere, the scope must be the only
+        owner of the object.
+        """
         target = write.target
         if target.namespace in self._scope.list_namespaces():
             return await self._send(write)
@@ -283,16 +355,24 @@ class ScopedTransport(KubeconfigTransport):
         if owners != [self._scope.namespace]:
             reason = "another test or the session uses" if owners else "it has not created"
             self._skip(f"deletes {target.path}, which {reason}")
+
+        # The precondition protects an object of the same name that another user might create after the check above.
         options = write.body if isinstance(write.body, dict) else {}
         options["preconditions"] = {"uid": uid, **(options.get("preconditions") or {})}
-        headers = list({**dict(write.headers), "Content-Type": "application/json"}.items())
-        return await self._send(write._replace(headers=headers, body=options))
+        headers = dict(write.headers)
+        headers["Content-Type"] = "application/json"
+        return await self._send(write._replace(headers=list(headers.items()), body=options))
 
 
 def _is_harmless(method: str, target: Target) -> bool:
     """Returns whether a request stores nothing: a read, a review or a TokenRequest."""
-    is_token = (target.resource.group, target.resource.plural, target.subresource) == ("", "serviceaccounts", "token")
-    return method in _READS or (method == "POST" and (is_token or target.resource.group in _REVIEW_GROUPS))
+    if method in _READS:
+        return True
+    if method != "POST":
+        return False
+    resource = target.resource
+    is_token = resource.group == "" and resource.plural == "serviceaccounts" and target.subresource == "token"
+    return is_token or resource.group in _REVIEW_GROUPS
 
 
 def _is_connection(target: Target) -> bool:

@@ -25,9 +25,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from benchmarks.pairs import Opener, describe_run, write, write_table
+from benchmarks.pairs import describe_run, write, write_table
 from benchmarks.resets import ROOT, find_packages
-from benchmarks.servers import Server, etcd_name, etcd_server, kvcluster_server, peak_rss_mb, precise_cpu_s
+from benchmarks.servers import Opener, Server, etcd_name, etcd_server, kvcluster_server, peak_rss_mb, precise_cpu_s
 
 NAME = "ordinary"
 BEFORE = "977b393b"

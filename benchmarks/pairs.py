@@ -12,11 +12,10 @@ import json
 import platform
 import statistics
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from benchmarks.servers import Server, etcd_name
+from benchmarks.servers import Opener, Server, etcd_name
 from kvcluster.bench import Plan, run_plan
 
 T = TypeVar("T")
@@ -45,7 +44,6 @@ class Figures(NamedTuple):
 
 
 Measure = Callable[[Server], Awaitable[Figures]]
-Opener = Callable[[], AbstractContextManager[Server]]
 
 
 async def measure_plan(plan: Plan, *, by_puts: bool = False) -> Figures:

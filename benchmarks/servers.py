@@ -20,8 +20,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from functools import cache
 from pathlib import Path
 from ssl import SSLContext
@@ -55,6 +55,10 @@ class Server(NamedTuple):
     def rss_mb(self) -> float:
         """Returns the resident memory of all its processes, in megabytes."""
         return sum(map(rss_mb, self.pids))
+
+
+Opener = Callable[[], AbstractContextManager[Server]]
+"""Starts a new server, and stops it at the end of the `with` block."""
 
 
 def cpu_s(pid: int) -> float:

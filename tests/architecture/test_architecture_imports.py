@@ -59,7 +59,9 @@ def test_a_cluster_loads_its_parts_when_it_starts():
     assert not {"apiserver.controllers.manager", "apiserver.objects.kinds.builtin", "kvcluster.raft"} & found
 
 
-@pytest.mark.parametrize("client", ["real_nodes.kubelet", "scheduler.scheduler"])
+@pytest.mark.parametrize(
+    "client", [pytest.param("real_nodes.kubelet", marks=pytest.mark.integration), "scheduler.scheduler"]
+)
 def test_clients_do_not_load_the_rules_of_kinds(client: str):
     found = list_modules(f"import apiserver.{client}, sys; print(*sys.modules)")
     assert "apiserver.objects.placement" in found
@@ -110,16 +112,6 @@ def test_a_test_of_a_config_map_loads_no_component_and_no_diagnosis():
     assert ours == SETTINGS_AND_INITIAL_OBJECTS
 
 
-def test_the_process_that_starts_containers_loads_few_modules():
-    """Each node has one, and forks it for each container, so every module that it loads costs memory and time."""
-    found = list_modules(
-        "from apiserver.real_nodes.runtimes.isolation import node_init; import sys; print(*sys.modules)"
-    )
-    ours = {name for name in found if name.startswith("apiserver.real_nodes.runtimes.")}
-    assert all(name.startswith("apiserver.real_nodes.runtimes.isolation") for name in ours)
-    assert "asyncio" not in found
-
-
 def test_each_import_inside_a_function_has_a_reason():
     """Ruff demands the `noqa`, but accepts it without a reason."""
     files = [path for top in ("kvcluster", "apiserver") for path in (ROOT / top).rglob("*.py")]
@@ -137,6 +129,7 @@ def imports(text: str) -> Iterator[tuple[str, list[str]]]:
                 yield package, name.split()
 
 
+@pytest.mark.integration
 def test_packages_offer_only_names_that_others_import():
     """Ruff does not report unused imports there, because offering names is what they are for. Public packages have __all__."""
     directories = ("apiserver", "kvcluster", "tests", "benchmarks", "examples", "tools")
@@ -178,18 +171,4 @@ def test_no_modules_import_each_other():
                 imported = submodule if submodule in names else node.module
                 if imported in names and imported != name:
                     imports[name].add(imported)
-    TopologicalSorter(imports).prepare()  # raises CycleError with the modules
-
-
-JAVASCRIPT_IMPORT = re.compile(r"""\b(?:from|import)\s*\(?\s*["'](\.[^"']*)["']""")
-
-
-def test_no_javascript_modules_import_each_other():
-    """Re-exports and dynamic imports count, too."""
-    imports = {
-        path: {(path.parent / name).resolve() for name in JAVASCRIPT_IMPORT.findall(path.read_text())}
-        for path in (ROOT / "apiserver").rglob("*.js")
-    }
-    assert imports[ROOT / "apiserver/dashboard/static/main.js"]
-    assert set().union(*imports.values()) <= imports.keys()
     TopologicalSorter(imports).prepare()  # raises CycleError with the modules

@@ -48,11 +48,15 @@ def test_the_documentation_names_the_version_of_kubernetes_that_is_served():
         assert {f"1.{minor}" for minor in named} <= {*RELEASES}, path
 
 
-def _packages() -> list[str]:
-    names = []
+def _packages() -> list[object]:
+    names: list[object] = []
     for top in ("kvcluster", "apiserver"):
         for path in sorted((ROOT / top).rglob("__init__.py")):
-            names.append(".".join(path.relative_to(ROOT).parent.parts))
+            name = ".".join(path.relative_to(ROOT).parent.parts)
+            if name == "apiserver":  # it also exports names of the applications
+                names.append(pytest.param(name, marks=pytest.mark.integration))
+            else:
+                names.append(name)
     return names
 
 
@@ -110,6 +114,7 @@ def test_no_file_contains_paths_of_one_machine():
             assert not forbidden.search(path.read_text()), name
 
 
+@pytest.mark.integration
 def test_documentation_names_only_tests_that_exist():
     """docs/security.md says which test tries each protection."""
     named = set(re.findall(r"`(test_\w+)`", (ROOT / "docs/security.md").read_text()))

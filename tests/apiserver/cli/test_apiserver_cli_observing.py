@@ -106,6 +106,7 @@ spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80}]}
 """
 
 
+@pytest.mark.integration
 def test_every_change_has_an_author(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     with watch(kube) as process:
         kube.apply([*yaml.safe_load_all(WEB), yaml.safe_load(SERVICE)])
@@ -142,6 +143,7 @@ def test_every_change_has_an_author(kube: LocalCluster, monkeypatch: pytest.Monk
     assert len(actors) >= len(lines) and "unknown client" not in actors
 
 
+@pytest.mark.integration
 async def test_the_awaitable_dashboard_opens_its_url(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     opened: list[str] = []
     monkeypatch.setattr("webbrowser.open", opened.append)

@@ -102,6 +102,7 @@ def read_dashboard(kube: LocalCluster) -> dict[str, str]:
     return dict(each["text"].split(": ", 1) for row in rows for each in row["objects"])
 
 
+@pytest.mark.integration
 def test_ten_common_mistakes_have_the_same_reason_everywhere(kube: LocalCluster, tmp_path: Path):
     kube.apply(BROKEN)
     kube.advance(minutes=2)

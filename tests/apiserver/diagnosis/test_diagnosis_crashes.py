@@ -71,6 +71,7 @@ def test_a_log_that_cannot_be_read_is_omitted(kube: LocalCluster, monkeypatch: p
     released.set()
 
 
+@pytest.mark.integration
 def test_the_dashboard_reads_one_log_for_all_pods_of_a_workload(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("webbrowser.open", lambda url: True)  # a browser would read the log, too
     kube.pods("app=web").fail(exit_code=7)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from functools import partial
-from xml.etree import ElementTree
 
 import pytest
 from click.testing import CliRunner
@@ -14,9 +13,6 @@ from apiserver import LocalCluster
 from apiserver.cli.app import app
 from apiserver.client import Object
 from apiserver.diagnosis.progress import ReadinessExplainer
-from apiserver.manifest_check.check import check_manifests
-from apiserver.manifest_check.files import Inputs, Manifest
-from apiserver.manifest_check.formats import FORMATS, to_markdown
 from tests.apiserver.cli.processes import strip_waiting_notice
 from tests.builders import config_map, container, deployment, job, pod, pod_spec, service
 
@@ -138,16 +134,6 @@ def test_a_kind_that_cannot_be_listed_is_unknown_unless_it_has_no_readiness(kube
             assert kube.why().splitlines()[-1] == "unknown: could not list caches.example.com, pods"
 
 
-def test_why_and_try_call_a_kind_that_cannot_be_listed_unknown(kube: LocalCluster):
-    manifests = [Manifest("all.yaml", obj) for obj in (CRD, cache(status=conditions(Ready="True")))]
-    kube.apply(CRD)
-    with kube.fail(500, verb="list", resource="caches", user_agent="*"):
-        findings = kube._call(check_manifests, kube._inner.backend, manifests)
-        code, lines = why(kube)
-    assert [(each.problem, each.message) for each in findings] == [("unknown", "could not list caches.example.com")]
-    assert (code, lines[0]) == (3, "unknown: could not list caches.example.com")
-
-
 def test_the_pods_of_a_deleted_node_are_not_ready():
     with LocalCluster(nodes=1, time="manual") as kube:
         kube.apply([pod(), deployment()])
@@ -227,18 +213,3 @@ def test_an_undeclared_probe_port_is_not_suspect_once_a_real_kubelet_has_probed_
     assert kube.why("pod/p").endswith("may have the wrong port: no container declares port 8181, only 53")
     on_real_node = json.loads(json.dumps(kube.get("pod/p")).replace("simulated://", "containerd://"))
     assert ReadinessExplainer({"Pod": [on_real_node]}).diagnose().problems == []
-
-
-def test_each_format_of_try_says_what_is_unknown(kube: LocalCluster):
-    manifests = [Manifest("all.yaml", obj) for obj in (CRD, cache(), config_map())]
-    findings = kube._call(check_manifests, kube._inner.backend, manifests)
-    inputs = Inputs(manifests, [], [])
-    text, as_json, junit = (FORMATS[name](inputs, findings) for name in ("text", "json", "junit"))
-    assert text.splitlines() == [
-        "unknown: cache/c (all.yaml)",
-        "    it has no status: no controller has reported on it",
-        "3 objects: all are accepted; the readiness of 1 is unknown. Not examined: what containers do (they do not run).",
-    ]
-    assert json.loads(as_json).items() >= {"verdict": "unknown", "unknown": 1}.items()
-    assert [case.get("name") for case in ElementTree.fromstring(junit).findall("testcase[skipped]")] == ["cache/c"]
-    assert "✅" not in to_markdown("all.yaml", inputs, findings)

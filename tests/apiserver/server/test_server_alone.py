@@ -14,12 +14,12 @@ CLIENTS = [
     "cluster",
     "controllers",
     "envtest",
-    "explore",
     "nodes",
     "pytest_plugin.py",
     "scheduler",
     "testing",
 ]
+APPLICATIONS = ["dashboard", "explore", "manifest_check", "real_nodes"]
 
 SCRIPT = """
 import asyncio, json, urllib.request
@@ -44,7 +44,7 @@ asyncio.run(main())
 
 
 def test_the_server_stores_and_returns_an_object_without_the_code_of_its_clients(tmp_path: Path):
-    shutil.copytree(APISERVER, tmp_path / "apiserver", ignore=shutil.ignore_patterns("__pycache__"))
+    shutil.copytree(APISERVER, tmp_path / "apiserver", ignore=shutil.ignore_patterns("__pycache__", *APPLICATIONS))
     for name in CLIENTS:
         path = tmp_path / "apiserver" / name
         path.unlink() if path.is_file() else shutil.rmtree(path)

@@ -21,8 +21,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from benchmarks.pairs import Opener
-from benchmarks.servers import etcd_name, etcd_server, kvcluster_server
+from benchmarks.servers import Opener, etcd_name, etcd_server, kvcluster_server
 from kvcluster import pb
 from kvcluster.wire import Outcome
 from tests.kvcluster.differential.sides import Connection, connect

@@ -1,8 +1,7 @@
-"""The configuration of containers: environment variables, DNS, hosts file, user, and how images are pulled."""
+"""The configuration of containers: environment variables, hosts file, sub-paths and user."""
 
 from __future__ import annotations
 
-import json
 from base64 import b64encode
 
 import pytest
@@ -10,11 +9,9 @@ import pytest
 from apiserver.client import Object
 from apiserver.nodes.pods import check_user, expand_sub_path
 from apiserver.nodes.pods.environment import build_environment, expand, service_variables
-from apiserver.nodes.pods.hosts import ClusterDns, hosts_file
+from apiserver.nodes.pods.hosts import hosts_file
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value
-from apiserver.nodes.runtime import DnsConfig, PullSecret, RuntimeFailure, SecurityProfile
-from apiserver.real_nodes.kubelet.configs import dns_config, oom_score, security_of
-from apiserver.real_nodes.kubelet.images import pull_policy, pull_secrets
+from apiserver.nodes.runtime import RuntimeFailure
 from tests import builders
 
 POD: Object = {
@@ -137,75 +134,11 @@ def test_the_services_of_the_namespace_have_variables():
     assert all(name.startswith("KUBERNETES") for name in service_variables(without_links, services))
 
 
-MACHINE = DnsConfig(["192.0.2.53"], ["lan"], [])
-ZONES = ["prod.svc.cluster.local", "svc.cluster.local", "cluster.local", "lan"]
-
-
-@pytest.mark.parametrize(
-    ("spec", "expected"),
-    [
-        ({}, DnsConfig(["10.96.0.10"], ZONES, ["ndots:5"])),
-        ({"dnsPolicy": "Default"}, MACHINE),
-        ({"hostNetwork": True}, MACHINE),
-        ({"hostNetwork": True, "dnsPolicy": "ClusterFirstWithHostNet"}, DnsConfig(["10.96.0.10"], ZONES, ["ndots:5"])),
-        (
-            {
-                "dnsPolicy": "None",
-                "dnsConfig": {"nameservers": ["1.1.1.1"], "options": [{"name": "ndots", "value": "2"}]},
-            },
-            DnsConfig(["1.1.1.1"], [], ["ndots:2"]),
-        ),
-        (
-            {"dnsConfig": {"searches": ["lan", "my"], "options": [{"name": "ndots", "value": "2"}]}},
-            DnsConfig(["10.96.0.10"], [*ZONES, "my"], ["ndots:2"]),
-        ),
-    ],
-)
-def test_the_dns_policy_determines_the_resolver(spec: Object, expected: DnsConfig):
-    assert dns_config({**POD, "spec": spec}, ClusterDns("10.96.0.10"), MACHINE) == expected
-
-
 def test_the_hosts_file_contains_the_pod_and_its_aliases():
     spec = {"subdomain": "shop", "hostAliases": [{"ip": "10.0.0.7", "hostnames": ["db", "db.lan"]}]}
     text = hosts_file({**POD, "spec": spec}, "10.1.0.2", "cluster.local")
     assert "\n10.1.0.2\tshop-0.shop.prod.svc.cluster.local\tshop-0\n" in text
     assert text.endswith("# Entries added by HostAliases.\n10.0.0.7\tdb\tdb.lan\n")
-
-
-def test_the_security_context_of_the_container_precedes_that_of_the_pod():
-    pod = {**POD, "spec": {"securityContext": {"runAsUser": 5, "runAsGroup": 6, "fsGroup": 7}}}
-    security = security_of(pod, {"securityContext": {"runAsUser": 8}})
-    assert (security.user, security.group, security.groups) == (8, 6, [7])
-
-
-@pytest.mark.parametrize(("qos_class", "memory", "score"), [
-    ("Guaranteed", "4Gi", -997), ("BestEffort", "0", 1000),
-    ("Burstable", "0", 999), ("Burstable", "2Gi", 750), ("Burstable", "9Gi", 3),
-])  # fmt: skip
-def test_containers_with_small_requests_are_killed_first(qos_class: str, memory: str, score: int):
-    container = {"resources": {"requests": {"memory": memory}}}
-    assert oom_score({"status": {"qosClass": qos_class}}, container, "8Gi") == score
-
-
-def test_profiles_and_unmasked_kernel_files_reach_the_runtime():
-    """Without a profile, the kubelet requests no seccomp profile and the default AppArmor profile."""
-    default = security_of(POD, {})
-    assert (default.seccomp, default.apparmor) == (SecurityProfile("Unconfined"), None)
-    assert "/proc/sys" in default.read_only_paths and "/proc/kcore" in default.masked_paths
-    pod = {**POD, "spec": {"securityContext": {"seccompProfile": {"type": "RuntimeDefault"}}}}
-    context = {
-        "procMount": "Unmasked",
-        "appArmorProfile": {"type": "Localhost", "localhostProfile": "web"},
-    }
-    security = security_of(pod, {"securityContext": context})
-    assert (security.seccomp, security.apparmor) == (
-        SecurityProfile("RuntimeDefault"),
-        SecurityProfile("Localhost", "web"),
-    )
-    assert (security.read_only_paths, security.masked_paths) == ((), ())
-    own = {"seccompProfile": {"type": "Localhost", "localhostProfile": "audit.json"}}
-    expected = SecurityProfile("Localhost", "/var/lib/kubelet/seccomp/audit.json")
-    assert security_of(pod, {"securityContext": own}).seccomp == expected
 
 
 @pytest.mark.parametrize(("expression", "found"), [
@@ -238,36 +171,3 @@ def test_run_as_non_root_rejects_root(user: int | None, image_user: str, message
     except RuntimeFailure as failure:
         rejection = failure.message
     assert rejection == (message and f'{message} (pod: "shop-0_prod(u1)", container: c)')
-
-
-@pytest.mark.parametrize(("image", "policy"), [
-    ("web", "Always"), ("web:latest", "Always"), ("web:1", "IfNotPresent"), ("localhost:5000/web", "Always"),
-    ("web@sha256:ab", "IfNotPresent"),
-])  # fmt: skip
-def test_the_default_pull_policy_depends_on_the_tag(image: str, policy: str):
-    assert pull_policy({"image": image}) == policy
-
-
-async def test_only_the_pull_secrets_of_the_registry_are_used():
-    logins = b64encode(
-        b'{"auths": {"reg.test:5000": {"auth": "YW5uOnB3"}, "https://index.docker.io/v1/": {"username": "bob", "password": "x"}}}'
-    )
-
-    async def find_secret(resource: str, namespace: str, name: str) -> Object | None:
-        return {"data": {".dockerconfigjson": logins.decode()}} if name == "logins" else None
-
-    pod = {**POD, "spec": {"imagePullSecrets": [{"name": "no"}, {"name": "logins"}]}}
-    assert await pull_secrets(pod, "reg.test:5000/web:1", find_secret) == [PullSecret("ann", "pw")]
-    assert await pull_secrets(pod, "nginx", find_secret) == [PullSecret("bob", "x")]
-    assert await pull_secrets(pod, "elsewhere.test/web", find_secret) == []
-
-
-@pytest.mark.parametrize(
-    "logins", [{"auths": None}, {"auths": {"reg.test": {"auth": "/w=="}}}, {"auths": {"reg.test": 5}}]
-)
-async def test_invalid_pull_secrets_are_skipped(logins: Object):
-    async def find_secret(resource: str, namespace: str, name: str) -> Object | None:
-        return {"data": {".dockerconfigjson": b64encode(json.dumps(logins).encode()).decode()}}
-
-    pod = {**POD, "spec": {"imagePullSecrets": [{"name": "logins"}]}}
-    assert await pull_secrets(pod, "reg.test/web", find_secret) == []

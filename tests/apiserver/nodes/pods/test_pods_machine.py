@@ -9,8 +9,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from apiserver.nodes.pods.actions import ActionFailure
-from apiserver.nodes.runtime import Limits
-from apiserver.real_nodes.kubelet.configs import limits_of
 from tests import builders
 from tests.apiserver.nodes.pods.pod_simulation import START_S, Behavior, PodSimulation, shop_pod
 
@@ -452,25 +450,3 @@ def test_a_resize_that_fails_is_retried():
         f'ResizeError: Pod resize error: {summary},"error":"busy"}}',
         f"ResizeCompleted: Pod resize completed: {summary}}}",
     ]
-
-
-def test_the_limits_of_a_pod_apply_to_containers_without_limits():
-    shared = {"limits": {"cpu": "2", "memory": "1Gi"}, "requests": {"cpu": "1", "memory": "1Gi"}}
-    own = app_container("small", resources={"limits": {"cpu": "500m"}})
-    sim = PodSimulation(shop_pod(app_container("web"), own, resources=shared))
-    assert [
-        limits_of(sim.state_machine.size.allocated_resources(tracker))
-        for tracker in sim.state_machine.trackers.values()
-    ] == [
-        Limits(2000, 2000, 1 << 30, 1 << 30),
-        Limits(500, 500, 1 << 30, 1 << 30),
-    ]
-    assert "pod" not in sim.status["containerStatuses"][0]["resources"]
-    assert sim.status["allocatedResources"] == shared["requests"]
-    larger = {**shared, "limits": {"cpu": "3", "memory": "1Gi"}}
-    sim.state_machine.update({**sim.state_machine.pod, "spec": {**sim.state_machine.pod["spec"], "resources": larger}})
-    sim.settle()
-    assert sim.verbs("resize") == ["resize web", "resize small"]
-    sim.restart_kubelet()
-    sim.settle()
-    assert sim.verbs("resize") == []

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import pytest
@@ -15,3 +15,8 @@ def integration_after(count: int, values: Iterable[Any]) -> list[Any]:
     """
     values = list(values)
     return values[:count] + [pytest.param(value, marks=pytest.mark.integration) for value in values[count:]]
+
+
+def integration_if(is_expensive: Callable[[Any], bool], values: Iterable[Any]) -> list[Any]:
+    """Returns parameters of which `make integration` runs the expensive ones, and `make test` the others."""
+    return [pytest.param(value, marks=pytest.mark.integration) if is_expensive(value) else value for value in values]

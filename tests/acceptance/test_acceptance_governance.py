@@ -70,6 +70,7 @@ def scale_to_six(kube: LocalCluster) -> None:
     raise AssertionError(f"the autoscaler did not reach six pods: {status}")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kube", ["ours", ON_ETCD], indirect=True)
 def test_kubectl_with_autoscaler_webhook_and_aggregated_api(kube: LocalCluster, tmp_path: Path):
     kubectl = Kubectl(tmp_path, kube.url)

@@ -5,9 +5,12 @@ from __future__ import annotations
 import ast
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).resolve().parents[2]
 
 
+@pytest.mark.integration
 def test_no_named_tuple_has_a_mutable_default():
     sources = {path: path.read_text() for name in ("kvcluster", "apiserver") for path in (ROOT / name).rglob("*.py")}
     found = [

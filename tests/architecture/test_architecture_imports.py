@@ -159,6 +159,7 @@ def find_from_imports(node: ast.AST) -> Iterator[ast.ImportFrom]:
             yield from find_from_imports(child)
 
 
+@pytest.mark.integration
 def test_no_modules_import_each_other():
     """Imports inside of functions count, too."""
     files = [path for top in ("kvcluster", "apiserver") for path in sorted((ROOT / top).rglob("*.py"))]

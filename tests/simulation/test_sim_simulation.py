@@ -80,6 +80,7 @@ def test_a_seed_gives_the_same_run_again():
     assert any("fault: " in line for line in lines)
 
 
+@pytest.mark.integration
 def test_a_seed_gives_the_same_run_in_other_processes():
     def line(hash_seed: str) -> str:
         command = [sys.executable, "-m", "tests.simulation", "--seed", "7", "--steps", "300"]

@@ -13,6 +13,8 @@ from apiserver.errors import StatusError
 from kvcluster.support.security.pki import issue_serving, make_ca
 from tests.builders import config_map
 
+pytestmark = pytest.mark.integration
+
 OPERATOR = Path(__file__).parent / "operator_admission.py"
 
 

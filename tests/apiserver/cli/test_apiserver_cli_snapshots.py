@@ -19,6 +19,7 @@ from kvcluster.client.sync import connect
 from tests.apiserver.cli.processes import start
 from tests.apiserver.cli.test_apiserver_cli import up
 from tests.processes import find_binary, kubectl_command, run_etcd
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 DEAD_SINCE = "2024-05-01T10:00:00Z"
@@ -125,7 +126,7 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return file
 
 
-@pytest.mark.parametrize("arguments", [(), ("--processes", "--members", "3")], ids=str)
+@pytest.mark.parametrize("arguments", integration_after(1, [(), ("--processes", "--members", "3")]), ids=str)
 async def test_the_backup_of_a_real_cluster_can_be_looked_at(tmp_path: Path, backup: Path, arguments: tuple[str, ...]):
     async with up(tmp_path, "--from-snapshot", str(backup), *arguments) as (process, lines):
         kubectl = await asyncio.create_subprocess_exec(

@@ -12,6 +12,7 @@ import pytest
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.cluster import wait_devices
 from apiserver.nodes.simulated import DeviceSource
+from tests.repetitions import integration_after
 
 TEMPLATE = """
 apiVersion: resource.k8s.io/v1
@@ -52,7 +53,7 @@ spec: {hard: {gpu.nvidia.com.deviceclass.resource.k8s.io/devices: "8"}}
 """
 
 
-@pytest.fixture(scope="module", params=[0, 1], ids="seed {}".format)
+@pytest.fixture(scope="module", params=integration_after(1, [0, 1]), ids="seed {}".format)
 def running(request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
     with LocalCluster(nodes=2, devices="h100", time="manual", seed=request.param) as cluster:
         yield cluster

@@ -19,9 +19,10 @@ from tests.apiserver.cluster.scenarios import (
     World,
     running,
 )
+from tests.repetitions import integration_after
 
 
-@pytest.mark.parametrize("outage", OUTAGES)
+@pytest.mark.parametrize("outage", integration_after(4, OUTAGES))
 def test_running_pods_are_ready_after_an_outage(runner: asyncio.Runner, cluster: AsyncLocalCluster, outage: str):
     """Only an outage of the nodes themselves may make them unready for a while."""
 

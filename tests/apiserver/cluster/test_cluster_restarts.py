@@ -180,6 +180,7 @@ def warnings() -> Iterator[Warnings]:
     log.removeHandler(warnings)
 
 
+@pytest.mark.integration
 async def test_a_killed_member_of_the_store_is_replaced(tmp_path: Path, warnings: Warnings):
     async with SupervisedCluster(nodes=0, members=3, port=0, socket_dir=tmp_path, controllers=()) as cluster:
         os.kill(cluster.pid_of("m1"), signal.SIGKILL)

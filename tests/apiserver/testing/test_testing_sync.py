@@ -226,6 +226,7 @@ def _run_scenario(kube: LocalCluster) -> tuple[object, ...]:
     return pods, [line(request) for request in kube.requests.filter(resource="pods", verb="create")]
 
 
+@pytest.mark.integration
 def test_the_same_seed_gives_the_same_pods_and_requests():
     with LocalCluster(nodes=3, time="manual", seed=7) as kube:
         first = _run_scenario(kube)

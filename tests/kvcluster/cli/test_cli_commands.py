@@ -121,6 +121,7 @@ def test_status_says_what_fails_without_a_quorum(kvcluster: Command):
         assert kvcluster("down").code == 0
 
 
+@pytest.mark.integration
 def test_a_member_that_is_named_twice_is_killed_and_started_once(kvcluster: Command):
     try:
         assert kvcluster("up", "--members", "1", "--base-port", "0").code == 0
@@ -144,6 +145,7 @@ def test_status_watch_succeeds_when_the_cluster_is_stopped(kvcluster: Command, e
         kvcluster("down")
 
 
+@pytest.mark.integration
 def test_a_cluster_of_one_member_in_another_state_directory(kvcluster: Command, tmp_path: Path):
     directory = str(tmp_path / "here")
     up = kvcluster("up", "--replicas", "1", "--port", "0", "--state-dir", directory, "--json")

@@ -39,6 +39,7 @@ def kvcluster(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatc
         cli.run(["down"])
 
 
+@pytest.mark.integration
 def test_members_are_added_disturbed_and_removed(kvcluster: Command):
     def read(field: str, code: int = 0) -> list[object]:
         return [member[field] for member in json.loads(kvcluster("status --json", code))]
@@ -114,6 +115,7 @@ def test_the_members_cannot_inherit_one_data_directory(kvcluster: Command, monke
     assert "ETCD_DATA_DIR would apply to every member" in kvcluster("up --base-port 0", code=2)
 
 
+@pytest.mark.integration
 def test_up_keeps_the_changes_to_a_snapshot_when_all_members_have_exited(kvcluster: Command):
     with Cluster() as original:
         kvcluster(f"snapshot save backup.db --endpoints {original.url}")

@@ -23,6 +23,7 @@ async def states(cluster: ProcessCluster) -> dict[str, str]:
     return {row.name: row.state for row in await cluster.status()}
 
 
+@pytest.mark.integration
 async def test_an_isolated_leader_is_replaced_and_becomes_a_follower(tmp_path: Path):
     async with ProcessCluster(base_port=0, state_dir=tmp_path, serve_args=FAST, faults=True) as cluster:
         old = await cluster.wait_leader()

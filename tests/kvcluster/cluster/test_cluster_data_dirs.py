@@ -16,10 +16,11 @@ from kvcluster.config import ServerConfig
 from kvcluster.server import extract_database, restore_snapshot
 from kvcluster.support.process.private_dir import open_private_file
 from tests.ports import free_ports
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 
-@pytest.mark.parametrize("faults", [False, True])
+@pytest.mark.parametrize("faults", integration_after(1, [False, True]))
 async def test_a_cluster_whose_members_were_all_killed_starts_again(tmp_path: Path, faults: bool):
     """With `faults`, the proxy between the members still runs."""
     directories = {"state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
@@ -96,6 +97,7 @@ async def test_restored_members_are_started_with_their_data(tmp_path: Path, name
                 assert (await client.get(b"a")).kv
 
 
+@pytest.mark.integration
 async def test_members_begin_with_a_snapshot(tmp_path: Path):
     """Without a data directory they keep the data until the cluster is stopped, also when they are killed."""
     snapshot, state = tmp_path / "backup.db", tmp_path / "state"

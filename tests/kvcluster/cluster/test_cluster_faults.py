@@ -9,9 +9,10 @@ import pytest
 
 from kvcluster import AsyncCluster, ProcessCluster, connect
 from kvcluster.errors import CompactedError, LeaseNotFoundError, NoSpaceError
+from tests.repetitions import integration_after
 
 
-@pytest.fixture(params=[AsyncCluster, ProcessCluster])
+@pytest.fixture(params=integration_after(1, [AsyncCluster, ProcessCluster]))
 async def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[AsyncCluster | ProcessCluster]:
     """Three members, whose links can be cut."""
     fast = ["--heartbeat-interval", "50", "--election-timeout", "500"]

@@ -163,6 +163,7 @@ def use_and_compare(first: dict[int, Any], members: int, steps: list[Any]) -> No
     assert observe_new(members) == first[members]
 
 
+@pytest.mark.integration
 @settings(max_examples=6)
 @given(members=st.sampled_from([1, 3]), steps=st.lists(st.one_of(list_steps()), min_size=4, max_size=8))
 def test_no_use_of_a_cluster_changes_the_next_one(first: dict[int, Any], members: int, steps: list[Any]):

@@ -121,6 +121,7 @@ async def test_killing_the_leader_loses_no_acknowledged_write(tmp_path: Path):
         await check_old_identity_is_rejected(cluster, killed)
 
 
+@pytest.mark.integration
 async def test_killing_all_members_with_disks_loses_no_acknowledged_write(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
     async with (

@@ -42,6 +42,7 @@ def mirroring(binary: str, source: Side, destination: Side, *flags: str) -> Iter
         assert process.poll() is None, "make-mirror ended by itself"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "label", [pytest.param(label, marks=pytest.mark.slow if label == "system" else ()) for label in BINARIES]
 )

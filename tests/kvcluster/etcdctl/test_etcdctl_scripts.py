@@ -29,6 +29,8 @@ def cases() -> Iterator[object]:
                 marks = [pytest.mark.xfail(reason=script.xfail, strict=True)] if script.xfail else []
                 if label == "system":
                     marks.append(pytest.mark.slow)
+                if script.fresh:
+                    marks.append(pytest.mark.integration)  # it starts two clusters of its own
                 yield pytest.param(script, label, id=f"{file.stem}: {script.title} ({label})", marks=marks)
 
 

@@ -129,6 +129,7 @@ async def test_a_real_etcd_continues_with_our_snapshot(tmp_path: Path):
             await check_users(client, client_url)
 
 
+@pytest.mark.integration
 @needs_etcd
 async def test_our_server_continues_with_a_snapshot_of_etcd(tmp_path: Path):
     with serving("etcd", 1, tmp_path) as side:
@@ -156,6 +157,7 @@ async def test_our_server_continues_with_a_snapshot_of_etcd(tmp_path: Path):
         await run(*kvcluster, "save", str(tmp_path / "by root.db"), *as_root)
 
 
+@pytest.mark.integration
 async def test_a_cluster_of_three_can_be_restored_from_one_snapshot(tmp_path: Path):
     async with running() as server, await connect(server.client_url) as client:
         await client.put(b"k", b"v")

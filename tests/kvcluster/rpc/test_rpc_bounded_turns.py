@@ -22,6 +22,7 @@ from kvcluster.mvcc import KeyValue, TierLimits
 from kvcluster.rpc import AuthOptions
 from kvcluster.steps import RECORD_COST
 from kvcluster.wire import UNARY
+from tests.repetitions import integration_if
 
 from .conftest import Bench, FakeCall
 
@@ -242,7 +243,7 @@ def find_growth(path: str, requests: list[dict[str, Any]], seen_keys: set[bytes]
 
 
 @pytest.mark.parametrize("combinations", [10, pytest.param(200, marks=pytest.mark.slow)])
-@pytest.mark.parametrize("path", METHODS)
+@pytest.mark.parametrize("path", integration_if(lambda path: path.endswith(("/Txn", "/Watch")), METHODS))
 def test_the_work_of_a_turn_does_not_grow_with_the_store(path: str, combinations: int, seen_keys: set[bytes]) -> None:
     assert find_growth(path, generate_requests(path, combinations), seen_keys) == []
 

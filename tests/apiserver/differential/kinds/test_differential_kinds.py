@@ -43,6 +43,7 @@ class Faulty:
         return response._replace(body=json.dumps(body).encode())
 
 
+@pytest.mark.integration
 def test_the_responses_equal_those_of_kube_apiserver():
     comparison = replay_file(SAMPLE)
     assert not comparison.findings, "\n".join(comparison.report(400))

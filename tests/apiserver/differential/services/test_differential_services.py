@@ -7,9 +7,10 @@ import pytest
 from tests.apiserver.differential import recordings
 from tests.apiserver.differential.services.run import TESTDATA, replay
 from tests.apiserver.differential.services.session import NETWORKS
+from tests.repetitions import integration_after
 
 
-@pytest.mark.parametrize("cluster", NETWORKS)
+@pytest.mark.parametrize("cluster", integration_after(1, NETWORKS))
 async def test_changes_of_a_service_get_the_recorded_responses(cluster: str):
     differences = await replay(cluster, recordings.load(TESTDATA / f"{cluster}.jsonl.xz"))
     assert not differences, "\n".join(differences)

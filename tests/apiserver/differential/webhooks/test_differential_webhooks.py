@@ -39,6 +39,7 @@ def test_a_seed_determines_its_scenario():
     assert generate("1") == generate("1") != generate("2")
 
 
+@pytest.mark.integration
 async def test_reviews_responses_and_stored_objects_equal_those_of_kube_apiserver(player: Player):
     report = Report()
     for scenario in recordings.load(SAMPLE):

@@ -18,6 +18,7 @@ from kvcluster import AsyncCluster
 from tests.apiserver.server.crd_cases import cases
 from tests.apiserver.server.crd_cases.player import Player
 from tests.apiserver.servers import running
+from tests.repetitions import integration_if
 from tests.waiting import WAIT_S
 
 FILES = sorted(cases.TESTDATA.glob("*.jsonl"))
@@ -38,7 +39,7 @@ async def play(version: KubernetesVersion, played: Iterable[cases.Case], known: 
     return differences
 
 
-@pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)
+@pytest.mark.parametrize("file", integration_if(lambda file: file.stem == "general", FILES), ids=lambda file: file.stem)
 async def test_responses_are_those_of_kubernetes(file: Path):
     assert await play("1.34", cases.load(file)) == {}
 

@@ -75,6 +75,7 @@ async def test_every_method_on_every_path_is_routed_as_in_kubernetes(api: Api, n
     assert_explained(differences, OTHER_ROUTES | newer)
 
 
+@pytest.mark.integration
 @both_versions(NEWER_OUTCOMES)
 async def test_every_subresource_changes_the_same_fields_as_in_kubernetes(api: Api, newer: dict[str, str]):
     differences = {}

@@ -9,9 +9,9 @@
     envtest                                 write replacements for the binaries of envtest
     image, kubeconfig                       manage container images; issue a kubeconfig for a user
 
-app.py defines the commands and their flags. Each command imports its implementation lazily. An invalid flag gives exit
-code 2 and a failure gives 1, each with a one-line error message. Ctrl-C and SIGTERM stop a command with exit code 0;
-only an interrupted `explore` exits with 130, so that it does not pass in CI.
+app.py defines the commands and their flags, and help_sections.py groups them for --help. Each command imports its
+implementation lazily. An invalid flag gives exit code 2 and a failure gives 1, each with a one-line error message. Ctrl-C
+and SIGTERM stop a command with exit code 0; only an interrupted `explore` exits with 130, so that it does not pass in CI.
 
 `serve` bypasses click: it takes kube-apiserver's flags in Go's notation (serve_flags.py), and must start fast.
 """

@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from apiserver.cli import images
+from apiserver.cli import help_sections, images
 from apiserver.cli.options import RuntimeOptions, SchedulerOptions, UpOptions
 from apiserver.cli.serve_command import main_serve
 from apiserver.cli.serve_flags import ComponentOptions
@@ -19,6 +19,7 @@ from apiserver.features import DEFAULT_VERSION, KubernetesVersion
 from kvcluster.cli.click_flags import (
     PASS_ON_UNKNOWN,
     PATH,
+    CommandWithSections,
     Group,
     click_type,
     list_option,
@@ -30,7 +31,7 @@ from kvcluster.cli.click_flags import (
 from kvcluster.support.configuration.settings import arguments_of, split_list
 
 
-@click.group(cls=Group)
+@click.group(cls=Group, sections=help_sections.COMMANDS)
 @version_option(lambda: f"Kubernetes {KUBERNETES_VERSION}")
 def app() -> None:
     """Run a Kubernetes control plane in Python: a whole cluster (up), or a single component. For development and tests."""
@@ -86,14 +87,14 @@ control_socket_option = option(
 )
 
 
-@app.command()
+@app.command(cls=CommandWithSections, sections=help_sections.UP)
 @with_flags("options", UpOptions)
 @option("--detach", is_flag=True, help="Run in the background: return when the nodes are Ready.")
 @state_dir_option
 @log_level_option
 @click.pass_context
 def up(context: click.Context, options: UpOptions, detach: bool, state_dir: Path | None, log_level: str) -> None:
-    """Start a whole cluster and keep it running until Ctrl-C, or in the background until `apiserver down`."""
+    """Start a whole cluster. It runs until Ctrl-C, or in the background until `apiserver down`."""
     if detach:
         for flag, needs_stdin in (
             ("--exit-with-stdin", options.exits_with_stdin),
@@ -134,7 +135,7 @@ def status(state_dir: Path | None, json: bool) -> None:
 @option("--actor", default="", help="Only changes by this client or user, such as scheduler.")
 @running_cluster_option
 def watch(object: str, namespace: str | None, actor: str, kubeconfig: Path | None) -> None:
-    """Stream the cluster's activity: one line for each change, with its author."""
+    """Stream the cluster's activity. Each change is one line, with its author."""
     from apiserver.cli.watching import Filter, run_watch
 
     sys.exit(run_watch(kubeconfig, Filter(object, namespace, actor)))
@@ -167,7 +168,7 @@ def why(object: str, namespace: str | None, kubeconfig: Path | None) -> None:
 @option("--namespace", "-n", help="Only the pods in this namespace. Default: all.")
 @running_cluster_option
 def top(namespace: str | None, kubeconfig: Path | None) -> None:
-    """Show unready objects with their reasons, then members, nodes and pods. Problems are listed first."""
+    """Show unready objects, members, nodes and pods. Problems are listed first, with their reasons."""
     from apiserver.cli.top import run_top
 
     sys.exit(run_top(kubeconfig, namespace))
@@ -243,7 +244,9 @@ def try_(
     sys.exit(run_try(manifests, nodes, devices, service, output, summary, kubernetes_version, is_strict=strict))
 
 
-@app.command(context_settings={"allow_interspersed_args": False})
+@app.command(
+    cls=CommandWithSections, sections=help_sections.EXPLORE, context_settings={"allow_interspersed_args": False}
+)
 @click.argument(
     "operator",
     nargs=-1,
@@ -346,7 +349,7 @@ def explore(
     steps: Path | None, sample: tuple[Path, ...], setup: tuple[Path, ...], faults: str, properties: str,
     mask: tuple[str, ...], patience: float, kubernetes_version: KubernetesVersion, **options: Any,
 ) -> None:  # fmt: skip
-    """Find bugs in an operator: check properties of its samples, and inject a fault at each of its writes.
+    """Find bugs in an operator. This checks properties of its samples, and injects a fault at each of its writes.
 
     Exit code 1 if there are alarms, 2 if the exploration could not run or tested nothing, 130 or 143 if it was
     interrupted.
@@ -401,7 +404,7 @@ def start(names: tuple[str, ...], kubeconfig: Path | None) -> None:
 @app.command(add_help_option=False, context_settings=PASS_ON_UNKNOWN)
 @click.pass_context
 def serve(context: click.Context) -> None:
-    """Run only the API server, on an existing etcd or kvcluster store. It takes kube-apiserver's flags."""
+    """Run only the API server, on any etcd. It takes kube-apiserver's flags."""
     sys.exit(main_serve(context.args))
 
 
@@ -418,7 +421,7 @@ def serve(context: click.Context) -> None:
 def envtest(
     context: click.Context, components: ComponentOptions, kubernetes_version: KubernetesVersion, bin_dir: Path | None
 ) -> None:
-    """Write etcd, kube-apiserver and kubectl for envtest, and print their directory.
+    """Write etcd, kube-apiserver and kubectl for envtest. Their directory is printed.
 
     Use it as in: export KUBEBUILDER_ASSETS=$(apiserver envtest). All other flags of `apiserver serve` can be given too.
     """
@@ -445,7 +448,7 @@ def scheduler(
     feature_gates: str,
     log_level: str,
 ) -> None:
-    """Run only the scheduler, for an existing API server; or `simulate` it."""
+    """Run only the scheduler, or `simulate` it. Running it needs an existing API server."""
     if context.invoked_subcommand is not None:
         return
     if kubeconfig is None:

@@ -14,7 +14,7 @@ import click
 from kvcluster.cli.click_flags import PATH, Group, option
 from kvcluster.support.terminal import echo
 
-app = Group("image", help="Build, load, run and list images for the nodes of `up --runtime cri`.")
+app = Group("image", help="Build, load, run and list images for `up --runtime cri`.")
 
 
 @app.command()

@@ -17,7 +17,7 @@ from apiserver.cli.upstream_flags import UPSTREAM_FLAGS, ValueType
 from apiserver.config import IP_ADDRESS, ApiServerConfig
 from apiserver.features import RELEASES
 from kvcluster.client import TlsConfig
-from kvcluster.support.configuration.go_flags import format_flags, parse_bool, parse_int, read_flags
+from kvcluster.support.configuration.go_flags import parse_bool, parse_int, read_flags
 from kvcluster.support.configuration.settings import (
     LIST,
     Flag,
@@ -261,6 +261,9 @@ def _parse_value(setting: Setting, raw: str) -> object:
 
 def help_text() -> str:
     """Returns the output of --help."""
+    from apiserver.cli.help_sections import SERVE  # noqa: PLC0415 - only --help needs it
+    from kvcluster.support.configuration.flag_help import format_flags  # noqa: PLC0415 - only --help needs it
+
     supported = {}
     for name, setting in _settings().items():
         default = DEFAULTS.get(name, setting.default_argument)
@@ -272,6 +275,6 @@ def help_text() -> str:
         "",
         "Run only the API server, on an existing etcd or kvcluster store. It takes kube-apiserver's flags, in Go's notation.",
         "",
-        *format_flags(supported, ignored, rejected),
+        *format_flags(supported, SERVE, ignored, rejected),
     ]
     return "\n".join(lines)

@@ -1,6 +1,7 @@
 """The `kvcluster` command line: serve, up, status, down, snapshot, bench and the fault injection commands.
 
 app.py defines the commands, serving.py runs a member, and clusters.py, snapshots.py and bench.py implement the rest.
+help_sections.py groups the commands and their flags for --help.
 A usage error exits with code 2 and a failure with code 1, each with one line that says what to do. Ctrl-C and SIGTERM
 stop every command within two seconds.
 

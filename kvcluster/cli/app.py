@@ -6,6 +6,7 @@ import sys
 
 import click
 
+from kvcluster.cli import help_sections
 from kvcluster.cli.bench import bench
 from kvcluster.cli.bench_sweep import sweep
 from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, Group, version_option
@@ -19,7 +20,7 @@ def _etcd_version() -> str:
     return f"etcd {SERVER_VERSION}"
 
 
-@click.group(cls=Group)
+@click.group(cls=Group, sections=help_sections.COMMANDS)
 @version_option(_etcd_version)
 def app() -> None:
     """Run an etcd-compatible key-value store in Python, and load-test any etcd."""

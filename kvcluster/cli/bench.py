@@ -22,9 +22,11 @@ from typing import Any, get_args, get_origin
 
 import click
 
+from kvcluster.cli import help_sections
 from kvcluster.cli.bench_compare import compare_command, report_verdicts
 from kvcluster.cli.bench_etcd import translate
 from kvcluster.cli.click_flags import (
+    CommandWithSections,
     Decorator,
     Group,
     click_type,
@@ -220,7 +222,7 @@ def _add_command(workload: str, help_text: str, fields: dict[str, Flag]) -> None
     if "endpoints" not in fields:  # kube-watch has the connection flags of an API server
         options.insert(0, with_flags("connection", ConnectionFlags))
 
-    @bench.command(workload, help=help_text)
+    @bench.command(workload, help=help_text, cls=CommandWithSections, sections=help_sections.BENCH)
     @with_options(*build_arguments(workload), *options)
     def command(**values: Any) -> None:
         sys.exit(run_bench(workload, values))

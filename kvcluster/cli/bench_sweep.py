@@ -18,6 +18,7 @@ from typing import Any
 
 import click
 
+from kvcluster.cli import help_sections
 from kvcluster.cli.bench import (
     OUTPUT,
     WORKLOADS,
@@ -32,6 +33,7 @@ from kvcluster.cli.bench import (
 )
 from kvcluster.cli.bench_compare import INCONCLUSIVE
 from kvcluster.cli.click_flags import (
+    CommandWithSections,
     Group,
     with_flags,
     with_options,
@@ -80,7 +82,7 @@ def _add_command(workload: str, help_text: str, fields: dict[str, Flag]) -> None
         groups = build_option("groups", list[str], [single.default], GROUPS_HELP, envvar=single.flag.envvar)
         options.append(with_flags("connection", ConnectionFlags, without=["endpoints"]))
 
-    @sweep.command(workload, help=help_text)
+    @sweep.command(workload, help=help_text, cls=CommandWithSections, sections=help_sections.BENCH)
     @with_options(*build_arguments(workload), groups, *options)
     def command(**values: Any) -> None:
         has_rate = click.get_current_context().get_parameter_source("rate") is click.ParameterSource.COMMANDLINE

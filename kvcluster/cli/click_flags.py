@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import platform
 import sys
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
@@ -24,13 +24,62 @@ PASS_ON_UNKNOWN = {"ignore_unknown_options": True, "allow_extra_args": True}
 """The context settings of a command that finds all other arguments in `context.args`."""
 
 
+def _write_sections(
+    formatter: click.HelpFormatter, rows: Mapping[str, tuple[str, str]], sections: Mapping[str, str]
+) -> None:
+    """Writes the rows of flags or subcommands, which are given by name, under the titles of their sections."""
+    from kvcluster.support.configuration.flag_help import divide_into_sections  # noqa: PLC0415 - only --help needs it
+
+    for title, section in divide_into_sections(rows, sections).items():
+        with formatter.section(title):
+            formatter.write_dl(section)
+
+
+class CommandWithSections(click.Command):
+    """A command with many flags, which --help shows in sections.
+
+    Args:
+        sections: A table of `help_sections.py`, with the names of the flags.
+    """
+
+    def __init__(self, *arguments: Any, sections: Mapping[str, str], **attributes: Any) -> None:
+        super().__init__(*arguments, **attributes)
+        self.sections = sections
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        rows = {}
+        for parameter in self.get_params(ctx):
+            row = parameter.get_help_record(ctx)
+            if isinstance(parameter, click.Option) and row is not None:
+                rows[parameter.opts[0].removeprefix("--")] = row
+        _write_sections(formatter, rows, self.sections)
+
+
 class Group(click.Group):
-    """Commands that --help lists in the order of their definition, which keeps related ones together."""
+    """A command with subcommands. Its --help shows the whole first sentence of each subcommand's help.
+
+    Args:
+        sections: A table of `help_sections.py`, with the names of the subcommands. Without it, --help lists the
+            subcommands in the order of their definition.
+    """
 
     group_class = type  # subgroups have this class, too
 
+    def __init__(self, *arguments: Any, sections: Mapping[str, str] | None = None, **attributes: Any) -> None:
+        super().__init__(*arguments, **attributes)
+        self.sections = sections
+
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.commands)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        name_width = max(map(len, self.commands))
+        rows = {}
+        for name, command in self.commands.items():
+            # click would cut the summary off at the end of the line. Without a limit, a long summary is wrapped.
+            summary = command.get_short_help_str(limit=sys.maxsize)
+            rows[name] = name.ljust(name_width), summary  # the summaries of all sections start in the same column
+        _write_sections(formatter, rows, self.sections or {"Commands": " ".join(rows)})
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

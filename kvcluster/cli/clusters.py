@@ -305,7 +305,7 @@ def status(watch: bool, timeline: bool, state_dir: Path | None, json: bool) -> N
 @_cluster_command
 @click.argument("name", default="", metavar="[NAME]", help="Connect to this member only, such as m0 or leader.")
 async def env(cluster: ProcessCluster, name: str) -> Done:
-    """Print the environment variables for etcdctl: eval "$(kvcluster env)"."""
+    """Print the environment variables for etcdctl. Use it as in: eval "$(kvcluster env)"."""
     if name:
         (name,) = await cluster.resolve(name)
     variables = cluster.environment(name)

@@ -18,7 +18,7 @@ from typing import Any
 
 from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError
-from kvcluster.support.configuration.go_flags import Value, format_flags, parse_bool, parse_int, read_flags
+from kvcluster.support.configuration.go_flags import Value, parse_bool, parse_int, read_flags
 from kvcluster.support.configuration.settings import settings_of, split_list
 
 FLAGS: dict[str, tuple[Value, str]] = {
@@ -199,12 +199,15 @@ def _split(argument: str) -> tuple[str, str | None]:
 
 
 def help_text() -> str:
+    from kvcluster.cli.help_sections import SERVE  # noqa: PLC0415 - only --help needs it
+    from kvcluster.support.configuration.flag_help import format_flags  # noqa: PLC0415 - only --help needs it
+
     lines = [
         "Usage: kvcluster serve [flags]",
         "",
         "Run one member of an etcd-compatible store. It accepts etcd's flags, and keeps its data in memory without --data-dir.",
         "A flag can also be set by an environment variable: --listen-client-urls by ETCD_LISTEN_CLIENT_URLS.",
         "",
-        *format_flags(FLAGS, IGNORED, REJECTED),
+        *format_flags(FLAGS, SERVE, IGNORED, REJECTED),
     ]
     return "\n".join(lines)

@@ -2,6 +2,7 @@
 
 settings        flags, declared as fields of a configuration
 go_flags        command lines in the notation of Go
+flag_help       the sections of --help
 tls_files       the TLS settings of a listener or a peer
 arguments       function signatures, for editors and for error messages
 argument_types  checks the arguments of public functions against their annotations

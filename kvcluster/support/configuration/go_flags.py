@@ -11,8 +11,7 @@ Upstream: Go's package flag, which etcd uses, and spf13/pflag, which Kubernetes 
 from __future__ import annotations
 
 import re
-import textwrap
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 
 from kvcluster.support.errors import ConfigError
 
@@ -54,17 +53,3 @@ def parse_int(location: str, raw: str) -> int:
         return int(raw, 8 if re.fullmatch(r"[+-]?0[0-9_]+", raw) else 0)
     except ValueError:
         raise ConfigError(f'{location}: expected a number, not "{raw}"') from None
-
-
-def format_flags(
-    supported: Mapping[str, tuple[Value, str]], ignored: Iterable[str], rejected: Mapping[str, str]
-) -> list[str]:
-    """Returns the lines of --help. `supported` has defaults and descriptions, and `rejected` has reasons."""
-    lines = []
-    for name, (default, description) in supported.items():
-        shown = str(default).lower() if isinstance(default, bool) else default
-        lines += [f"  --{name}" + (f" (default {shown})" if shown not in ("", "false") else ""), f"      {description}"]
-    names = " ".join(f"--{name}" for name in ignored)
-    lines += ["", "Accepted without effect:"]
-    lines += textwrap.wrap(names, 100, initial_indent="  ", subsequent_indent="  ", break_on_hyphens=False)
-    return [*lines, "", "Not supported:", *(f"  --{name}: {reason}" for name, reason in rejected.items())]

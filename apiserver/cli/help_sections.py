@@ -1,0 +1,70 @@
+"""The sections in the --help of `apiserver`, and of its commands with many flags.
+
+Each table has the title of a section, and the names of its subcommands or flags. --help keeps this order, so the common
+ones come first.
+"""
+
+COMMANDS = {
+    "Run a cluster": "up status down",
+    "Observe a cluster": "why top watch history dashboard",
+    "Test manifests and operators": "try explore envtest",
+    "Inject faults": "kill pause start",
+    "Run a single component": "serve scheduler controllers nodes",
+    "Credentials and images": "kubeconfig image",
+}
+
+_API_SERVER = {
+    "APIs and admission": """
+        feature-gates runtime-config enable-admission-plugins disable-admission-plugins allow-privileged
+        default-not-ready-toleration-seconds default-unreachable-toleration-seconds
+    """,
+    "TLS": "tls cert-dir tls-cert-file tls-private-key-file tls-min-version",
+    "Authentication and authorization": """
+        authorization-mode client-ca-file token-auth-file anonymous-auth enable-bootstrap-token-auth insecure
+    """,
+    "Service account tokens": """
+        service-account-issuer service-account-signing-key-file service-account-key-file
+        service-account-max-token-expiration service-account-extend-token-expiration api-audiences
+    """,
+    "Services": "service-cluster-ip-range service-node-port-range advertise-address endpoint-reconciler-type",
+    "Limits and retention": """
+        max-requests-inflight max-mutating-requests-inflight event-ttl max-events etcd-compaction-interval
+    """,
+    "Audit log": "audit-log-path audit-policy-file audit-log-maxsize audit-log-maxbackup audit-log-maxage",
+    "Connections to kubelets": """
+        kubelet-preferred-address-types kubelet-certificate-authority kubelet-client-certificate kubelet-client-key
+    """,
+    "Front proxies and aggregated APIs": """
+        requestheader-client-ca-file requestheader-allowed-names requestheader-username-headers
+        requestheader-group-headers requestheader-extra-headers-prefix requestheader-uid-headers
+        proxy-client-cert-file proxy-client-key-file aggregator-reject-forwarding-redirect
+    """,
+}
+"""The flags of ApiServerConfig, which `up` and `serve` share."""
+
+UP = {
+    "Common options": "nodes apply detach kubernetes-version runtime kubeconfig port log-level help",
+    "Nodes, scheduler and controllers": "devices runtime-socket scheduler-plugin scheduler-config controllers cloud",
+    "Data and processes": "data-dir from-snapshot members processes state-dir",
+    "Tests and scripts": "test-api time seed json ready-file exit-with-stdin",
+    "Addresses": "host store-port",
+    **_API_SERVER,
+}
+
+SERVE = {
+    "Common options": "etcd-servers port admin-kubeconfig kubernetes-version log-level v version help",
+    "Connection to the store": "etcd-cafile etcd-certfile etcd-keyfile etcd-prefix",
+    "Addresses": "host bind-address secure-port",
+    "Other components": "controllers nodes node-metrics default-service-accounts control-socket",
+    "Tests": "test-api time envtest",
+    **_API_SERVER,
+}
+
+EXPLORE = {
+    "Common options": "setup sample budget jobs help",
+    "The operator": "deployment env patience clock-rate",
+    "Properties": "properties all-fields",
+    "Faults": "steps faults only skip list all-writes shard",
+    "Results": "output accepted mask strict artifacts rbac",
+    "The cluster": "nodes controllers kubernetes-version",
+}

@@ -1,0 +1,139 @@
+"""--help shows long lists of subcommands and flags in sections, cuts no summary off, and imports no application.
+
+If a test here reports a new subcommand or flag, add its name to `help_sections.py` of its command line.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from apiserver.cli import help_sections as apiserver_sections
+from apiserver.cli import serve_flags as apiserver_serve
+from apiserver.cli.app import app as apiserver_app
+from kvcluster.cli import flags as kvcluster_serve
+from kvcluster.cli import help_sections as kvcluster_sections
+from kvcluster.cli.app import app as kvcluster_app
+from kvcluster.support.configuration.flag_help import UNGROUPED
+from tests.processes import list_modules
+
+LONGEST_SECTION = 12
+"""A longer list of subcommands or flags must be divided."""
+LISTS_OF_UNSUPPORTED_FLAGS = ("Accepted without effect", "Not supported")
+APPLICATIONS = (
+    "kvcluster.bench",
+    "apiserver.dashboard",
+    "apiserver.explore",
+    "apiserver.manifest_check",
+    "apiserver.real_nodes",
+)
+APPS = {"kvcluster": kvcluster_app, "apiserver": apiserver_app}
+GO_HELP = {"kvcluster serve": kvcluster_serve.help_text, "apiserver serve": apiserver_serve.help_text}
+
+
+def walk(path: str, command: click.Command) -> Iterator[tuple[str, click.Command]]:
+    yield path, command
+    if isinstance(command, click.Group):
+        for name, subcommand in command.commands.items():
+            yield from walk(f"{path} {name}", subcommand)
+
+
+COMMANDS = dict([*walk("kvcluster", kvcluster_app), *walk("apiserver", apiserver_app)])
+GROUPS = [path for path, command in COMMANDS.items() if isinstance(command, click.Group)]
+
+
+def read_help(path: str, width: int = 80) -> str:
+    if path in GO_HELP:
+        return GO_HELP[path]()
+    executable, *subcommands = path.split()
+    result = CliRunner().invoke(APPS[executable], [*subcommands, "--help"], terminal_width=width)
+    assert result.exit_code == 0, result.output
+    return result.output
+
+
+def read_sections(path: str) -> dict[str, list[str]]:
+    """Returns the subcommands and flags, without dashes, that --help shows under each title."""
+    sections = {}
+    for title, body in re.findall(r"^(\S.*):\n((?:  .*\n)+)", read_help(path) + "\n", re.MULTILINE):
+        if title not in LISTS_OF_UNSUPPORTED_FLAGS:
+            names = re.findall(r"^  (?:-\w, )?(?:--)?([^\s,]+)", body, re.MULTILINE)
+            sections[title] = names
+    return sections
+
+
+def read_names(path: str) -> list[str]:
+    return [name for names in read_sections(path).values() for name in names]
+
+
+@pytest.mark.parametrize("path", COMMANDS)
+def test_every_subcommand_and_flag_is_in_one_short_section(path: str):
+    sections = read_sections(path)
+    assert sections.get(UNGROUPED) is None
+    for title, names in sections.items():
+        assert len(names) <= LONGEST_SECTION, f"divide the section {title!r}"
+
+    command = COMMANDS[path]
+    expected = list(command.commands) if isinstance(command, click.Group) else []
+    for parameter in command.params:
+        if isinstance(parameter, click.Option):
+            expected.append(parameter.opts[0].removeprefix("--"))
+    shown = read_names(path)
+    assert [name for name in expected if shown.count(name) != 1] == []
+
+
+@pytest.mark.parametrize(
+    ("table", "paths"),
+    [
+        (kvcluster_sections.COMMANDS, ["kvcluster"]),
+        (kvcluster_sections.SERVE, ["kvcluster serve"]),
+        (kvcluster_sections.BENCH, [path for path in COMMANDS if path.startswith("kvcluster bench ")]),
+        (apiserver_sections.COMMANDS, ["apiserver"]),
+        (apiserver_sections.UP, ["apiserver up"]),
+        (apiserver_sections.SERVE, ["apiserver serve"]),
+        (apiserver_sections.EXPLORE, ["apiserver explore"]),
+    ],
+)
+def test_a_table_has_only_names_that_exist_and_each_once(table: dict[str, str], paths: list[str]):
+    names = " ".join(table.values()).split()
+    shown = {name for path in paths for name in read_names(path)}
+    assert set(names) - shown == set()
+    assert len(names) == len(set(names))
+
+
+@pytest.mark.parametrize("width", [50, 80])
+@pytest.mark.parametrize("path", GROUPS)
+def test_the_summary_of_a_subcommand_is_its_whole_first_sentence(path: str, width: int):
+    shown = "".join(read_help(path, width).split())  # a line may be wrapped at any space or hyphen
+    for name, subcommand in COMMANDS[path].commands.items():
+        first_sentence = re.match(r".+?\.(?=\s|$)", subcommand.help, re.DOTALL)[0]
+        assert name + "".join(first_sentence.split()) in shown
+
+
+def test_the_common_subcommands_and_flags_come_first():
+    for path in APPS:
+        assert read_names(path)[:4] == ["version", "help", "up", "status"]
+    assert read_names("apiserver up")[:3] == ["nodes", "apply", "detach"]
+
+
+PRINT_EVERY_HELP = """
+import contextlib, io, sys
+from apiserver.cli.app import app as apiserver
+from kvcluster.cli.app import app as kvcluster
+
+for path in {paths}:
+    executable, *subcommands = path.split()
+    app = apiserver if executable == "apiserver" else kvcluster
+    with contextlib.redirect_stdout(io.StringIO()) as output, contextlib.suppress(SystemExit):
+        app([*subcommands, "--help"])
+    assert "Usage: " in output.getvalue(), path
+print(*sys.modules)
+"""
+
+
+def test_help_imports_no_application():
+    modules = list_modules(PRINT_EVERY_HELP.format(paths=list(COMMANDS)))
+    assert modules.intersection(APPLICATIONS) == set()

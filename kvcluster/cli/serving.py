@@ -44,7 +44,7 @@ Python's default, 5 ms, is longer than most fsyncs.
 def main_serve(arguments: Sequence[str]) -> int:
     """Parses the flags and runs the member. Returns the exit code; 2 for an invalid flag."""
     if {"--help", "-help", "-h"} & set(arguments):
-        echo(help_text())
+        echo(f"{help_text()}\n", end="")  # in one write, because `head` may close the pipe
         return 0
     if {"--version", "-version"} & set(arguments):
         echo(f"etcd Version: {SERVER_VERSION}\nkvcluster, Python {sys.version.split()[0]}")

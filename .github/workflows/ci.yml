@@ -49,7 +49,7 @@ jobs:
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends nftables iproute2 uidmap busybox-static nginx-light containernetworking-plugins faketime
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: make test
+      - run: make --keep-going test integration
 
   # Real nodes are not prepared here, so their tests are skipped.
   test-on-arm-and-macos:

@@ -51,7 +51,7 @@ jobs:
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: make --keep-going test integration
 
-  # Real nodes are not prepared here, so their tests are skipped.
+  # These runners allow no user namespaces, so the test of real nodes is skipped.
   test-on-arm-and-macos:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 45

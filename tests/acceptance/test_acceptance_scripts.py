@@ -1,6 +1,6 @@
 """The real kubectl runs scripts/*.txt: the newest one on every kind of store, version 1.20 on a store with one member.
 
-`make test` runs the scripts on three members. `make slow` also runs them on one member and on a real etcd.
+`make integration` runs the scripts on three members. `make slow` also runs them on one member and on a real etcd.
 """
 
 from __future__ import annotations

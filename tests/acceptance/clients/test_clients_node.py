@@ -19,14 +19,16 @@ pytestmark = pytest.mark.integration
 
 TESTS = Path(__file__).parent / "client_node.test.mjs"
 MODULES = Path(sys.prefix) / "node"
-"""Where `make test` installs the client."""
+"""Where `make integration` installs the client."""
 
 
 def run_tests(kubeconfig: str, home: Path, *flags: str) -> None:
     """Runs `node --test` with these flags."""
     node = find_binary("node")
     if node is None or not (MODULES / "node_modules" / "@kubernetes" / "client-node").is_dir():
-        pytest.skip("node or @kubernetes/client-node is missing; `make test` installs the package if there is npm")
+        pytest.skip(
+            "node or @kubernetes/client-node is missing; `make integration` installs the package if there is npm"
+        )
     environment = {
         "PATH": os.environ["PATH"],
         "HOME": str(home),

@@ -17,6 +17,7 @@ from tests.apiserver.cluster.outages import OUTAGES
 from tests.apiserver.cluster.scenarios import (
     DEPLOYMENT,
     World,
+    cron_job,
     running,
 )
 from tests.repetitions import integration_after
@@ -81,5 +82,15 @@ def test_controllers_resume_soon_however_long_their_backoff_has_grown(
             await cluster.clock.advance(minutes=11)  # an exponential backoff would retry after 655 s and after 1,310 s
         await cluster.clock.advance(RECOVERY_S)
         assert running(3)(await cluster.objects.list("pods"))
+
+    runner.run(check())
+
+
+def test_a_pod_that_finishes_at_once_has_an_address(runner: asyncio.Runner, cluster: AsyncLocalCluster):
+    async def check() -> None:
+        await cluster.reset()
+        await cron_job(World(cluster))
+        (status,) = [pod["status"] for pod in await cluster.objects.list("pods")]
+        assert status["phase"] == "Succeeded" and status["podIP"]
 
     runner.run(check())

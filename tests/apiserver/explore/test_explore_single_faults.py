@@ -286,15 +286,6 @@ def test_a_cron_job_records_its_last_schedule_after_a_rejected_status_write(
     assert runner.run(compare()) == ""
 
 
-def test_a_pod_that_finishes_at_once_has_an_address(runner: asyncio.Runner, cluster: AsyncLocalCluster):
-    async def check() -> None:
-        await run(cluster, cron_job)
-        (status,) = [pod["status"] for pod in await cluster.objects.list("pods")]
-        assert status["phase"] == "Succeeded" and status["podIP"]
-
-    runner.run(check())
-
-
 def test_a_rejected_taint_is_retried_without_waiting_for_the_rate_limit(
     runner: asyncio.Runner, cluster: AsyncLocalCluster
 ):

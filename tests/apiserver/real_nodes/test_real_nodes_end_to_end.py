@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
-import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -24,8 +24,16 @@ def find_servers() -> list[str]:
     return [line for line in lines if MARK in line]
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="real nodes need Linux")
+def allows_user_namespaces() -> bool:
+    """Docker and Ubuntu do not by default. A pod then has no address of its own, and cannot listen on port 80."""
+    if shutil.which("unshare") is None:
+        return False
+    return subprocess.run(["unshare", "--map-root-user", "--net", "true"], capture_output=True).returncode == 0
+
+
 def test_the_processes_of_a_deployment_stop_with_the_cluster():
+    if not allows_user_namespaces():
+        pytest.skip("needs Linux with user namespaces")
     with LocalCluster(nodes=2, runtime="process") as kube:
         kube.apply(WEB)
         kube.wait("deployment/web", "Available", timeout_s=WAIT_S)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -53,6 +54,7 @@ async def test_initial_flags_are_ignored_after_the_first_start(
     assert [member.name for member in server.member.members()] == [server.config.name]
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 async def test_new_directories_are_durable_before_they_are_used(
     start: StartServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):

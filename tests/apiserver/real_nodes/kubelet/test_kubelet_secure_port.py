@@ -15,12 +15,12 @@ import pytest
 
 from apiserver import AsyncLocalCluster
 from apiserver.client import LoopClock
-from apiserver.cluster import RealNodes
 from apiserver.config import AccessConfig
 from apiserver.features import DEFAULT_VERSION, find_features
 from apiserver.protocols.forwarding import POD_CLIENTS
 from apiserver.protocols.kubelet_socket import SOCKET_ANNOTATION, has_kubelet
 from apiserver.real_nodes.kubelet import Kubelet, NodeIdentity
+from apiserver.real_nodes.nodes import RealNodes
 from kvcluster.support.security.pki import issue_client, make_ca
 from tests.apiserver.real_nodes.kubelet.fake_runtime import FakeRuntime
 from tests.processes import kubectl_command

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from apiserver import LocalCluster
-from apiserver.nodes.runtime import requirements
+from apiserver.real_nodes.runtimes import requirements
 from apiserver.real_nodes.runtimes.node_network import BareNode, open_node
 from apiserver.sandbox import kernel
 

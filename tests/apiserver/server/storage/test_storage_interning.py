@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -53,6 +55,7 @@ def test_unchanged_subtrees_are_those_of_the_previous_version():
     assert copy["spec"] is former["spec"] and copy["status"] == {"phase": "Running"}
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_interned_subtrees_do_not_keep_the_buffers_of_the_encoder():
     before = _resident_pages()
     for number in range(5000):

@@ -45,6 +45,8 @@ def install_available(requirements: Sequence[str], install: Callable[[Sequence[s
 
 def install_wheels(requirements: Sequence[str]) -> bool:
     options = ["--quiet", "--disable-pip-version-check", "--only-binary", ":all:", "-c", ROOT / "constraints.txt"]
+    # The clients of Kubernetes have thousands of generated modules. Python compiles those that a test imports.
+    options.append("--no-compile")
     done = subprocess.run(
         [sys.executable, "-m", "pip", "install", *options, *requirements], capture_output=True, text=True
     )

@@ -10,6 +10,7 @@ import asyncio
 import json
 from pathlib import Path
 
+import pytest
 import yaml
 
 from tests.waiting import WAIT_S
@@ -89,6 +90,7 @@ async def test_watching_pods(kubectl):
         await watch.wait()
 
 
+@pytest.mark.integration
 async def test_deleting_a_namespace_deletes_its_objects(kubectl):
     await kubectl("create", "-f", "-", stdin=manifest("Namespace", "team"))
     await kubectl("apply", "-n", "team", "-f", WEB)

@@ -68,6 +68,7 @@ def test_clients_do_not_load_the_rules_of_kinds(client: str):
     assert not {name for name in found if name.startswith("apiserver.objects.kinds.")}
 
 
+@pytest.mark.integration
 def test_a_cluster_does_not_load_rarely_needed_modules():
     found = list_modules(START_A_CLUSTER)
     assert "apiserver.server" in found

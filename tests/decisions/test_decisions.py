@@ -19,6 +19,7 @@ from tests.decisions.player import Player
 from tests.decisions.questions import RECORDED_VERSION, Question, load
 from tests.decisions.record import RECORDED
 from tests.decisions.scenarios import SCENARIOS, Scenario, job_with_failures, silent_node
+from tests.repetitions import integration_if
 from tests.waiting import WAIT_S
 
 KUBERNETES = json.loads(RECORDED.read_text())
@@ -152,7 +153,7 @@ def check_question(runner: asyncio.Runner, cluster: AsyncLocalCluster, name: str
     assert not obsolete, "no longer needed"
 
 
-@pytest.mark.parametrize("name", QUESTIONS)
+@pytest.mark.parametrize("name", integration_if(lambda name: not name.endswith(("-0", "-1")), QUESTIONS))
 def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster: AsyncLocalCluster, name: str):
     check_question(runner, cluster, name, DEFAULT_VERSION)
 

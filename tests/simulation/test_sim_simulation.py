@@ -50,6 +50,7 @@ def test_three_members_survive_random_faults(first_seed: int):
         assert report.elections >= 1
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("members", [1, 5])
 def test_clusters_of_other_sizes_survive_random_faults(members: int):
     assert run(100 + members, members=members).acknowledged > 20

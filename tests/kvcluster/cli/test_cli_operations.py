@@ -143,6 +143,7 @@ def test_flags_that_contradict_the_data_directory_are_rejected(kvcluster: Comman
     kvcluster(f"{up} --members 1 --base-port {port} --host 127.0.0.1")
 
 
+@pytest.mark.integration
 def test_flags_that_contradict_the_running_cluster_are_rejected(kvcluster: Command):
     up = f"up --members 2 --base-port 0 --data-dir data --election-timeout 500 --timeout {WAIT_S}"
     assert "need `up --faults`; that restart keeps the data" in kvcluster(up)

@@ -26,6 +26,7 @@ async def enable_auth(cluster: ProcessCluster) -> None:
         await client.auth_enable()
 
 
+@pytest.mark.integration
 async def test_start_and_status_need_no_user(tmp_path: Path):
     cluster = ProcessCluster(
         members=1,

@@ -45,6 +45,7 @@ async def test_partitions_need_the_proxy_of_up_faults(tmp_path: Path):
             await cluster.faults.partition("m0")
 
 
+@pytest.mark.integration
 async def test_members_can_be_added_promoted_and_removed(tmp_path: Path):
     """`second` stands for another process, which has only the state directory. The first also stops the members it adds."""
     async with ProcessCluster(base_port=0, state_dir=tmp_path, serve_args=FAST, faults=True) as cluster:

@@ -24,13 +24,14 @@ BINARIES = find_etcdctls()
 def cases() -> Iterator[object]:
     """Returns the parameters (script, label of the etcdctl) of the test."""
     for file in sorted(DIR.glob("*.txt")):
-        for script in parse(file.read_text()):
+        for number, script in enumerate(parse(file.read_text())):
             for label in BINARIES if script.old else ["bundled"]:
                 marks = [pytest.mark.xfail(reason=script.xfail, strict=True)] if script.xfail else []
                 if label == "system":
                     marks.append(pytest.mark.slow)
-                if script.fresh:
-                    marks.append(pytest.mark.integration)  # it starts two clusters of its own
+                # `make test` runs the first script of each file, unless that script starts two clusters of its own.
+                if number > 0 or script.fresh:
+                    marks.append(pytest.mark.integration)
                 yield pytest.param(script, label, id=f"{file.stem}: {script.title} ({label})", marks=marks)
 
 

@@ -57,7 +57,7 @@ $(INTEGRATION_STAMP): $(TEST_STAMP)
 
 $(LINT_STAMP): $(PROJECT_STAMP)
 	@echo 'Installing ruff, mypy and mkdocs into $(VENV). This happens once.'
-	@$(INSTALL) -e '.[lint]' || $(EXPLAIN)
+	@$(INSTALL) --no-compile -e '.[lint]' || $(EXPLAIN)
 	@touch $@
 
 up: $(RUN_STAMP)  ## Start a cluster in one process, deploy examples/web.yaml, stay up until Ctrl-C

@@ -46,11 +46,14 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """One worker for each core. Integration tests often wait for other processes, so they get one more."""
+    """One worker for each core. Integration tests often wait for other processes, so they get two more.
+
+    With only one more, `.ci/run` left two cores idle for a fifth of its time.
+    """
     cores = os.cpu_count() or 1
     if config.pluginmanager.has_plugin("tests.without_integration"):
         return cores
-    return cores + 1
+    return cores + 2
 
 
 @pytest.hookimpl(wrapper=True)
@@ -67,8 +70,8 @@ def pytest_make_collect_report(
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """All workers need the same order."""
-    items.sort(key=lambda item: item.path)
+    """All workers need the same order. The torture runs take longest, so they start first, and no worker waits for them."""
+    items.sort(key=lambda item: (item.path.parent.name != "torture", item.path))
     if build_version().endswith("compiled"):
         for item in items:
             if item.get_closest_marker("pure"):

@@ -47,6 +47,7 @@ CHANGES: dict[str, int] = {
     # Others.
     "IncompletePoolsIgnored": 35,  # the scheduler allocates no devices from a pool with missing slices
     "UnusedScoringShapeRejected": 35,  # requestedToCapacityRatio with another strategy; only known to be newer than 1.34
+    "BalanceChangeScored": 36,  # NodeResourcesBalancedAllocation scores the change of the balance; read from the source
     "AuditGroupWildcard": 36,  # the group "*" in an audit policy
 }
 """Maps each change to the first minor version that has it."""

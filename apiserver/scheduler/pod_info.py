@@ -41,6 +41,16 @@ NEW_OWNER = "new"
 """The placeholder UID of an owner that has no other pods."""
 
 
+def _default_requests(spec: dict[str, Any], requests: Mapping[str, int]) -> dict[str, int]:
+    """Returns the default requests for the containers of a pod. Upstream: getNonMissingContainerRequests.
+
+    In a pod with pod-level requests, a default applies only if neither the pod nor any container requests the resource.
+    """
+    if not (spec.get("resources") or {}).get("requests"):
+        return NON_ZERO_REQUESTS
+    return {name: amount for name, amount in NON_ZERO_REQUESTS.items() if name not in requests}
+
+
 def _selected_labels(spec: dict[str, Any], terms: tuple[AffinityTerm, ...]) -> tuple[str, ...]:
     """Returns the pod label keys that the pod's affinity terms and spread constraints select by."""
     keys: dict[str, None] = {}
@@ -100,7 +110,7 @@ class PodInfo:
             self.priority: int = spec.get("priority") or 0
             self.scheduler_name: str = scheduler_of(pod)
             self.requests = reserved_requests(pod)
-            scored = reserved_requests(pod, NON_ZERO_REQUESTS)
+            scored = reserved_requests(pod, _default_requests(spec, self.requests))
             self.scored = self.requests if scored == self.requests else scored
             self.tolerations: list[dict[str, Any]] = spec.get("tolerations") or []
             self.host_ports = host_ports(spec)

@@ -2,9 +2,9 @@
 
 By default, the resources are CPU and memory.
 
-The score is 75 if the pod leaves the balance unchanged, 100 for the greatest improvement, and 50 for the greatest
-deterioration. A pod without requests scores 0 on every node. The formula is that of kube-scheduler 1.36; earlier
-versions scored only the balance with the pod.
+Up to Kubernetes 1.35, the score is the balance with the pod: 100 for equal utilization, and 50 for a full and an idle
+resource. From 1.36 on, it is the change of the balance: 75 if the pod leaves the balance unchanged, 100 for the greatest
+improvement, and 50 for the greatest deterioration. A pod without requests scores 0 on every node.
 
 Upstream: pkg/scheduler/framework/plugins/noderesources/balanced_allocation.go.
 """
@@ -15,6 +15,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from math import sqrt
 from typing import Any
 
+from apiserver.features import is_enabled
 from apiserver.scheduler.framework import MAX_NODE_SCORE, CycleState
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.plugins.node_resources_fit import ALWAYS_SCORED, SCORED_RESOURCES
@@ -27,6 +28,7 @@ class NodeResourcesBalancedAllocation:
 
     def __init__(self, resources: Sequence[Mapping[str, Any]] = ()) -> None:
         self._resources = [resource.get("name", "") for resource in resources] or SCORED_RESOURCES
+        self._scores_change = is_enabled("BalanceChangeScored")
 
     def sign(self, pod: PodInfo) -> Hashable:
         return tuple(pod.requests.items())
@@ -36,6 +38,8 @@ class NodeResourcesBalancedAllocation:
             return 0
         resources = [name for name in self._resources if name in ALWAYS_SCORED or pod.requests.get(name)]
         with_pod = _balance(node, resources, pod.requests)
+        if not self._scores_change:
+            return with_pod
         return MAX_NODE_SCORE // 2 + (MAX_NODE_SCORE // 2 + with_pod - _balance(node, resources, {})) // 2
 
 

@@ -15,11 +15,11 @@ from collections.abc import Callable, Hashable
 from itertools import pairwise
 from typing import Any
 
-from apiserver.objects.placement import is_native
+from apiserver.objects.placement import Resources, is_native, pod_requests
 from apiserver.scheduler.device_claims import DeviceClaims
 from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, CycleState, Status, unresolvable, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.pod_info import PodInfo
+from apiserver.scheduler.pod_info import NON_ZERO_REQUESTS, PodInfo
 
 SCORED_RESOURCES = ("cpu", "memory")
 ALWAYS_SCORED = (*SCORED_RESOURCES, "ephemeral-storage")
@@ -51,6 +51,17 @@ def _requested_to_capacity_ratio(shape: list[dict[str, int]]) -> Callable[[int, 
     return score
 
 
+def _scored_requests(pod: PodInfo) -> Resources:
+    """Returns the requests with which a pod is scored while it is being scheduled.
+
+    Upstream's NewFit does not pass the gate PodLevelResources to its scorer. So pod-level requests count in the filter, and
+    once the pod is on a node, but the pod's own score uses the requests of its containers.
+    """
+    if not pod.spec.get("resources"):
+        return pod.scored
+    return pod_requests({**pod.spec, "resources": None}, NON_ZERO_REQUESTS)
+
+
 class NodeResourcesFit:
     """The NodeResourcesFit plugin."""
 
@@ -79,7 +90,7 @@ class NodeResourcesFit:
 
     def sign(self, pod: PodInfo) -> Hashable:
         provided = pod.requests.keys() & self._devices.resources.keys()
-        return (*pod.requests.items(), *pod.scored.items(), *provided)
+        return (*pod.requests.items(), *_scored_requests(pod).items(), *provided)
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         reasons = ["Too many pods"] if len(node.pods) >= node.allocatable.get("pods", 0) else []
@@ -104,11 +115,12 @@ class NodeResourcesFit:
         return name in self._devices.resources and not node.allocatable.get(name)
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
+        requests = _scored_requests(pod)
         total = weights = 0
         for resource, weight in self._weights:
             capacity = node.allocatable.get(resource, 0)
-            if capacity and (resource in ALWAYS_SCORED or pod.requests.get(resource)):
-                score = self._scorer(node.scored.get(resource, 0) + pod.scored.get(resource, 0), capacity)
+            if capacity and (resource in ALWAYS_SCORED or requests.get(resource)):
+                score = self._scorer(node.scored.get(resource, 0) + requests.get(resource, 0), capacity)
                 if score or not self._has_shape:  # upstream's buildRequestedToCapacityRatioScorerFunction skips zeros
                     total += score * weight
                     weights += weight

@@ -155,7 +155,8 @@ class SpreadTracker:
             return False
         if constraint.selector is None:
             return other.owner == self._pod.owner
-        return constraint.selector.matches(other.labels)
+        # An empty selector counts no pods, although it selects all pods elsewhere. Upstream changes that in 1.38.
+        return not constraint.selector.is_everything and constraint.selector.matches(other.labels)
 
     def _includes(self, constraint: SpreadConstraint, node: NodeInfo) -> bool:
         """Returns whether the node's pods are counted, given nodeAffinityPolicy, nodeTaintsPolicy and required labels."""

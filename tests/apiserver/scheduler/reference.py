@@ -121,6 +121,8 @@ def _counts(pod: Object, constraint: Object, constraints: list[Object], node: Ob
 
 
 def _count_selected(selector: Object, namespace: str, pods: list[Object]) -> int:
+    if not selector:
+        return 0
     chosen = label_selector_of(selector)
     return sum(
         pod["metadata"]["namespace"] == namespace

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from apiserver.scheduler import SKIP, NodeInfo, PodInfo, WeightedPlugin
+from apiserver.scheduler import SKIP, NodeInfo, PodInfo, WeightedPlugin, simulate
 from apiserver.scheduler.plugins import (
     DefaultBinder,
     ImageLocality,
@@ -134,11 +134,27 @@ def test_nodes_with_more_free_resources_score_higher():
         ({"cpu": "2"}, {}, 0),
     ],
 )
+@pytest.mark.usefixtures("default_version")
 def test_balanced_allocation_rates_the_change_of_the_balance(used, asked, score):
     node = node_info("n", allocatable={"cpu": "4", "memory": "4Gi"})
     if used:
         node.add_pod(pod_info("other", requests=used))
     assert NodeResourcesBalancedAllocation().score({}, pod_info(requests=asked), node) == score
+
+
+@pytest.mark.parametrize(("version", "score"), [("1.34", 87), ("1.35", 87), ("1.36", 68), ("1.37", 68)])
+def test_balanced_allocation_has_the_formula_of_the_served_version(version: str, score: int):
+    (placement,) = simulate([node_info("n").node], [pod_info(requests={"cpu": "1"}).pod], version=version)
+    assert placement.scores["n"]["NodeResourcesBalancedAllocation"] == score
+
+
+def test_pod_level_requests_count_in_the_score_only_once_the_pod_is_on_the_node():
+    containers = [{"name": "a", "resources": {"requests": {"memory": "4Gi"}}}, {"name": "b"}]
+    first = pod_info("first", containers=containers, resources={"requests": {"cpu": "2"}})
+    second = pod_info("second", {"cpu": "0", "memory": "0"})
+    placements = simulate([node_info("n").node], [first.pod, second.pod])
+    # The first pod is scored with 200m of 4 CPUs and 4,296 of 8,192 MiB. On the node, it has half of both.
+    assert [placement.scores["n"]["NodeResourcesFit"] for placement in placements] == [(95 + 47) // 2, 50]
 
 
 @pytest.mark.parametrize(
@@ -305,6 +321,14 @@ def test_do_not_schedule_excludes_nodes_that_exceed_max_skew():
         "full": "node(s) didn't match pod topology spread constraints",
         "unlabelled": "node(s) didn't match pod topology spread constraints (missing required label)",
     }
+
+
+def test_a_spread_constraint_with_an_empty_selector_counts_no_pods():
+    constraint = {"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {}}
+    nodes = [node_info("large", {"zone": "a"}), node_info("tiny", {"zone": "b"}, allocatable={"cpu": "100m"})]
+    pods = [pod_info("old", nodeName="large"), pod_info("new", {"cpu": "1"}, topologySpreadConstraints=[constraint])]
+    (placement,) = simulate([node.node for node in nodes], [pod.pod for pod in pods])
+    assert placement.node == "large"
 
 
 def test_pods_of_one_replica_set_are_spread_by_default():

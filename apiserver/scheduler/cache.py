@@ -9,7 +9,7 @@ bound. The watch confirms this; if the binding fails, the assumption is forgotte
         └─────────────────┴──────────────────────────────────────────────┘
 
 A pod is on one node at most. The watch overrides an assumption. Pods of an unknown node are kept until the node appears.
-The cache records every change, so that candidates.py can update its results for the changed nodes only.
+The cache records every change, so that plugin_results.py can update its results for the changed nodes only.
 
 Upstream: pkg/scheduler/backend/cache.
 """
@@ -20,7 +20,9 @@ from collections import Counter
 from typing import Any, NamedTuple
 
 from apiserver.objects.placement import topology_labels
+from apiserver.scheduler.node_index import NodeIndex
 from apiserver.scheduler.node_info import NodeInfo, is_same_for_plugins
+from apiserver.scheduler.pod_index import PodIndex
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 MIN_CHANGES = 10
@@ -36,15 +38,45 @@ class NodeChange(NamedTuple):
     """A pod was removed from or added to a node. If both are None, the node itself was added, changed or removed."""
 
     node_name: str
+    slot: int
     removed: PodInfo | None = None
     added: PodInfo | None = None
 
 
+class ChangeLog:
+    """The recent changes. `position` is the number of changes so far."""
+
+    def __init__(self) -> None:
+        self.position = 0
+        self._changes: list[NodeChange] = []
+        self._dropped = 0
+
+    def retains(self, position: int) -> bool:
+        """Returns whether the log still reaches back to this position."""
+        return position >= self._dropped
+
+    def since(self, position: int) -> list[NodeChange] | None:
+        """Returns the changes after a position, or None if the log no longer reaches back to it."""
+        return self._changes[position - self._dropped :] if self.retains(position) else None
+
+    def record(self, change: NodeChange, node_count: int) -> None:
+        self._changes.append(change)
+        self.position += 1
+        limit = max(MIN_CHANGES, node_count)
+        if len(self._changes) > 2 * limit:
+            del self._changes[:limit]
+            self._dropped += limit
+
+
 class Cache:
-    """The nodes with their pods, and a log of recent changes.
+    """The nodes with their pods, and logs of recent changes.
 
     Attributes:
         nodes: Immutable NodeInfos, by name.
+        index: The same nodes, as sets.
+        pods: The pods that have a node, even if that node is unknown.
+        changes: The changes of nodes and of their pods.
+        node_changes: Only the changes of Node objects.
         selected_labels: The label keys by which pods select other pods. It only grows.
         topology_keys: The topology keys of the pods' affinity terms. It only grows.
         nominated: The nominated pods of each node.
@@ -52,39 +84,17 @@ class Cache:
 
     def __init__(self) -> None:
         self.nodes: dict[str, NodeInfo] = {}
+        self.index = NodeIndex()
+        self.pods = PodIndex()
+        self.changes = ChangeLog()
+        self.node_changes = ChangeLog()
         self.selected_labels: dict[str, None] = {}
         self.topology_keys: dict[str, None] = {}
         self.nominated: dict[str, dict[PodKey, PodInfo]] = {}
         self._nominations: dict[PodKey, str] = {}
         self._priorities: Counter[int] = Counter()
-        self._owners: Counter[str] = Counter()
-        self._pods: dict[PodKey, PodInfo] = {}
         self._pods_of_unknown_nodes: dict[str, dict[PodKey, PodInfo]] = {}
         self._assumed: dict[PodKey, str] = {}
-        self._changes: list[NodeChange] = []
-        self._dropped = 0
-
-    # ---- the change log ----
-
-    @property
-    def position(self) -> int:
-        """The number of changes so far."""
-        return self._dropped + len(self._changes)
-
-    def retains(self, position: int) -> bool:
-        """Returns whether the change log still reaches back to this position."""
-        return position >= self._dropped
-
-    def changes_since(self, position: int) -> list[NodeChange] | None:
-        """Returns the changes after a position, or None if the log no longer reaches back to it."""
-        return self._changes[position - self._dropped :] if self.retains(position) else None
-
-    def _record(self, change: NodeChange) -> None:
-        self._changes.append(change)
-        limit = max(MIN_CHANGES, len(self.nodes))
-        if len(self._changes) > 2 * limit:
-            del self._changes[:limit]
-            self._dropped += limit
 
     # ---- nodes ----
 
@@ -93,25 +103,33 @@ class Cache:
         name = node["metadata"]["name"]
         known = self.nodes.get(name)
         info = self.nodes[name] = NodeInfo(node, known)
-        if known is not None and is_same_for_plugins(known.node, node):
-            return False
-        for pod in self._pods_of_unknown_nodes.pop(name, {}).values():
-            info.add_pod(pod)
-        self._record(NodeChange(name))
-        return True
+        if known is None:
+            for pod in self._pods_of_unknown_nodes.pop(name, {}).values():
+                info.add_pod(pod)
+            self._record_node_change(name, self.index.add(info))
+            return True
+        is_same = is_same_for_plugins(known.node, node)
+        slot = self.index.replace(info, is_same_node=is_same)
+        if not is_same:
+            self._record_node_change(name, slot)
+        return not is_same
 
     def invalidate_node(self, name: str) -> None:
-        """Replaces a node with an equal copy, to invalidate the cached plugin results for it."""
+        """Replaces a node with an equal copy, to invalidate the cached results of the plugins that read more than the node."""
         if name in self.nodes:
-            self.nodes[name] = self.nodes[name].copy()
-            self._record(NodeChange(name))
+            self._replace(name, None, None)
 
     def remove_node(self, name: str) -> None:
         info = self.nodes.pop(name, None)
         if info is not None:
-            self._record(NodeChange(name))
+            self._record_node_change(name, self.index.remove(name))
             if info.pods:
                 self._pods_of_unknown_nodes[name] = dict(info.pods)
+
+    def _record_node_change(self, name: str, slot: int) -> None:
+        change = NodeChange(name, slot)
+        self.changes.record(change, len(self.nodes))
+        self.node_changes.record(change, len(self.nodes))
 
     # ---- pods ----
 
@@ -130,18 +148,24 @@ class Cache:
             info.remove_pod(old.key)
         if new is not None:
             info.add_pod(new)
-        self._record(NodeChange(node_name, old, new))
+        slot = self.index.replace(info, is_same_node=True)
+        self.changes.record(NodeChange(node_name, slot, old, new), len(self.nodes))
+
+    def note_selectors(self, pod: PodInfo) -> None:
+        """Adds the keys that a pod uses to `selected_labels` and `topology_keys`."""
+        for key in pod.selects:
+            self.selected_labels[key] = None
+        for term in pod.terms:
+            self.topology_keys[term.topology_key] = None
 
     def _place(self, pod: PodInfo) -> None:
         self.clear_nomination(pod.key)
-        known = self._pods.get(pod.key)
-        self._pods[pod.key] = pod
-        self._priorities[pod.priority] += 1
-        self._owners[pod.owner] += 1
+        known = self.pods.all.get(pod.key)
         if known is not None:
             self._uncount(known)
-        self.selected_labels.update(dict.fromkeys(pod.selects))
-        self.topology_keys.update(dict.fromkeys(term.topology_key for term in pod.terms))
+        self.pods.add(pod)
+        self._priorities[pod.priority] += 1
+        self.note_selectors(pod)
         if known is not None and known.node_name != pod.node_name:
             self._replace(known.node_name, known, None)
             known = None
@@ -149,7 +173,7 @@ class Cache:
 
     def assume(self, pod: PodInfo, node_name: str) -> None:
         """Counts the pod on the node before it is bound. Raises ValueError if the pod already has a node."""
-        if pod.key in self._pods:
+        if pod.key in self.pods.all:
             raise ValueError(f"pod {pod.name} is on {self.node_of(pod.key)} already")
         self._assumed[pod.key] = node_name
         node = self.nodes.get(node_name)
@@ -170,7 +194,7 @@ class Cache:
 
     def refresh(self, key: PodKey, pod: dict[str, Any]) -> bool:
         """Stores a new version of a pod if nothing that plugins use has changed. Otherwise returns False."""
-        known = self._pods.get(key)
+        known = self.pods.all.get(key)
         if known is None or not known.refresh(pod):
             return False
         self._assumed.pop(key, None)
@@ -179,7 +203,7 @@ class Cache:
     def remove_pod(self, key: PodKey) -> None:
         """Removes a deleted or finished pod from its node."""
         self._assumed.pop(key, None)
-        known = self._pods.pop(key, None)
+        known = self.pods.all.get(key)
         if known is not None:
             self._uncount(known)
             self._replace(known.node_name, known, None)
@@ -188,13 +212,7 @@ class Cache:
         self._priorities[pod.priority] -= 1
         if not self._priorities[pod.priority]:
             del self._priorities[pod.priority]
-        self._owners[pod.owner] -= 1
-        if not self._owners[pod.owner]:
-            del self._owners[pod.owner]
-
-    def has_pods_of(self, owner: str) -> bool:
-        """Returns whether any pod of the owner with this UID is assigned to a node."""
-        return owner in self._owners
+        self.pods.remove(pod)
 
     @property
     def lowest_priority(self) -> int:
@@ -223,7 +241,7 @@ class Cache:
     # ---- pod lookups ----
 
     def node_of(self, key: PodKey) -> str | None:
-        pod = self._pods.get(key)
+        pod = self.pods.all.get(key)
         return pod.node_name if pod else None
 
     def is_assumed(self, key: PodKey) -> bool:

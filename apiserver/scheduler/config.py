@@ -32,6 +32,8 @@ class ProfileConfig(NamedTuple):
         disabled_at: Plugins to disable at individual extension points, as (extension point, plugin name or "*").
         enabled_at: Plugins to enable at individual extension points, as (extension point, plugin name, weight). An extension
             point is the name of a method, such as "pre_filter".
+        percentage_of_nodes_to_score: Filtering stops when this percentage of all nodes is feasible, but not before 100 nodes
+            are, as with kube-scheduler's `percentageOfNodesToScore`. With 0, all nodes are filtered and scored.
 
     Example:
 
@@ -44,6 +46,7 @@ class ProfileConfig(NamedTuple):
     args: Mapping[str, dict[str, Any]] = MappingProxyType({})
     disabled_at: tuple[tuple[str, str], ...] = ()
     enabled_at: tuple[tuple[str, str, int], ...] = ()
+    percentage_of_nodes_to_score: int = 0
 
 
 class SchedulerConfig(NamedTuple):

@@ -68,7 +68,7 @@ def _parse_config(document: Any) -> SchedulerConfig:
         _decode_plugin_config(profile, f"profiles[{index}]")
     raise_field_errors(_validate(config))
     return SchedulerConfig(
-        tuple(map(_to_profile, profiles)),
+        tuple(_to_profile(profile, config.get("percentageOfNodesToScore", 0)) for profile in profiles),
         float(config["podInitialBackoffSeconds"]),
         float(config["podMaxBackoffSeconds"]),
         extenders=tuple(
@@ -98,7 +98,7 @@ def _plugin_set(profile: Object, point: str) -> Object:
     return plugin_set
 
 
-def _to_profile(profile: Object) -> ProfileConfig:
+def _to_profile(profile: Object, default_percentage: int) -> ProfileConfig:
     points = {point: POINTS.get(point, point) for point in profile.get("plugins", ()) if point != "multiPoint"}
     return ProfileConfig(
         name=profile["schedulerName"],
@@ -109,6 +109,7 @@ def _to_profile(profile: Object) -> ProfileConfig:
             (points[point], name) for point in points for name, _ in _entries(profile, point, "disabled")
         ),
         enabled_at=tuple((points[point], *entry) for point in points for entry in _entries(profile, point, "enabled")),
+        percentage_of_nodes_to_score=profile.get("percentageOfNodesToScore", default_percentage),
     )
 
 

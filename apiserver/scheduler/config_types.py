@@ -44,7 +44,7 @@ _TABLE = {
         kubeconfig="string", acceptContentTypes="string", contentType="string", qps="double", burst="int32"
     ),
     "v1.KubeSchedulerProfile": _struct(
-        "schedulerName",
+        "schedulerName percentageOfNodesToScore",
         schedulerName="string", percentageOfNodesToScore="int32", plugins="v1.Plugins", pluginConfig="[v1.PluginConfig]",
     ),
     "v1.Plugins": {"f": dict.fromkeys(("multiPoint", *POINTS, *GROUP_POINTS), "v1.PluginSet")},

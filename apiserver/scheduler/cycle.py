@@ -1,8 +1,9 @@
 """The scheduling cycle: filters and scores nodes, and selects one for a pod. It is synchronous and does no I/O.
 
-One of the best nodes is chosen at random, as in kube-scheduler. Cacheable plugins (those with `sign`) run only for
-nodes that have changed since the last equivalent pod (candidates.py). So every cycle considers all nodes, while
-kube-scheduler samples them (percentageOfNodesToScore). scheduler.py assumes and binds the pod.
+Filters and scores work on sets of nodes (node_sets.py). Each filter removes nodes from the feasible set, each score plugin
+groups the remaining nodes by their score, and one of the best nodes is chosen at random, as in kube-scheduler. The results of
+each plugin with `sign` are cached by its own signature (plugin_results.py). So a pod with a new request needs a pass of the two
+resource plugins over the nodes, and a further replica needs no pass at all. scheduler.py assumes and binds the pod.
 
 Upstream: pkg/scheduler/schedule_one.go.
 """
@@ -10,52 +11,58 @@ Upstream: pkg/scheduler/schedule_one.go.
 from __future__ import annotations
 
 import logging
-from collections import Counter, OrderedDict
+import sys
+from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator
-from functools import partial
-from itertools import chain, islice
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from apiserver.objects.placement import affinity_node_names
 from apiserver.scheduler.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.candidates import Candidates, Group
-from apiserver.scheduler.framework import CycleState, Status
+from apiserver.scheduler.framework import Code, CycleState, Status
 from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.node_sets import (
+    NodeSet,
+    add_nodes,
+    add_up,
+    find_best,
+    nth_slot,
+    slots_of,
+    split,
+    union,
+    value_of,
+)
 from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
-from apiserver.scheduler.plugin_calls import PluginFailure, call_plugin
+from apiserver.scheduler.plugin_calls import PluginFailure, call_plugin, rejection_of
+from apiserver.scheduler.plugin_results import PluginResults
+from apiserver.scheduler.plugin_table import CachedPlugin, PluginTable
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import SchedulingProfile
-from apiserver.scheduler.score_cache import ScoreCache
-from apiserver.scheduler.uncached_plugins import (
-    Filters,
-    Groups,
-    filter_nodes,
-    prepare_filters,
-    run_filters,
-    score_nodes,
-    without_nodes,
-)
+from apiserver.scheduler.uncached_plugins import UncachedFilter, run_pre_filters, run_scores
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
-
 MANY_COMPARISONS = 50_000
-"""The limit on rules × nodes. Above it, the evaluation yields to the event loop between nodes.
+"""The limit on rules × nodes. Above it, the evaluation yields to the event loop.
 
 That is ten rules on 5,000 nodes, so ordinary pods avoid the cost of yielding.
 """
+COMPARISONS_PER_STEP = 5_000
+"""The rules × nodes, or rules × pods, after which such an evaluation yields. That is a tenth of the limit."""
 MAX_NAMED = 10
 """The maximum number of nodes that a pod's affinity may list by name. With more, all nodes are evaluated.
 
-The usual case is a DaemonSet's pod, which names one. For long lists, the cached class is cheaper.
+The usual case is a DaemonSet's pod, which names one.
 """
-MAX_CLASSES = 64
-"""The size of the LRU cache of equivalence classes.
+MIN_SAMPLE = 100
+"""Upstream's minFeasibleNodesToFind: with `percentageOfNodesToScore`, at least so many feasible nodes are scored."""
+RUNNERS_UP = 3
+"""The number of other nodes whose scores `explain` returns, so that they fit into a table beside the chosen node."""
 
-Each holds state for all nodes, so more take memory. A pod of an evicted class needs a new scan of the nodes.
-"""
+NOT_NAMED = Status(Code.UNRESOLVABLE, "node(s) didn't satisfy plugin(s) [NodeAffinity]", "NodeAffinity")
+"""The status of the unlisted nodes, for a pod whose node affinity lists its nodes by name."""
+
+Filters = list[tuple[str, PluginResults]]
 
 
 class ScheduleResult(NamedTuple):
@@ -95,28 +102,59 @@ def _with_pods(node: NodeInfo, pods: Iterable[PodInfo]) -> NodeInfo:
     return full
 
 
-def _filter_node(
-    state: CycleState, pod: PodInfo, filters: Filters, candidates: Candidates, node: NodeInfo
-) -> Status | None:
+def _check_node(filters: Filters, pod: PodInfo, node: NodeInfo) -> Status | None:
     """Filters one node, which may be a modified copy. Returns the rejection, or None if the pod fits."""
-    return candidates.check(node) or run_filters(filters, state, pod, node)
+    for name, results in filters:
+        status = results.check(pod, node)
+        if not status.ok:
+            return rejection_of(name, status)
+    return None
 
 
-class ClassKey(NamedTuple):
-    """Identifies an equivalence class: pods that all plugins treat the same.
+def _filter_nodes(filters: Filters, pod: PodInfo, nodes: NodeSet, rejected: dict[Status, NodeSet]) -> NodeSet:
+    """Returns the nodes that pass all filters. Adds each other node to `rejected`, with the status of its first rejection."""
+    for name, results in filters:
+        if not nodes:
+            break
+        for status, members in results.filter(pod, nodes).items():
+            if not status.ok:
+                add_nodes(rejected, rejection_of(name, status), members)
+                nodes ^= members
+    return nodes
 
-    Pods with equal signatures of the cacheable plugins share a ScoreCache.
+
+class Attempt:
+    """What one scheduling cycle has found out about a pod.
+
+    Attributes:
+        state: The cycle state of the plugins.
+        results: The cached results that apply to the pod.
+        signatures: The signatures of these results. Together they are equal for pods that all cached plugins treat the same.
+        filters: All filters that apply to the pod, in order.
+        has_uncached_filters: Whether an uncached filter applies, so that equivalent pods may fit on other nodes.
+        pre_filter_status: The status with which PreFilter has rejected all nodes, or None.
+        feasible: The nodes on which the pod fits.
+        rejected: The other nodes that were filtered, by status.
+        sampled: The number of nodes that were examined to find a sample of the feasible nodes, or 0 without sampling.
     """
 
-    cached_signatures: Hashable
-    other_signatures: Hashable
+    def __init__(self) -> None:
+        self.state: CycleState = {}
+        self.results: dict[CachedPlugin, PluginResults] = {}
+        self.signatures: list[Hashable] = []
+        self.filters: Filters = []
+        self.has_uncached_filters = False
+        self.pre_filter_status: Status | None = None
+        self.feasible: NodeSet = 0
+        self.rejected: dict[Status, NodeSet] = {}
+        self.sampled = 0
 
-
-def _lru_put(known: OrderedDict[Hashable, T], key: Hashable, value: T) -> None:
-    """Adds an LRU cache entry, and evicts the oldest one beyond MAX_CLASSES."""
-    known[key] = value
-    if len(known) > MAX_CLASSES:
-        known.popitem(last=False)
+    @property
+    def local_key(self) -> Hashable:
+        """A key that is equal for pods with the same statuses, or None if a node's status depends on other nodes."""
+        if all(results.is_local for _, results in self.filters):
+            return tuple(self.signatures)
+        return None
 
 
 class SchedulingCycle:
@@ -126,22 +164,40 @@ class SchedulingCycle:
         self._profile = profile
         self._cache = cache
         self._pick = pick
-        self._classes: OrderedDict[Hashable, Candidates] = OrderedDict()
-        self._score_caches: OrderedDict[Hashable, ScoreCache] = OrderedDict()
-        per_node = {name for point in ("filter", "score") for name, _ in profile.cached[point]}
-        self._cached_signers = [(name, sign) for name, sign in profile.cached["sign"] if name in per_node]
-        self._other_signers = [(name, sign) for name, sign in profile.cached["sign"] if name not in per_node]
+        self._plugins = PluginTable(profile, cache)
+        # The position in `in_zone_order` at which the next sample starts, and at which the last one started.
+        self._sample_start = 0
+        self._last_sample_start = 0
+        self._last_prepared: list[Hashable] = []
+        # The last result for each node with nominated pods, for the pods with one `local_key`.
+        self._nominated_key: Hashable = None
+        self._with_nominated: dict[str, tuple[NodeInfo, list[PodInfo], Status | None]] = {}
 
     def prepare(self, pod: PodInfo) -> Iterator[None]:
-        """Precomputes the candidates of a pod with many rules for `schedule_pod`, yielding so that other tasks can run."""
+        """Fills the caches for a pod with many rules before `schedule_pod`, yielding so that other tasks can run."""
         rules = _count_rules(pod) + sum(call_plugin(name, rules, pod) for name, rules in self._profile.points["rules"])
         if rules * len(self._cache.nodes) < MANY_COMPARISONS or _required_node_names(pod) is not None:
             return
-        key = self._class_of(pod)
-        if key not in self._classes:
-            candidates = self._new_candidates(pod, key)
-            yield from candidates.scan()
-            self._classes[key] = candidates
+        step = max(1, COMPARISONS_PER_STEP // rules)
+        attempt = Attempt()
+        self._find_results(attempt, pod)
+        if attempt.signatures == self._last_prepared:
+            return  # a further replica
+        self._last_prepared = attempt.signatures
+        for results in attempt.results.values():
+            yield from results.catch_up(step)
+
+        filters: Filters = []
+        for name, source in self._plugins.filters:
+            if isinstance(source, CachedPlugin) and not source.reads_cluster:
+                filters.append((name, attempt.results[source]))
+        index = self._cache.index
+        for batch in split(index.all, step):
+            feasible = _filter_nodes(filters, pod, batch & index.all, {})  # nodes may be removed during a yield
+            for scorer in self._plugins.scorers:
+                if feasible and not scorer.reads_cluster:
+                    attempt.results[scorer].score(pod, feasible)
+            yield
 
     def schedule_pod(self, pod: PodInfo) -> ScheduleResult:
         """Chooses a node for the pod. Never raises."""
@@ -162,199 +218,245 @@ class SchedulingCycle:
             return ScheduleResult(
                 None, {}, "no nodes available to schedule pods", tuple(self._profile.weights), equivalence_key=()
             )
-        state: CycleState = {}
-        filters, rejection = prepare_filters(self._profile, state, pod, nodes)
-        if rejection is not None:
-            return self._reject(state, pod, self._reject_all_nodes(pod, rejection), is_pod_specific=True)
-        candidates, groups, statuses = self._search(state, pod, filters)
-        if not groups:
-            rejections = self._rejections(state, pod, filters, candidates, statuses)
-            return self._reject(state, pod, rejections, is_pod_specific=bool(filters))
+        attempt = self._search(pod, self._sample_start)
+        self._last_sample_start = self._sample_start
+        self._sample_start = (self._sample_start + attempt.sampled) % len(nodes)
+        if not attempt.feasible:
+            return self._reject(attempt, pod)
+        index = self._cache.index
         nominated = self._cache.nominated_node(pod.key)
-        if nominated and any(nominated in bucket for buckets in groups.values() for bucket in buckets.values()):
-            return ScheduleResult(nominated, state)
-        totals = candidates.score_groups(groups)
-        if self._profile.uncached["score"]:
-            return ScheduleResult(self._select_host_uncached(state, pod, groups, totals), state)
-        return ScheduleResult(self._select_host(groups, totals), state)
+        if attempt.feasible & index.set_of(nominated):
+            return ScheduleResult(nominated, attempt.state)
+        best = find_best(attempt.feasible, self._score(attempt, pod).values())
+        slot = nth_slot(best, self._pick(best.bit_count()))
+        return ScheduleResult(index.node_at(slot).name, attempt.state)
 
-    def _reject_all_nodes(self, pod: PodInfo, rejection: Status) -> NodeToStatus:
-        cache = self._cache
-        return NodeToStatus(
-            nodes=cache.nodes,
-            counts={rejection: len(cache.nodes)},
-            find=lambda name: rejection,
-            check=lambda node: rejection,
-            lowest_priority=cache.lowest_priority,
-            nominated=cache.nominated_node(pod.key),
-            nominated_pods=cache.nominated,
-            pre_filter_status=rejection,
-        )
+    def explain(self, pod: PodInfo, node_name: str, runners_up: int = RUNNERS_UP) -> dict[str, dict[str, int]]:
+        """Returns the weighted scores by plugin for the node that was just chosen, and for the best other nodes, best first.
 
-    def _search(
-        self, state: CycleState, pod: PodInfo, filters: Filters
-    ) -> tuple[Candidates, Groups, dict[str, Status]]:
-        """Finds the feasible nodes, and the status of the nodes that only uncached plugins or nominated pods exclude."""
-        candidates = self._candidates(pod)
-        groups, statuses = candidates.feasible(), self._filter_with_nominated(state, pod, filters, candidates)
-        if statuses:
-            groups = without_nodes(groups, statuses)
-        return candidates, filter_nodes(filters, state, pod, self._cache.nodes, groups, statuses), statuses
-
-    def _rejections(
-        self, state: CycleState, pod: PodInfo, filters: Filters, candidates: Candidates, statuses: dict[str, Status]
-    ) -> NodeToStatus:
-        """Collects the filter status of each node, for a pod that fits on none."""
-
-        def check(node: NodeInfo) -> Status | None:
-            filter_node = partial(_filter_node, state, pod, filters, candidates)
-            status, nominated_pods = filter_node(node), self._other_nominated_pods(pod, node.name)
-            return filter_node(_with_pods(node, nominated_pods)) if status is None and nominated_pods else status
-
-        return NodeToStatus(
-            nodes=self._cache.nodes,
-            counts=candidates.count_rejections() + Counter(statuses.values()),
-            find=lambda name: statuses.get(name) or candidates.rejection(name),
-            check=check,
-            lowest_priority=self._cache.lowest_priority,
-            nominated=self._cache.nominated_node(pod.key),
-            nominated_pods=self._cache.nominated,
-            equivalence_key=None if filters or not candidates.is_local else self._class_of(pod),
-        )
-
-    def explain(self, pod: PodInfo, node_name: str) -> dict[str, dict[str, int]]:
-        """Returns the weighted scores by plugin for the chosen node and the best other nodes, best first.
-
-        Raises PluginFailure.
+        If an uncached plugin scores the nodes, all feasible nodes are returned. Raises PluginFailure.
         """
-        state: CycleState = {}
-        filters, _ = prepare_filters(self._profile, state, pod, self._cache.nodes)
-        candidates, groups, _ = self._search(state, pod, filters)
-        has_uncached = self._profile.uncached["score"]
-        runners_up = [
-            name
-            for buckets in groups.values()
-            for score in (buckets if has_uncached else sorted(buckets, reverse=True)[:2])
-            for name in (buckets[score] if has_uncached else islice(buckets[score], 2))
-        ]
-        names = list(dict.fromkeys([node_name, *runners_up]))
-        scores_by_node = candidates.explain(names, groups)
-        for plugin, scores in score_nodes(self._profile, state, pod, [self._cache.nodes[name] for name in names]):
-            for name, score in scores.items():
-                scores_by_node[name][plugin] = score
+        index = self._cache.index
+        attempt = self._search(pod, self._last_sample_start)
+        by_plugin = self._score(attempt, pod)
+        slots = [index.slots[node_name]]
+        others = attempt.feasible & ~index.set_of(node_name)
+        if self._profile.uncached["score"]:
+            slots += slots_of(others)
+        else:
+            while others and len(slots) <= runners_up:
+                best = find_best(others, by_plugin.values())
+                others ^= best
+                for number in range(min(best.bit_count(), runners_up + 1 - len(slots))):
+                    slots.append(nth_slot(best, number))
+        scores_by_node = {}
+        for slot in slots:
+            scores = {name: value_of(by_score, slot) or 0 for name, by_score in by_plugin.items()}
+            scores_by_node[index.node_at(slot).name] = scores
         return dict(sorted(scores_by_node.items(), key=lambda item: -sum(item[1].values())))
 
     def feasible(self, pod: PodInfo) -> list[NodeInfo]:
         """Returns the nodes that are feasible before the `prepare` methods of plugins run. Raises PluginFailure."""
-        state: CycleState = {}
-        filters, rejection = prepare_filters(self._profile, state, pod, self._cache.nodes)
-        if rejection is not None or not self._cache.nodes:
+        if not self._cache.nodes:
             return []
-        _, groups, _ = self._search(state, pod, filters)
-        buckets = chain.from_iterable(group.values() for group in groups.values())
-        return [self._cache.nodes[name] for name in chain.from_iterable(buckets)]
+        return self._cache.index.nodes_of(self._search(pod, self._sample_start).feasible)
 
-    # ---- candidates ----
+    # ---- filtering and scoring ----
 
-    def _candidates(self, pod: PodInfo) -> Candidates:
-        names = _required_node_names(pod)
-        if names is not None:  # typically a DaemonSet pod, which has no equivalents
-            score_cache = ScoreCache(self._profile, pod, self._cache)
-            return self._scan(Candidates(self._profile, pod, self._cache, score_cache, only=names))
+    def _find_results(self, attempt: Attempt, pod: PodInfo) -> None:
+        """Looks up the cached results of each plugin for the pod."""
+        cache = self._cache
         for name, method in self._profile.points["stale_nodes"]:
             for node_name in call_plugin(name, method):
-                self._cache.invalidate_node(node_name)
-        return self._cached_candidates(self._class_of(pod), pod)
+                cache.invalidate_node(node_name)
 
-    def _cached_candidates(self, key: ClassKey, pod: PodInfo) -> Candidates:
-        candidates = self._classes.pop(key, None)  # stored again below, unless a plugin fails
-        if candidates is None or not candidates.catch_up():
-            candidates = self._copy_equivalent(key, pod) or self._scan(self._new_candidates(pod, key))
-        _lru_put(self._classes, key, candidates)
-        # outdated classes hold an entry per node, and cannot be reused
-        while next(iter(self._classes.values())).is_outdated:
-            self._classes.popitem(last=False)
-        return candidates
-
-    def _copy_equivalent(self, key: ClassKey, pod: PodInfo) -> Candidates | None:
-        """Copies the candidates for the first pod of an owner, such as a new ReplicaSet.
-
-        Returns None if a scan is needed.
-        """
-        if not pod.owner or self._cache.has_pods_of(pod.owner):
-            return None
-        equal = pod.with_new_owner()
-        equal_key = self._class_of(equal)
-        if equal_key == key or equal_key.cached_signatures != key.cached_signatures:
-            return None
-        return self._cached_candidates(equal_key, equal).copy_for(pod)
-
-    def _new_candidates(self, pod: PodInfo, key: ClassKey) -> Candidates:
-        score_cache = self._score_caches.pop(key.cached_signatures, None) or ScoreCache(self._profile, pod, self._cache)
-        _lru_put(self._score_caches, key.cached_signatures, score_cache)
-        return Candidates(self._profile, pod, self._cache, score_cache)
-
-    def _scan(self, candidates: Candidates) -> Candidates:
-        for _ in candidates.scan():
-            pass
-        return candidates
-
-    def _class_of(self, pod: PodInfo) -> ClassKey:
-        """Returns the pod's equivalence class. A label matters only if some pod selects others by it."""
-        self._cache.selected_labels.update(dict.fromkeys(pod.selects))
-        self._cache.topology_keys.update(dict.fromkeys(term.topology_key for term in pod.terms))
-        selected = self._cache.selected_labels
+        # A label of the pod matters only if some pod selects others by it.
+        cache.note_selectors(pod)
+        selected = cache.selected_labels
         labels = frozenset([item for item in pod.labels.items() if item[0] in selected])
-        cached = [call_plugin(name, sign, pod) for name, sign in self._cached_signers]
-        rest = [call_plugin(name, sign, pod) for name, sign in self._other_signers]
-        return ClassKey((pod.key.namespace, *cached), (len(self._cache.topology_keys), len(selected), labels, *rest))
+        identity = pod.key.namespace, labels, len(selected), len(cache.topology_keys)
 
-    # ---- the result ----
+        for plugin in self._plugins.cached:
+            signature = call_plugin(plugin.name, plugin.sign, pod)
+            if plugin.reads_cluster:
+                signature = signature, identity
+            attempt.signatures.append(signature)
+            attempt.results[plugin] = plugin.results.get(signature, pod)
 
-    def _filter_with_nominated(
-        self, state: CycleState, pod: PodInfo, filters: Filters, candidates: Candidates
-    ) -> dict[str, Status]:
-        """Returns the status of the nodes where the pod would not fit together with their nominated pods."""
-        statuses: dict[str, Status] = {}
-        is_cacheable = candidates.is_local and not filters  # a result for a node is valid until the node changes
+    def _search(self, pod: PodInfo, sample_start: int) -> Attempt:
+        """Runs PreFilter and Filter."""
+        index = self._cache.index
+        attempt = Attempt()
+        skipped, rejection = run_pre_filters(self._profile, attempt.state, pod, self._cache.nodes)
+        if rejection is not None:
+            attempt.pre_filter_status = rejection
+            attempt.rejected[rejection] = index.all
+            return attempt
+
+        # Collect the filters that apply to the pod.
+        self._find_results(attempt, pod)
+        for plugin, results in attempt.results.items():
+            if plugin.reads_cluster:
+                for _ in results.catch_up(sys.maxsize):
+                    pass
+        for name, source in self._plugins.filters:
+            if isinstance(source, CachedPlugin):
+                attempt.filters.append((name, attempt.results[source]))
+            elif name not in skipped:
+                attempt.filters.append((name, UncachedFilter(name, source, attempt.state, index)))
+                attempt.has_uncached_filters = True
+
+        # Filter the nodes that the pod names, or a sample, or all nodes.
+        names = _required_node_names(pod)
+        sample_size = self._sample_size()
+        if names is not None:
+            named = union(map(index.set_of, names))
+            add_nodes(attempt.rejected, NOT_NAMED, index.all ^ named)
+            attempt.feasible = self._filter(attempt, pod, named)
+        elif sample_size < len(self._cache.nodes):
+            self._filter_sample(attempt, pod, sample_start, sample_size)
+        else:
+            attempt.feasible = self._filter(attempt, pod, index.all)
+
+        # Extenders come after the sampling, because they have responded only for the nodes of the sample.
+        for name, method in self._plugins.extender_filters:
+            if name not in skipped:
+                extender: Filters = [(name, UncachedFilter(name, method, attempt.state, index))]
+                attempt.feasible = _filter_nodes(extender, pod, attempt.feasible, attempt.rejected)
+                attempt.filters += extender
+                attempt.has_uncached_filters = True
+        return attempt
+
+    def _sample_size(self) -> int:
+        """Returns the number of feasible nodes after which filtering stops. Upstream: numFeasibleNodesToFind."""
+        percentage = self._profile.percentage_of_nodes_to_score or 100
+        return max(len(self._cache.nodes) * percentage // 100, MIN_SAMPLE)
+
+    def _filter_sample(self, attempt: Attempt, pod: PodInfo, start: int, size: int) -> None:
+        """Finds the first `size` feasible nodes from the position `start` on, or all of them if there are fewer."""
+        index = self._cache.index
+        order = index.in_zone_order()
+        start %= len(order)
+        order = order[start:] + order[:start]
+        found = 0
+        while found < size and attempt.sampled < len(order):
+            batch = [1 << slot for slot in order[attempt.sampled : attempt.sampled + size]]
+            feasible = self._filter(attempt, pod, union(batch))
+            for node in batch:
+                attempt.sampled += 1
+                if node & feasible:
+                    attempt.feasible |= node
+                    found += 1
+                    if found == size:
+                        break
+        # The nominated node is tried even if it is outside the sample.
+        nominated = index.set_of(self._cache.nominated_node(pod.key))
+        attempt.feasible |= self._filter(attempt, pod, nominated)
+
+    def _filter(self, attempt: Attempt, pod: PodInfo, nodes: NodeSet) -> NodeSet:
+        """Returns the nodes on which the pod fits, both with and without their nominated pods."""
+        feasible = _filter_nodes(attempt.filters, pod, nodes, attempt.rejected)
+        if not self._cache.nominated:
+            return feasible
+
+        # While many pods preempt others, many nodes have nominated pods, so the results are kept for equivalent pods.
+        key = attempt.local_key
+        if key is None or key != self._nominated_key:
+            self._nominated_key = key
+            self._with_nominated = {}
         for node_name in self._cache.nominated:
-            node = self._cache.nodes.get(node_name)
-            nominated_pods = self._other_nominated_pods(pod, node_name)
-            if node is None or not nominated_pods or candidates.rejection(node_name) is not None:
+            bit = feasible & self._cache.index.set_of(node_name)
+            if not bit:
                 continue
-            known = candidates.with_nominated.get(node_name)
-            if known is None or not is_cacheable or known[0] is not node or known[1] != nominated_pods:
-                status = _filter_node(state, pod, filters, candidates, _with_pods(node, nominated_pods))
-                known = candidates.with_nominated[node_name] = node, nominated_pods, status
+            nominated_pods = self._other_nominated_pods(pod, node_name)
+            if not nominated_pods:
+                continue
+            node = self._cache.nodes[node_name]
+            known = self._with_nominated.get(node_name)
+            if known is None or known[0] is not node or known[1] != nominated_pods:
+                status = _check_node(attempt.filters, pod, _with_pods(node, nominated_pods))
+                known = self._with_nominated[node_name] = node, nominated_pods, status
             if known[2] is not None:
-                statuses[node_name] = known[2]
-        return statuses
+                add_nodes(attempt.rejected, known[2], bit)
+                feasible ^= bit
+        return feasible
+
+    def _score(self, attempt: Attempt, pod: PodInfo) -> dict[str, dict[int, NodeSet]]:
+        """Runs PreScore and Score. Returns for each plugin the feasible nodes by their weighted score."""
+        by_plugin: dict[str, dict[int, NodeSet]] = {}
+        for plugin in self._plugins.scorers:
+            by_score = attempt.results[plugin].score(pod, attempt.feasible)
+            if by_score and plugin.name in by_plugin:  # a plugin with both `score` and `track`
+                by_plugin[plugin.name] = add_up(by_plugin[plugin.name], by_score)
+            elif by_score:
+                by_plugin[plugin.name] = by_score
+        if self._profile.uncached["score"]:
+            by_plugin |= run_scores(self._profile, attempt.state, pod, self._cache.index, attempt.feasible)
+        for name, by_score in by_plugin.items():
+            weight = self._profile.weights[name]
+            if weight != 1:
+                by_plugin[name] = {score * weight: members for score, members in by_score.items()}
+        return by_plugin
 
     def _other_nominated_pods(self, pod: PodInfo, node_name: str) -> list[PodInfo]:
         """Returns the other pods that are nominated for the node and have at least this pod's priority."""
         nominated = self._cache.nominated.get(node_name, {}).values()
         return [other for other in nominated if other.priority >= pod.priority and other.key != pod.key]
 
-    def _reject(
-        self, state: CycleState, pod: PodInfo, rejections: NodeToStatus, *, is_pod_specific: bool
-    ) -> ScheduleResult:
-        """Runs PostFilter and builds the failed result. `is_pod_specific` means that equivalent pods may still fit."""
-        nomination, reasons = self._nominate(state, pod, rejections)
+    # ---- rejections ----
+
+    def _reject(self, attempt: Attempt, pod: PodInfo) -> ScheduleResult:
+        """Runs PostFilter and builds the result for a pod that fits on no node."""
+        cache = self._cache
+        pre_filter_status = attempt.pre_filter_status
+
+        def find(node_name: str) -> Status | None:
+            slot = cache.index.slots.get(node_name)
+            return None if slot is None else value_of(attempt.rejected, slot)
+
+        def check(node: NodeInfo) -> Status | None:
+            status = pre_filter_status or _check_node(attempt.filters, pod, node)
+            if status is not None:
+                return status
+            nominated_pods = self._other_nominated_pods(pod, node.name)
+            return _check_node(attempt.filters, pod, _with_pods(node, nominated_pods)) if nominated_pods else None
+
+        rejections = NodeToStatus(
+            nodes=cache.nodes,
+            counts=Counter({status: members.bit_count() for status, members in attempt.rejected.items()}),
+            find=find,
+            check=check,
+            lowest_priority=cache.lowest_priority,
+            nominated=cache.nominated_node(pod.key),
+            nominated_pods=cache.nominated,
+            pre_filter_status=pre_filter_status,
+            equivalence_key=attempt.local_key if pre_filter_status is None else None,
+        )
+        nomination, reasons = self._nominate(attempt.state, pod, rejections)
+
+        # The queue retries only one of many equivalent pods. In these cases, an equivalent pod may fare differently.
+        is_pod_specific = (
+            pre_filter_status is not None
+            or attempt.has_uncached_filters
+            or bool(nomination.node_name)
+            or _required_node_names(pod) is not None
+        )
         plugins = [status.plugin for status in rejections.counts]
-        in_order = tuple(name for name in self._profile.weights if name in plugins)
-        is_pod_specific = is_pod_specific or bool(nomination.node_name) or _required_node_names(pod) is not None
-        equivalence_key = None if is_pod_specific else (self._profile.name, self._class_of(pod))
-        reason = f"{rejections.message} {', '.join(reasons)}".rstrip()
-        queueing_hints = rejections.pre_filter_status.queueing_hints if rejections.pre_filter_status is not None else ()
         return ScheduleResult(
             None,
-            state,
-            reason,
-            in_order,
+            attempt.state,
+            f"{rejections.message} {', '.join(reasons)}".rstrip(),
+            tuple(name for name in self._profile.weights if name in plugins),
             nomination=nomination,
-            equivalence_key=equivalence_key,
-            queueing_hints=queueing_hints,
+            equivalence_key=None if is_pod_specific else (self._profile.name, self._equivalence_class(attempt, pod)),
+            queueing_hints=() if pre_filter_status is None else pre_filter_status.queueing_hints,
         )
+
+    def _equivalence_class(self, attempt: Attempt, pod: PodInfo) -> Hashable:
+        """Returns a key that is equal for pods that all plugins treat the same, including those without cached results."""
+        cached = [plugin.name for plugin in self._plugins.cached]
+        others = [call_plugin(name, sign, pod) for name, sign in self._profile.points["sign"] if name not in cached]
+        return pod.key.namespace, *attempt.signatures, *others
 
     def _nominate(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus) -> tuple[Nomination, list[str]]:
         """Runs PostFilter plugins until one nominates a node.
@@ -370,30 +472,3 @@ class SchedulingCycle:
             if nomination.node_name or nomination.is_last:
                 break
         return nomination, reasons
-
-    def _select_host(self, groups: Groups, totals: dict[Group, int]) -> str:
-        """Picks one of the nodes with the highest score. Such nodes are always in the highest bucket of their group."""
-        tops = {group: max(buckets) for group, buckets in groups.items()}
-        best = max(total + tops[group] for group, total in totals.items())
-        equal = [groups[group][tops[group]] for group, total in totals.items() if total + tops[group] == best]
-        index = self._pick(sum(map(len, equal)))
-        for bucket in equal[:-1]:
-            if index < len(bucket):
-                return bucket.names[index]
-            index -= len(bucket)
-        return equal[-1].names[index]
-
-    def _select_host_uncached(self, state: CycleState, pod: PodInfo, groups: Groups, totals: dict[Group, int]) -> str:
-        """Picks one of the best nodes when uncached plugins have to score every node."""
-        scores = {
-            node: totals[group] + score
-            for group, buckets in groups.items()
-            for score, bucket in buckets.items()
-            for node in bucket
-        }
-        for _, more in score_nodes(self._profile, state, pod, [self._cache.nodes[name] for name in scores]):
-            for name, score in more.items():
-                scores[name] += score
-        best = max(scores.values())
-        equal = [name for name, score in scores.items() if score == best]
-        return equal[self._pick(len(equal))]

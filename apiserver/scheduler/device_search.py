@@ -59,7 +59,7 @@ class DeviceSearch:
             if allocation is not None
         ]
         needs, _ = self._device_requests_for(tuple(self._classes))
-        return needs.key, self.stale_claim is None, *selectors
+        return self.pod.key.namespace, needs.key, tuple(sorted(self._classes)), self.stale_claim is None, *selectors
 
     def try_allocate(self, node: NodeInfo) -> DeviceChoice | DeviceRejection | None:
         """Tries to allocate on a node. Returns None if the pod needs no further devices there.

@@ -73,7 +73,7 @@ class Status(NamedTuple):
 
 
 class Tracker(Protocol):
-    """Keeps statistics about the pods on all nodes, for one equivalence class of pods. A `TrackPlugin` returns it.
+    """Keeps statistics about the pods on all nodes, for the pods with one signature. A `TrackPlugin` returns it.
 
     Nodes for which `group` returns equal values get the same results from `filter` and `score`.
 

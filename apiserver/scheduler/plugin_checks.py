@@ -8,6 +8,7 @@ from difflib import get_close_matches
 from typing import Any, get_args
 
 from apiserver.scheduler.extension_points import OptionalExtension, Plugin
+from apiserver.scheduler.plugin_results import ClusterPlugin
 
 
 def _declared_methods(protocols: object) -> dict[str, Callable[..., Any]]:
@@ -43,7 +44,7 @@ def find_problems(plugin: object) -> Iterator[str]:
             yield f"has an async method {name!r}, which must be synchronous; do I/O in 'prepare'"
         if name in PREREQUISITES and not hasattr(plugin, PREREQUISITES[name]):
             yield f"has a method {name!r}, which is never called without {PREREQUISITES[name]!r}"
-    if EXTENSION_POINTS.keys().isdisjoint(present):
+    if EXTENSION_POINTS.keys().isdisjoint(present) and not isinstance(plugin, ClusterPlugin):
         yield f"implements no extension point; expected one of: {', '.join(EXTENSION_POINTS)}"
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from apiserver.scheduler.extension_points import Plugin
+from apiserver.scheduler.plugin_results import ClusterPlugin
 from apiserver.scheduler.profile import PluginError, is_built_in
 
 POINTS = {
@@ -43,7 +44,7 @@ def implements(plugin: Plugin, method: str) -> bool:
         return True
     if is_built_in(plugin):
         return plugin.name in _ONLY_UPSTREAM.get(method, ())
-    return method in ("filter", "score") and hasattr(plugin, "track")
+    return method in ("filter", "score") and (hasattr(plugin, "track") or isinstance(plugin, ClusterPlugin))
 
 
 def expand(

@@ -37,10 +37,6 @@ NON_ZERO_REQUESTS = {"cpu": 100, "memory": 200 * 1024 * 1024}
 """The default requests used to score a container without requests, as in Kubernetes, so that such pods are spread too."""
 
 
-NEW_OWNER = "new"
-"""The placeholder UID of an owner that has no other pods."""
-
-
 def _default_requests(spec: dict[str, Any], requests: Mapping[str, int]) -> dict[str, int]:
     """Returns the default requests for the containers of a pod. Upstream: getNonMissingContainerRequests.
 
@@ -139,12 +135,6 @@ class PodInfo:
         self.gates, self.is_terminating = equal.gates, equal.is_terminating
         self.owner, self.owner_kind = equal.owner, equal.owner_kind
         self.terms, self.selects = equal.terms, equal.selects
-
-    def with_new_owner(self) -> PodInfo:
-        """Returns a copy of the pod with an owner that has no other pods."""
-        clone = PodInfo(self.pod, self)
-        clone.owner = NEW_OWNER
-        return clone
 
     def on_node(self, node_name: str, labels: Mapping[str, str] = MappingProxyType({})) -> PodInfo:
         """Returns the same pod on this node, with the `labels` that it gets there."""

@@ -57,11 +57,12 @@ class SchedulingProfile:
         name: The scheduler name.
         order: The names of the plugins to use at extension points. All plugins are used at the other points.
         first: Plugins such as extenders that run before the others, and are not subject to `order`.
+        percentage_of_nodes_to_score: See `ProfileConfig`.
 
     Attributes:
         points: For each extension point, (plugin name, method) in plugin order.
-        cached: The same for the plugins with `sign`, whose results are cached.
-        uncached: The same for the other plugins.
+        uncached: The same for the plugins without `sign`, whose results are not cached.
+        first: The names of the plugins in the argument `first`.
         order: The names of the plugins at the extension points for which an order is given.
         is_built_in: Whether there are no third-party plugins.
     """
@@ -73,11 +74,13 @@ class SchedulingProfile:
         name: str = "default-scheduler",
         order: Mapping[str, Sequence[str]] = MappingProxyType({}),
         first: Sequence[WeightedPlugin] = (),
+        percentage_of_nodes_to_score: int = 0,
     ) -> None:
         self.order = {point: [*(plugin.name for plugin, _ in first), *names] for point, names in order.items()}
         self.name = name
         self.plugins = [*first, *plugins]
-        self.cached: Points = {point: [] for point in METHODS}
+        self.first = [plugin.name for plugin, _ in first]
+        self.percentage_of_nodes_to_score = percentage_of_nodes_to_score
         self.uncached: Points = {point: [] for point in METHODS}
         self.points: Points = {point: [] for point in METHODS}
         self.weights: dict[str, int] = {}
@@ -86,7 +89,7 @@ class SchedulingProfile:
         for plugin, weight in self.plugins:
             self._add(plugin, weight)
         for point, names in self.order.items():
-            for methods in (self.points, self.cached, self.uncached):
+            for methods in (self.points, self.uncached):
                 methods[point] = _in_order(methods[point], names)
         if (count := len(self.points["sort_key"])) != 1:
             raise PluginError(
@@ -110,7 +113,8 @@ class SchedulingProfile:
             if not self.uses(name, point) and not is_needed:
                 continue
             self.points[point].append((name, method))
-            (self.cached if "sign" in methods else self.uncached)[point].append((name, method))
+            if "sign" not in methods:
+                self.uncached[point].append((name, method))
         if "normalize_scores" in methods:
             self.normalizers[name] = methods["normalize_scores"]
 

@@ -185,4 +185,9 @@ def _build_profile(
     # other plugins.
     first = [*_create_extenders(scheduler_config.extenders), *map(WeightedPlugin, find_missing_states(points))]
     weighted = [WeightedPlugin(plugin, weights.get(name, 1)) for name, plugin in plugins.items()]
-    return SchedulingProfile(weighted, name=config.name, order=points, first=first)
+    percentage = config.percentage_of_nodes_to_score
+    if not 0 <= percentage <= 100:
+        raise PluginError(f"percentage_of_nodes_to_score {percentage} is not between 0 and 100")
+    return SchedulingProfile(
+        weighted, name=config.name, order=points, first=first, percentage_of_nodes_to_score=percentage
+    )

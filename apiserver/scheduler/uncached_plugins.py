@@ -5,12 +5,12 @@ Upstream: RunFilterPlugins and RunScorePlugins in pkg/scheduler/framework/runtim
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
-from itertools import chain
+from collections.abc import Callable, Mapping
 
-from apiserver.scheduler.candidates import Bucket, Buckets, Group
 from apiserver.scheduler.framework import Code, CycleState, Status
+from apiserver.scheduler.node_index import NodeIndex
 from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.node_sets import NodeSet, add_nodes, slots_of
 from apiserver.scheduler.plugin_calls import (
     PluginFailure,
     call_for_status,
@@ -19,17 +19,39 @@ from apiserver.scheduler.plugin_calls import (
     plugin_error_prefix,
     rejection_of,
 )
+from apiserver.scheduler.plugin_results import PluginResults
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import SchedulingProfile
 
-Groups = dict[Group, Buckets]
-Filters = list[tuple[str, Callable[..., Status]]]
+
+class UncachedFilter(PluginResults):
+    """Calls the `filter` of a plugin for each node, during one scheduling cycle."""
+
+    def __init__(self, name: str, method: Callable[..., Status], state: CycleState, index: NodeIndex) -> None:
+        super().__init__()
+        self.is_local = False  # the plugin may read anything
+        self._name = name
+        self._method = method
+        self._state = state
+        self._index = index
+
+    def filter(self, pod: PodInfo, nodes: NodeSet) -> dict[Status, NodeSet]:
+        by_status: dict[Status, NodeSet] = {}
+        slots = slots_of(nodes)
+        for slot, node in zip(slots, self._index.nodes_at(slots), strict=True):
+            status = call_for_status(self._name, self._method, self._state, pod, node)
+            if not status.ok:
+                add_nodes(by_status, rejection_of(self._name, status), 1 << slot)
+        return by_status
+
+    def check(self, pod: PodInfo, node: NodeInfo) -> Status:
+        return call_for_status(self._name, self._method, self._state, pod, node)
 
 
-def prepare_filters(
+def run_pre_filters(
     profile: SchedulingProfile, state: CycleState, pod: PodInfo, nodes: Mapping[str, NodeInfo]
-) -> tuple[Filters, Status | None]:
-    """Runs PreFilter. Returns the filters that the pod needs, and the status if a plugin rejects all nodes."""
+) -> tuple[list[str], Status | None]:
+    """Runs PreFilter. Returns the plugins whose filter is skipped, and the status if a plugin rejects all nodes."""
     skipped = []
     for name, method in profile.points["pre_filter"]:
         status = call_for_status(name, method, state, pod, nodes.values())
@@ -37,50 +59,15 @@ def prepare_filters(
             skipped.append(name)
         elif not status.ok:
             return [], rejection_of(name, status, "pre_filter")
-    return [(name, method) for name, method in profile.uncached["filter"] if name not in skipped], None
+    return skipped, None
 
 
-def run_filters(filters: Filters, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status | None:
-    """Runs the filters on a node. Returns the first rejection, or None if the pod fits."""
-    for name, method in filters:
-        status = call_for_status(name, method, state, pod, node)
-        if not status.ok:
-            return rejection_of(name, status)
-    return None
-
-
-def filter_nodes(
-    filters: Filters, state: CycleState, pod: PodInfo, nodes: Mapping[str, NodeInfo], groups: Groups,
-    statuses: dict[str, Status],
-) -> Groups:  # fmt: skip
-    """Returns the groups with only the nodes that pass the filters. Adds each rejection to `statuses`."""
-    if not filters:
-        return groups
-    rejected = {}
-    for buckets in groups.values():
-        for name in chain.from_iterable(buckets.values()):
-            status = run_filters(filters, state, pod, nodes[name])
-            if status is not None:
-                rejected[name] = status
-    statuses.update(rejected)
-    return without_nodes(groups, rejected)
-
-
-def without_nodes(groups: Groups, names: Collection[str]) -> Groups:
-    """Returns a copy of the groups without these nodes."""
-    remaining: Groups = {}
-    for group, buckets in groups.items():
-        for score, bucket in buckets.items():
-            kept = Bucket(name for name in bucket if name not in names)
-            if kept:
-                remaining.setdefault(group, {})[score] = kept
-    return remaining
-
-
-def score_nodes(
-    profile: SchedulingProfile, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]
-) -> Iterator[tuple[str, dict[str, int]]]:
-    """Yields the name and the weighted scores by node of each plugin."""
+def run_scores(
+    profile: SchedulingProfile, state: CycleState, pod: PodInfo, index: NodeIndex, feasible: NodeSet
+) -> dict[str, dict[int, NodeSet]]:
+    """Runs PreScore and Score. Returns for each plugin the feasible nodes by their score, from 0 to 100."""
+    slots = slots_of(feasible)
+    nodes = index.nodes_at(slots)
     skipped = []
     for name, method in profile.uncached["pre_score"]:
         status = call_for_status(name, method, state, pod, nodes)
@@ -88,11 +75,15 @@ def score_nodes(
             skipped.append(name)
         elif not status.ok:
             raise PluginFailure(f"{plugin_error_prefix('pre_score', name)}: {status.reason}")
+    by_plugin = {}
     for name, method in profile.uncached["score"]:
         if name in skipped:
             continue
         scores = {node.name: call_plugin(name, method, state, pod, node) for node in nodes}
         if name in profile.normalizers:
             call_plugin(name, profile.normalizers[name], state, pod, scores)
-        weight = profile.weights[name]
-        yield name, {node: check_score(name, node, score) * weight for node, score in scores.items()}
+        by_score: dict[int, NodeSet] = {}
+        for slot, node in zip(slots, nodes, strict=True):
+            add_nodes(by_score, check_score(name, node.name, scores.get(node.name, 0)), 1 << slot)
+        by_plugin[name] = by_score
+    return by_plugin

@@ -21,6 +21,7 @@ from apiserver.scheduler.framework import (
     unschedulable,
 )
 from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.plugin_results import Reads
 from apiserver.scheduler.pod_info import PodInfo
 
 CORDON = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
@@ -58,6 +59,9 @@ class NodeUnschedulable:
     def sign(self, pod: PodInfo) -> Hashable:
         return tolerates(pod.tolerations, CORDON)
 
+    def reads(self, pod: PodInfo) -> Reads:
+        return Reads.NODE
+
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         if not node.unschedulable or tolerates(pod.tolerations, CORDON):
             return SUCCESS
@@ -72,6 +76,9 @@ class NodeName:
 
     def sign(self, pod: PodInfo) -> Hashable:
         return pod.node_name
+
+    def reads(self, pod: PodInfo) -> Reads:
+        return Reads.NODE
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         if not pod.node_name or pod.node_name == node.name:
@@ -88,11 +95,20 @@ class TaintToleration:
     def sign(self, pod: PodInfo) -> Hashable:
         return tuple([tuple(toleration.items()) for toleration in pod.tolerations])
 
+    def reads(self, pod: PodInfo) -> Reads:
+        return Reads.NODE
+
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         for taint in node.taints:
             if taint.get("effect") in HARD_EFFECTS and not tolerates(pod.tolerations, taint):
                 return unresolvable("node(s) had untolerated taint(s)")
         return SUCCESS
+
+    def filter_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[Status]:
+        return [self.filter(state, pod, node) if node.taints else SUCCESS for node in nodes]
+
+    def score_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[int]:
+        return [self.score(state, pod, node) if node.taints else 0 for node in nodes]
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
         soft = [taint for taint in node.taints if taint.get("effect") == "PreferNoSchedule"]
@@ -110,6 +126,9 @@ class NodePorts:
 
     def sign(self, pod: PodInfo) -> Hashable:
         return pod.host_ports
+
+    def reads(self, pod: PodInfo) -> Reads:
+        return Reads.PODS if pod.host_ports else Reads.NODE
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         if pod.host_ports and any(have_conflict(pod.host_ports, other.host_ports) for other in node.pods.values()):

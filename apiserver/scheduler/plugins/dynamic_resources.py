@@ -33,6 +33,7 @@ from apiserver.scheduler.extended_resources import extended_claim
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, normalize_to_max, unresolvable
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
+from apiserver.scheduler.plugin_results import Reads
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.reports import scheduler_recorder
 from kvcluster.support.process.tasks import cancel_tasks
@@ -188,6 +189,10 @@ class DynamicResources:
         if search is None:
             return None
         return self._devices.revision, *map(self._is_usable, search.claims), *search.sign()
+
+    def reads(self, pod: PodInfo) -> Reads:
+        # `stale_nodes` invalidates only the results that depend on more than the Node object.
+        return Reads.PODS if self._needs_devices(pod) else Reads.NODE
 
     def _is_usable(self, claim: Object) -> bool:
         """Returns False if preparing the devices of an allocated claim has failed or timed out."""

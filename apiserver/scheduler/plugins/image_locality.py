@@ -9,12 +9,13 @@ Upstream: pkg/scheduler/framework/plugins/imagelocality.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Hashable, Iterable, Mapping
-from typing import Any
+from collections.abc import Hashable
 
-from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, Status
-from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.cache import Cache
+from apiserver.scheduler.framework import MAX_NODE_SCORE
+from apiserver.scheduler.node_index import NodeIndex
+from apiserver.scheduler.node_sets import NodeSet, add_nodes, add_up, union
+from apiserver.scheduler.plugin_results import ClusterPlugin, PluginResults
 from apiserver.scheduler.pod_info import PodInfo
 
 MIN_BYTES, MAX_BYTES_PER_CONTAINER = 23 * 1024 * 1024, 1000 * 1024 * 1024
@@ -28,66 +29,42 @@ def _images(pod: PodInfo) -> tuple[str, ...]:
     return tuple(name if name.rfind(":") > name.rfind("/") else f"{name}:latest" for name in names)
 
 
-class ImageTracker:
-    """Tracks the pod's images on nodes. A node's group is the size of each image there, or 0 if it is absent."""
+class ImageScores(PluginResults):
+    """Scores nodes from the index of their images, so it has no state."""
 
-    filters = False
+    def __init__(self, index: NodeIndex) -> None:
+        super().__init__()
+        self._index = index
 
-    def __init__(self, images: tuple[str, ...]) -> None:
-        self._images = images
-        self._sizes: dict[str, tuple[int, ...]] = {}
-        self._nodes: Counter[int] = Counter()  # the number of nodes that have each image, by image index
-
-    def copy_for(self, pod: PodInfo) -> ImageTracker:
-        clone = ImageTracker(self._images)
-        clone._sizes, clone._nodes = self._sizes.copy(), self._nodes.copy()
-        return clone
-
-    def add_node(self, node: NodeInfo) -> None:
-        known = {
-            name: int(image.get("sizeBytes") or 0)
-            for image in (node.node.get("status") or {}).get("images") or ()
-            for name in image.get("names") or ()
-            if name in self._images
-        }
-        self._sizes[node.name] = tuple(known.get(name, 0) for name in self._images) if known else ()
-        for index, size in enumerate(self._sizes[node.name]):
-            self._nodes[index] += size > 0
-
-    def remove_node(self, name: str) -> None:
-        self._nodes.subtract(index for index, size in enumerate(self._sizes.pop(name, ())) if size)
-
-    def add_pod(self, pod: PodInfo, node_name: str) -> None:
-        """Does nothing, because pods do not affect the score."""
-
-    def remove_pod(self, pod: PodInfo, node_name: str) -> None:
-        """Does nothing, because pods do not affect the score."""
-
-    def group(self, node_name: str) -> tuple[int, ...]:
-        return self._sizes[node_name]
-
-    def filter(self, group: tuple[int, ...]) -> Status:
-        return SUCCESS
-
-    def score(self, groups: Mapping[tuple[int, ...], int]) -> dict[Any, int]:
-        if not any(groups):
+    def score(self, pod: PodInfo, nodes: NodeSet) -> dict[int, NodeSet]:
+        if not self._index.images:
             return {}
-        max_bytes = MAX_BYTES_PER_CONTAINER * len(self._images)
-        scores = {}
-        for sizes in groups:
-            total = sum(int(size * (self._nodes[index] / len(self._sizes))) for index, size in enumerate(sizes))
-            scores[sizes] = (
-                MAX_NODE_SCORE * (min(max(total, MIN_BYTES), max_bytes) - MIN_BYTES) // (max_bytes - MIN_BYTES)
-            )
-        return scores
+        images = _images(pod)
+        by_total: dict[int, NodeSet] = {0: nodes}
+        for image in images:
+            by_size = self._index.images.get(image, {})
+            share = union(by_size.values()).bit_count() / len(self._index.slots)
+            by_scaled_size: dict[int, NodeSet] = {}
+            for size, members in by_size.items():
+                add_nodes(by_scaled_size, int(size * share), members)
+            by_total = add_up(by_total, by_scaled_size)
+        if not any(by_total):
+            return {}
+
+        max_bytes = MAX_BYTES_PER_CONTAINER * len(images)
+        by_score: dict[int, NodeSet] = {}
+        for total, members in by_total.items():
+            limited = min(max(total, MIN_BYTES), max_bytes)
+            add_nodes(by_score, MAX_NODE_SCORE * (limited - MIN_BYTES) // (max_bytes - MIN_BYTES), members)
+        return by_score
 
 
-class ImageLocality:
+class ImageLocality(ClusterPlugin):
     name = "ImageLocality"
     events = ()
 
     def sign(self, pod: PodInfo) -> Hashable:
-        return _images(pod)
+        return None  # nothing is cached for a pod's images, and they do not change where it fits
 
-    def track(self, pod: PodInfo, topology_keys: Iterable[str]) -> ImageTracker:
-        return ImageTracker(_images(pod))
+    def create_results(self, pod: PodInfo, cache: Cache) -> ImageScores:
+        return ImageScores(cache.index)

@@ -6,8 +6,7 @@ pods exclude the pods that they match.
 
 Scoring sums the weights of preferred terms, both the pod's own and those of existing pods.
 
-For each equivalence class of pods (candidates.py), matching pods and weights are summed by domain. For the key
-kubernetes.io/hostname, every node is a domain.
+Matching pods and weights are summed by domain (pod_counts.py).
 
 The order and wording of the reasons are kube-scheduler's.
 
@@ -16,16 +15,20 @@ Upstream: pkg/scheduler/framework/plugins/interpodaffinity.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Hashable, Iterator, Mapping
 from typing import Any
 
 from apiserver.client import InformerFactory
 from apiserver.scheduler.affinity_terms import AffinityTerm, NamespaceLabels
-from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, Status, unresolvable, unschedulable
+from apiserver.scheduler.cache import Cache
+from apiserver.scheduler.framework import MAX_NODE_SCORE, Status, unresolvable, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.node_sets import NodeSet, add_nodes, add_up, union
+from apiserver.scheduler.plugin_results import ClusterPlugin
+from apiserver.scheduler.pod_counts import DomainSums, PodCounts
+from apiserver.scheduler.pod_index import Pods
 from apiserver.scheduler.pod_info import PodInfo
 
-HOSTNAME = "kubernetes.io/hostname"
 AFFINITY_MISMATCH = unresolvable("node(s) didn't match pod affinity rules")
 ANTI_AFFINITY_MISMATCH = unschedulable("node(s) didn't match pod anti-affinity rules")
 EXISTING_ANTI_AFFINITY_MISMATCH = unschedulable("node(s) didn't satisfy existing pods anti-affinity rules")
@@ -36,76 +39,56 @@ AFFINITY, ANTI_AFFINITY, EXCLUDED, PREFERRED = range(4)
 They count pods that match the required affinity terms, pods that match a required anti-affinity term, existing pods
 whose required anti-affinity terms match the pod, and the weights of preferred terms.
 """
-Sums = dict[tuple[str, str], int]
 
 
-class AffinityTracker:
-    """Tracks affinity matches and weights per topology domain.
-
-    A node's group consists of its domain for each topology key, or of its sums for kubernetes.io/hostname.
-    """
-
-    filters = True
+class AffinityCounts(PodCounts):
+    """Sums affinity matches and weights by topology domain."""
 
     def __init__(
-        self, pod: PodInfo, keys: Collection[str], namespaces: NamespaceLabels, required_weight: int, own_only: bool
+        self, pod: PodInfo, cache: Cache, namespaces: NamespaceLabels, required_weight: int, own_only: bool
     ) -> None:
+        super().__init__(cache)
+        self.is_local = False
         self._pod = pod
-        self._keys = keys
         self._namespaces = namespaces
         self._required_weight = required_weight
         self._own_only = own_only
         self._required = [term for term in pod.terms if not term.is_anti and not term.weight]
         self._other_terms = [term for term in pod.terms if term.is_anti or term.weight]
-        self._sums: tuple[Sums, ...] = ({}, {}, {}, {})
-        self._nodes: dict[str, tuple[Mapping[str, str], dict[Any, PodInfo]]] = {}
         self._matches_itself = bool(self._required) and all(self._matches(term, pod) for term in self._required)
-
-    def copy_for(self, pod: PodInfo) -> AffinityTracker:
-        clone = AffinityTracker(pod, self._keys, self._namespaces, self._required_weight, self._own_only)
-        clone._sums = tuple([sums.copy() for sums in self._sums])
-        clone._nodes = {name: (labels, pods.copy()) for name, (labels, pods) in self._nodes.items()}
-        return clone
+        self._sums: list[dict[str, DomainSums]] = []  # for each of the four indexes, by topology key
 
     def _matches(self, term: AffinityTerm, pod: PodInfo) -> bool:
         return term.matches(pod.key.namespace, pod.labels, self._namespaces)
 
-    # ---- node changes ----
+    # ---- counting ----
 
-    def add_node(self, node: NodeInfo) -> None:
-        pods = node.pods if self._pod.terms else node.pods_with_terms
-        self._nodes[node.name] = (node.labels, {})
-        for pod in pods.values():
-            self.add_pod(pod, node.name)
+    def reset(self, step: int) -> Iterator[None]:
+        self._sums = [{}, {}, {}, {}]
+        yield from ()
 
-    def remove_node(self, name: str) -> None:
-        if name in self._nodes:
-            for pod in list(self._nodes[name][1].values()):
-                self.remove_pod(pod, name)
-            del self._nodes[name]
+    def find_pods(self) -> Pods:
+        pods = self.cache.pods.find_selecting(self._pod.labels)
+        for term in self._pod.terms:
+            selected = self.cache.pods.find_selected(term.selector)
+            if len(selected) == len(self.cache.pods.all):
+                return selected
+            pods.update(selected)
+        return pods
 
-    def add_pod(self, pod: PodInfo, node_name: str) -> None:
-        if pod.terms or self._pod.terms:
-            labels, pods = self._nodes[node_name]
-            pods[pod.key] = pod
-            self._update_sums(pod, labels, 1)
-
-    def remove_pod(self, pod: PodInfo, node_name: str) -> None:
-        if pod.terms or self._pod.terms:
-            labels, pods = self._nodes[node_name]
-            del pods[pod.key]
-            self._update_sums(pod, labels, -1)
-
-    def _update_sums(self, pod: PodInfo, labels: Mapping[str, str], sign: int) -> None:
-        for index, key, amount in self._contributions(pod, labels):
-            domain = labels.get(key)
-            if domain is not None:
-                sums = self._sums[index]
-                value = sums.get((key, domain), 0) + sign * amount
-                if value:
-                    sums[key, domain] = value
-                else:
-                    del sums[key, domain]
+    def count(self, pod: PodInfo, node: NodeInfo, change: int) -> None:
+        if not pod.terms and not self._pod.terms:
+            return
+        for index, key, amount in self._contributions(pod, node.labels):
+            domain = node.labels.get(key)
+            if domain is None:
+                continue
+            sums = self._sums[index]
+            if key not in sums:
+                sums[key] = DomainSums()
+            sums[key].add(domain, self.cache.index.labels[key][domain], change * amount)
+            if not sums[key].by_sum:
+                del sums[key]
 
     def _contributions(self, other: PodInfo, labels: Mapping[str, str]) -> Iterator[tuple[int, str, int]]:
         """Yields another pod's contributions as (sum index, topology key, amount). `labels` are those of its node."""
@@ -125,41 +108,46 @@ class AffinityTracker:
 
     # ---- results ----
 
-    def group(self, node_name: str) -> tuple[Any, ...]:
-        labels = self._nodes[node_name][0]
-        few, many = (self._keys, labels) if len(self._keys) < len(labels) else (labels, self._keys)
-        keys = sorted([key for key in few if key in many])
-        return tuple([(key, self._host(labels[key]) if key == HOSTNAME else labels[key]) for key in keys])
+    def filter(self, pod: PodInfo, nodes: NodeSet) -> dict[Status, NodeSet]:
+        rejections: dict[Status, NodeSet] = {}
 
-    def _host(self, host: str) -> tuple[int, ...]:
-        return tuple(sums.get((HOSTNAME, host), 0) for sums in self._sums)
+        # The first pod of a group that attracts itself needs no matching pod, or no pod of the group could ever start.
+        is_first = self._matches_itself and not self._sums[AFFINITY]
+        near = nodes
+        for term in self._required:
+            if is_first:
+                near &= self.cache.index.labeled.get(term.topology_key, 0)
+            elif term.topology_key in self._sums[AFFINITY]:
+                near &= union(self._sums[AFFINITY][term.topology_key].by_sum.values())
+            else:
+                near = 0
+        add_nodes(rejections, AFFINITY_MISMATCH, nodes ^ near)
 
-    def _sum(self, index: int, key: str, domain: Any) -> int:
-        total: int = domain[index] if key == HOSTNAME else self._sums[index].get((key, domain), 0)
-        return total
-
-    def filter(self, group: tuple[Any, ...]) -> Status:
-        domains = dict(group)
-        if self._required:
-            if any(term.topology_key not in domains for term in self._required):
-                return AFFINITY_MISMATCH
-            is_near = all(self._sum(AFFINITY, term.topology_key, domains[term.topology_key]) for term in self._required)
-            if not is_near and (self._sums[AFFINITY] or not self._matches_itself):
-                return AFFINITY_MISMATCH
+        remaining = near
         for index, rejection in ((ANTI_AFFINITY, ANTI_AFFINITY_MISMATCH), (EXCLUDED, EXISTING_ANTI_AFFINITY_MISMATCH)):
-            if self._sums[index] and any(self._sum(index, key, domain) for key, domain in group):
-                return rejection
-        return SUCCESS
+            for sums in self._sums[index].values():
+                excluded = remaining & union(sums.by_sum.values())
+                add_nodes(rejections, rejection, excluded)
+                remaining ^= excluded
+        return rejections
 
-    def score(self, groups: Mapping[tuple[Any, ...], int]) -> dict[Any, int]:
+    def score(self, pod: PodInfo, nodes: NodeSet) -> dict[int, NodeSet]:
         if not self._sums[PREFERRED]:
             return {}
-        raw = {group: sum(self._sum(PREFERRED, key, domain) for key, domain in group) for group in groups}
-        low, width = min(raw.values()), max(raw.values()) - min(raw.values())
-        return {group: int(MAX_NODE_SCORE * ((value - low) / width)) if width else 0 for group, value in raw.items()}
+        by_weight: dict[int, NodeSet] = {0: nodes}
+        for sums in self._sums[PREFERRED].values():
+            by_weight = add_up(by_weight, sums.by_sum)
+        low = min(by_weight)
+        width = max(by_weight) - low
+        if not width:
+            return {0: nodes}
+        by_score: dict[int, NodeSet] = {}
+        for weight, members in by_weight.items():
+            add_nodes(by_score, int(MAX_NODE_SCORE * ((weight - low) / width)), members)
+        return by_score
 
 
-class InterPodAffinity:
+class InterPodAffinity(ClusterPlugin):
     """The InterPodAffinity plugin.
 
     `hard_pod_affinity_weight` is the score that an existing pod's required affinity term gives to pods that match it.
@@ -188,8 +176,7 @@ class InterPodAffinity:
     def sign(self, pod: PodInfo) -> Hashable:
         return pod.terms, self._relabeled
 
-    def track(self, pod: PodInfo, topology_keys: Iterable[str]) -> AffinityTracker | None:
-        keys = dict.fromkeys([*topology_keys, *(term.topology_key for term in pod.terms)])
-        if not keys:
+    def create_results(self, pod: PodInfo, cache: Cache) -> AffinityCounts | None:
+        if not cache.topology_keys:  # no pod has ever had a term
             return None
-        return AffinityTracker(pod, keys, self._namespaces, self._required_weight, self._own_only)
+        return AffinityCounts(pod, cache, self._namespaces, self._required_weight, self._own_only)

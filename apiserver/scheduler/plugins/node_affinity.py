@@ -15,7 +15,10 @@ from apiserver.objects.placement import node_matches, term_matches
 from apiserver.scheduler.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.framework import SUCCESS, CycleState, Status, normalize_to_max, unresolvable
 from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.plugin_results import Reads
 from apiserver.scheduler.pod_info import PodInfo
+
+MISMATCH = unresolvable("node(s) didn't match Pod's node affinity/selector")
 
 MANY_TERMS = 20
 """The number of required terms above which results are cached, because preemption filters a node once per pod on it.
@@ -40,12 +43,22 @@ class NodeAffinity:
         affinity = _node_affinity(pod)
         return repr((pod.spec.get("nodeSelector"), affinity)) if affinity or "nodeSelector" in pod.spec else ""
 
+    def reads(self, pod: PodInfo) -> Reads:
+        return Reads.NODE
+
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         if self._added and not node_matches(self._added_spec, node.name, node.labels):
             return unresolvable("node(s) didn't match scheduler-enforced node affinity")
         if not self._matches(state, pod, node):
-            return unresolvable("node(s) didn't match Pod's node affinity/selector")
+            return MISMATCH
         return SUCCESS
+
+    def filter_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[Status]:
+        if self._added or REQUIRED in _node_affinity(pod):
+            return [self.filter(state, pod, node) for node in nodes]
+        # Most pods have at most a nodeSelector.
+        selected = (pod.spec.get("nodeSelector") or {}).items()
+        return [SUCCESS if selected <= node.labels.items() else MISMATCH for node in nodes]
 
     def _matches(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> bool:
         required = _node_affinity(pod).get(REQUIRED) or {}
@@ -57,12 +70,17 @@ class NodeAffinity:
         return cache[node.name][1]
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
-        preferred = [*(_node_affinity(pod).get(PREFERRED) or ()), *(self._added.get(PREFERRED) or ())]
-        return sum(
-            int(weighted.get("weight", 0))
-            for weighted in preferred
-            if term_matches(weighted.get("preference") or {}, node.name, node.labels)
-        )
+        return self.score_nodes(state, pod, [node])[0]
+
+    def score_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[int]:
+        scores = [0] * len(nodes)
+        for weighted in [*(_node_affinity(pod).get(PREFERRED) or ()), *(self._added.get(PREFERRED) or ())]:
+            term = weighted.get("preference") or {}
+            weight = int(weighted.get("weight", 0))
+            for position, node in enumerate(nodes):
+                if term_matches(term, node.name, node.labels):
+                    scores[position] += weight
+        return scores
 
     def normalize_scores(self, state: CycleState, pod: PodInfo, scores: dict[str, int]) -> None:
         normalize_to_max(scores)

@@ -19,6 +19,7 @@ from apiserver.objects.placement import Resources, is_native, pod_requests
 from apiserver.scheduler.device_claims import DeviceClaims
 from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, CycleState, Status, unresolvable, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.plugin_results import Reads
 from apiserver.scheduler.pod_info import NON_ZERO_REQUESTS, PodInfo
 
 SCORED_RESOURCES = ("cpu", "memory")
@@ -29,11 +30,15 @@ MAX_SHAPE_SCORE = 10
 
 
 def _least_allocated(requested: int, capacity: int) -> int:
-    return max(capacity - requested, 0) * MAX_NODE_SCORE // capacity
+    if requested > capacity:
+        return 0
+    return (capacity - requested) * MAX_NODE_SCORE // capacity
 
 
 def _most_allocated(requested: int, capacity: int) -> int:
-    return min(requested, capacity) * MAX_NODE_SCORE // capacity
+    if requested > capacity:
+        return MAX_NODE_SCORE
+    return requested * MAX_NODE_SCORE // capacity
 
 
 def _requested_to_capacity_ratio(shape: list[dict[str, int]]) -> Callable[[int, int], int]:
@@ -92,6 +97,9 @@ class NodeResourcesFit:
         provided = pod.requests.keys() & self._devices.resources.keys()
         return (*pod.requests.items(), *_scored_requests(pod).items(), *provided)
 
+    def reads(self, pod: PodInfo) -> Reads:
+        return Reads.RESOURCES
+
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         reasons = ["Too many pods"] if len(node.pods) >= node.allocatable.get("pods", 0) else []
         is_too_small = False  # whether the pod would not even fit on the empty node
@@ -106,6 +114,19 @@ class NodeResourcesFit:
             return SUCCESS
         return (unresolvable if is_too_small else unschedulable)("\n".join(reasons))
 
+    def filter_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[Status]:
+        """Accepts the nodes that have enough of every resource, and leaves the others to `filter`."""
+        requests = list(pod.requests.items())
+        statuses = []
+        for node in nodes:
+            allocatable = node.allocatable
+            has_enough = len(node.pods) < allocatable.get("pods", 0)
+            for name, amount in requests:
+                if amount > allocatable.get(name, 0) - node.requested.get(name, 0):
+                    has_enough = False
+            statuses.append(SUCCESS if has_enough else self.filter(state, pod, node))
+        return statuses
+
     def _is_ignored(self, name: str) -> bool:
         """Returns whether the arguments exclude the resource. Only extended resources can be excluded."""
         return (name in self._ignored or name.partition("/")[0] in self._ignored_groups) and not is_native(name)
@@ -115,16 +136,31 @@ class NodeResourcesFit:
         return name in self._devices.resources and not node.allocatable.get(name)
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
+        return self.score_nodes(state, pod, [node])[0]
+
+    def score_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[int]:
         requests = _scored_requests(pod)
-        total = weights = 0
-        for resource, weight in self._weights:
-            capacity = node.allocatable.get(resource, 0)
-            if capacity and (resource in ALWAYS_SCORED or requests.get(resource)):
-                score = self._scorer(node.scored.get(resource, 0) + requests.get(resource, 0), capacity)
-                if score or not self._has_shape:  # upstream's buildRequestedToCapacityRatioScorerFunction skips zeros
-                    total += score * weight
-                    weights += weight
-        if not weights:
-            return 0
-        # only RequestedToCapacityRatio rounds
-        return (2 * total + weights) // (2 * weights) if self._has_shape else total // weights
+        resources = []
+        for name, weight in self._weights:
+            if name in ALWAYS_SCORED or requests.get(name):
+                resources.append((name, weight, requests.get(name, 0)))
+        scorer = self._scorer
+        has_shape = self._has_shape
+
+        scores = []
+        for node in nodes:
+            total = weights = 0
+            for name, weight, amount in resources:
+                capacity = node.allocatable.get(name, 0)
+                if capacity:
+                    score = scorer(node.scored.get(name, 0) + amount, capacity)
+                    if score or not has_shape:  # upstream's buildRequestedToCapacityRatioScorerFunction skips zeros
+                        total += score * weight
+                        weights += weight
+            if not weights:
+                scores.append(0)
+            elif has_shape:  # only RequestedToCapacityRatio rounds
+                scores.append((2 * total + weights) // (2 * weights))
+            else:
+                scores.append(total // weights)
+        return scores

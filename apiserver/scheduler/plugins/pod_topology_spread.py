@@ -5,8 +5,8 @@ ScheduleAnyway constraints score nodes: domains with fewer matching pods are bet
 over hosts and zones by Kubernetes' default constraints. These count the pods of the same ReplicaSet, StatefulSet or
 ReplicationController, or else the pods of the same Services.
 
-For each equivalence class of pods (candidates.py), the matching pods are counted by domain. For the key
-kubernetes.io/hostname, every node is a domain.
+The matching pods are counted by domain (pod_counts.py). In a ScheduleAnyway constraint with the key kubernetes.io/hostname,
+every node is a domain.
 
 The rules are specified in KEP-895, KEP-3022 (minDomains), KEP-3094 (inclusion policies).
 
@@ -16,15 +16,21 @@ Upstream: pkg/scheduler/framework/plugins/podtopologyspread.
 from __future__ import annotations
 
 import math
-from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections import OrderedDict
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from apiserver.client import InformerFactory
 from apiserver.objects.meta import LabelSelector, label_selector_of
 from apiserver.objects.placement import HARD_EFFECTS, node_matches, tolerates
-from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, Status, unresolvable, unschedulable
+from apiserver.scheduler.affinity_terms import REQUIRED
+from apiserver.scheduler.cache import Cache
+from apiserver.scheduler.framework import MAX_NODE_SCORE, Status, unresolvable, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.node_sets import NodeSet, add_nodes, add_up, split, union
+from apiserver.scheduler.plugin_results import ClusterPlugin, NodeValues, Reads, remember
+from apiserver.scheduler.pod_counts import DomainSums, PodCounts
+from apiserver.scheduler.pod_index import Pods
 from apiserver.scheduler.pod_info import PodInfo
 
 HOSTNAME, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
@@ -73,82 +79,85 @@ def _parse(spec: dict[str, Any], labels: Mapping[str, str]) -> SpreadConstraint:
     )
 
 
-class Domains:
-    """The count of matching pods in each domain of a constraint, and a histogram of these counts."""
+def _has_spread_owner(pod: PodInfo) -> bool:
+    return bool(pod.owner) and pod.owner_kind in SPREAD_OWNERS
+
+
+def _node_rules(pod: PodInfo) -> str:
+    """Returns the pod's nodeSelector and required node affinity as a signature, or "" if it has neither."""
+    selector = pod.spec.get("nodeSelector")
+    required = ((pod.spec.get("affinity") or {}).get("nodeAffinity") or {}).get(REQUIRED)
+    return repr((selector, required)) if selector or required else ""
+
+
+class InclusionPolicies:
+    """Applies nodeAffinityPolicy and nodeTaintsPolicy. Pods with the same node affinity and tolerations share the results."""
 
     def __init__(self) -> None:
-        self.nodes: Counter[str] = Counter()
-        self.pods: dict[str, int] = {}
-        self._levels: Counter[int] = Counter()
+        self._known: OrderedDict[Hashable, NodeValues] = OrderedDict()
 
-    def copy(self) -> Domains:
-        clone = Domains()
-        clone.nodes, clone.pods, clone._levels = self.nodes.copy(), self.pods.copy(), self._levels.copy()
-        return clone
+    def find_included(self, constraint: SpreadConstraint, pod: PodInfo, cache: Cache, nodes: NodeSet) -> NodeSet:
+        """Returns the nodes among `nodes` whose pods the policies of the constraint count."""
+        node_rules = _node_rules(pod) if constraint.honors_affinity else ""
+        tolerations = repr(pod.tolerations) if constraint.honors_taints else ""
+        if not node_rules and not tolerations:
+            return nodes
 
-    def add_node(self, domain: str) -> None:
-        if domain not in self.pods:
-            self.pods[domain] = 0
-            self._levels[0] += 1
-        self.nodes[domain] += 1
+        def is_included(node: NodeInfo) -> bool:
+            if node_rules and not node_matches(pod.spec, node.name, node.labels):
+                return False
+            if constraint.honors_taints:
+                for taint in node.taints:
+                    if taint.get("effect") in HARD_EFFECTS and not tolerates(pod.tolerations, taint):
+                        return False
+            return True
 
-    def remove_node(self, domain: str) -> None:
-        """Removes a node whose pods were subtracted with `count`."""
-        self.nodes[domain] -= 1
-        if not self.nodes[domain]:
-            del self.nodes[domain]
-            self._move(self.pods.pop(domain), None)
-
-    def count(self, domain: str, change: int) -> None:
-        before = self.pods[domain]
-        self.pods[domain] = before + change
-        self._move(before, before + change)
-
-    def _move(self, before: int, after: int | None) -> None:
-        self._levels[before] -= 1
-        if not self._levels[before]:
-            del self._levels[before]
-        if after is not None:
-            self._levels[after] += 1
-
-    def min_count(self, min_domains: int) -> int:
-        """Returns the number of pods in the emptiest domain, or 0 if there are fewer than `min_domains` domains."""
-        return 0 if len(self.pods) < min_domains else min(self._levels, default=0)
+        key = cache, node_rules, tolerations
+        values = self._known.pop(key, None) or NodeValues(cache, Reads.NODE)
+        remember(self._known, key, values)
+        return values.get(nodes, lambda missing: list(map(is_included, missing))).get(True, 0)
 
 
-class NodeDomain(NamedTuple):
-    """A node's domain for one constraint (None without the label), and whether its pods count towards that domain.
+class Spread:
+    """The state of one constraint.
 
-    Counting is unnecessary if every node is a domain and none is excluded.
+    Attributes:
+        constraint: The constraint.
+        is_per_node: Whether every node is a domain, and counts whatever the policies say. Upstream scores hosts in this way.
+        included: The nodes whose pods are counted.
+        counts: The number of matching pods in each domain.
     """
 
-    domain: str | None
-    counts: bool
+    def __init__(self, constraint: SpreadConstraint) -> None:
+        self.constraint = constraint
+        self.is_per_node = not constraint.is_hard and constraint.key == HOSTNAME
+        self.included: NodeSet = 0
+        self.counts = DomainSums()
 
 
-class SpreadTracker:
-    """Counts matching pods per domain.
+class SpreadCounts(PodCounts):
+    """Counts the matching pods of each constraint by domain.
 
-    A node's group has its domain for each constraint, or its number of matching pods for the key HOSTNAME.
+    With `needs_all_labels`, a node counts only if it has the topology keys of all constraints of the same kind. That is so
+    except for the system's default constraints.
     """
 
-    def __init__(self, pod: PodInfo, constraints: Iterable[SpreadConstraint], *, needs_all_labels: bool) -> None:
+    def __init__(
+        self,
+        pod: PodInfo,
+        cache: Cache,
+        constraints: list[SpreadConstraint],
+        policies: InclusionPolicies,
+        *,
+        needs_all_labels: bool,
+    ) -> None:
+        super().__init__(cache)
+        self.is_local = not any(constraint.is_hard for constraint in constraints)
         self._pod = pod
-        self._constraints = list(constraints)
-        self.filters = any(constraint.is_hard for constraint in self._constraints)
-        self._domains = [Domains() for _ in self._constraints]
+        self._constraints = constraints
+        self._policies = policies
         self._needs_all_labels = needs_all_labels
-        self._node_domains: dict[str, list[NodeDomain]] = {}
-        self._matching: dict[str, list[int]] = {}  # by node: the number of matching pods for each constraint
-        self._no_pods = [0] * len(self._constraints)
-        self._selects_nodes = not pod.spec.keys().isdisjoint(("nodeSelector", "affinity"))
-        self._is_by_owner = all(constraint.selector is None for constraint in self._constraints)
-        self._counts_itself = [self._matches(constraint, pod) for constraint in self._constraints]
-
-    def copy_for(self, pod: PodInfo) -> SpreadTracker:
-        clone = SpreadTracker(pod, self._constraints, needs_all_labels=self._needs_all_labels)
-        clone._node_domains, clone._domains = self._node_domains.copy(), [domains.copy() for domains in self._domains]
-        return clone
+        self._spreads: list[Spread] = []
 
     def _matches(self, constraint: SpreadConstraint, other: PodInfo) -> bool:
         if other.is_terminating or other.key.namespace != self._pod.key.namespace:
@@ -158,117 +167,130 @@ class SpreadTracker:
         # An empty selector counts no pods, although it selects all pods elsewhere. Upstream changes that in 1.38.
         return not constraint.selector.is_everything and constraint.selector.matches(other.labels)
 
-    def _includes(self, constraint: SpreadConstraint, node: NodeInfo) -> bool:
-        """Returns whether the node's pods are counted, given nodeAffinityPolicy, nodeTaintsPolicy and required labels."""
+    def _with_needed_labels(self, nodes: NodeSet, *, is_hard: bool) -> NodeSet:
         if self._needs_all_labels:
-            keys = [other.key for other in self._constraints if other.is_hard is constraint.is_hard]
-            if any(key not in node.labels for key in keys):
-                return False
-        if (
-            self._selects_nodes
-            and constraint.honors_affinity
-            and not node_matches(self._pod.spec, node.name, node.labels)
-        ):
-            return False
-        if not constraint.honors_taints:
-            return True
-        hard = [taint for taint in node.taints if taint.get("effect") in HARD_EFFECTS]
-        return all(tolerates(self._pod.tolerations, taint) for taint in hard)
+            for constraint in self._constraints:
+                if constraint.is_hard == is_hard:
+                    nodes &= self.cache.index.labeled.get(constraint.key, 0)
+        return nodes
 
-    # ---- node changes ----
+    def _count_domains(self, key: str, nodes: NodeSet) -> int:
+        count = 0
+        for members in self.cache.index.labels.get(key, {}).values():
+            if members & nodes:
+                count += 1
+        return count
 
-    def add_node(self, node: NodeInfo) -> None:
-        node_domains = self._node_domains[node.name] = []
-        for constraint, domains in zip(self._constraints, self._domains, strict=True):
-            domain = node.labels.get(constraint.key)
-            has_domains = constraint.is_hard or constraint.key != HOSTNAME
-            node_domain = NodeDomain(domain, domain is not None and has_domains and self._includes(constraint, node))
-            node_domains.append(node_domain)
-            if domain is not None and node_domain.counts:
-                domains.add_node(domain)
-        pods = node.pods.values()
-        for pod in [other for other in pods if other.owner == self._pod.owner] if self._is_by_owner else pods:
-            self.add_pod(pod, node.name)
+    # ---- counting ----
 
-    def remove_node(self, name: str) -> None:
-        counts = self._matching.pop(name, self._no_pods)
-        for node_domain, domains, count in zip(self._node_domains.pop(name, ()), self._domains, counts, strict=False):
-            if node_domain.domain is not None and node_domain.counts:
-                domains.count(node_domain.domain, -count)
-                domains.remove_node(node_domain.domain)
+    def reset(self, step: int) -> Iterator[None]:
+        index = self.cache.index
+        self._spreads = [Spread(constraint) for constraint in self._constraints]
+        for spread in self._spreads:
+            constraint = spread.constraint
+            nodes = index.labeled.get(constraint.key, 0)
+            if spread.is_per_node:
+                spread.included = nodes
+                continue
+            nodes = self._with_needed_labels(nodes, is_hard=constraint.is_hard)
+            for batch in split(nodes, step):
+                spread.included |= self._policies.find_included(constraint, self._pod, self.cache, batch & index.all)
+                yield
 
-    def add_pod(self, pod: PodInfo, node_name: str) -> None:
-        self._count(pod, node_name, 1)
+    def find_pods(self) -> Pods:
+        pods: Pods = {}
+        for constraint in self._constraints:
+            if constraint.selector is None:
+                pods.update(self.cache.pods.find_owned(self._pod.owner))
+            elif not constraint.selector.is_everything:
+                pods.update(self.cache.pods.find_selected(constraint.selector))
+        return pods
 
-    def remove_pod(self, pod: PodInfo, node_name: str) -> None:
-        self._count(pod, node_name, -1)
-
-    def _count(self, pod: PodInfo, node_name: str, change: int) -> None:
-        if self._is_by_owner and pod.owner != self._pod.owner:
-            return
-        for index, node_domain in enumerate(self._node_domains[node_name]):
-            if node_domain.domain is not None and self._matches(self._constraints[index], pod):
-                self._matching.setdefault(node_name, self._no_pods.copy())[index] += change
-                if node_domain.counts:
-                    self._domains[index].count(node_domain.domain, change)
+    def count(self, pod: PodInfo, node: NodeInfo, change: int) -> None:
+        index = self.cache.index
+        for spread in self._spreads:
+            if not self._matches(spread.constraint, pod):
+                continue
+            bit = index.set_of(node.name)
+            if not bit & spread.included:
+                continue
+            if spread.is_per_node:
+                spread.counts.add(node.name, bit, change)
+            else:
+                key = spread.constraint.key
+                domain = node.labels[key]
+                spread.counts.add(domain, index.labels[key][domain], change)
 
     # ---- results ----
 
-    def group(self, node_name: str) -> tuple[str | int | None, ...]:
-        counts = self._matching.get(node_name, self._no_pods)
-        group: list[str | int | None] = []
-        for constraint, node_domain, count in zip(
-            self._constraints, self._node_domains[node_name], counts, strict=True
-        ):
-            if node_domain.domain is None or constraint.key != HOSTNAME:
-                group.append(node_domain.domain)
-            else:
-                group.append(count if node_domain.counts or not constraint.is_hard else 0)
-        return tuple(group)
+    def filter(self, pod: PodInfo, nodes: NodeSet) -> dict[Status, NodeSet]:
+        rejections: dict[Status, NodeSet] = {}
+        for spread in self._spreads:
+            constraint = spread.constraint
+            if not constraint.is_hard:
+                continue
+            unlabeled = nodes & ~self.cache.index.labeled.get(constraint.key, 0)
+            add_nodes(rejections, NO_LABEL, unlabeled)
+            nodes ^= unlabeled
 
-    def _pods(self, index: int, domain_or_count: str | int) -> int:
-        return (
-            domain_or_count if isinstance(domain_or_count, int) else self._domains[index].pods.get(domain_or_count, 0)
-        )
+            # A domain without matching pods is not in `by_sum`. It always fits, because maxSkew is at least 1.
+            allowed = self._lowest_count(spread) + constraint.max_skew
+            if self._matches(constraint, pod):
+                allowed -= 1
+            for count, members in spread.counts.by_sum.items():
+                if count > allowed:
+                    add_nodes(rejections, MAX_SKEW_EXCEEDED, nodes & members)
+                    nodes &= ~members
+        return rejections
 
-    def filter(self, group: tuple[str | int | None, ...]) -> Status:
-        for index, (constraint, domain_or_count) in enumerate(zip(self._constraints, group, strict=True)):
-            if constraint.is_hard:
-                if domain_or_count is None:
-                    return NO_LABEL
-                lowest = self._domains[index].min_count(constraint.min_domains)
-                if self._pods(index, domain_or_count) + self._counts_itself[index] - lowest > constraint.max_skew:
-                    return MAX_SKEW_EXCEEDED
-        return SUCCESS
+    def _lowest_count(self, spread: Spread) -> int:
+        """Returns the number of pods in the emptiest domain, or 0 if there are fewer than `min_domains` domains."""
+        by_count = spread.counts.by_sum
+        if spread.included & ~union(by_count.values()):
+            return 0
+        if len(spread.counts) < spread.constraint.min_domains:  # each included domain has pods, and so has a sum
+            return 0
+        return min(by_count, default=0)
 
-    def score(self, groups: Mapping[tuple[str | int | None, ...], int]) -> dict[Any, int]:
-        soft = [index for index, constraint in enumerate(self._constraints) if not constraint.is_hard]
+    def score(self, pod: PodInfo, nodes: NodeSet) -> dict[int, NodeSet]:
+        soft = [spread for spread in self._spreads if not spread.constraint.is_hard]
         if not soft:
             return {}
-        scored = [g for g in groups if not self._needs_all_labels or all(g[index] is not None for index in soft)]
-        factors = {index: self._normalizing_weight(index, scored, groups) for index in soft}
-        raw = dict.fromkeys(scored, 0)
-        for group in scored:
-            raw_score = 0.0
-            for index, factor in factors.items():
-                domain_or_count = group[index]
-                if domain_or_count is not None:
-                    raw_score += self._pods(index, domain_or_count) * factor + self._constraints[index].max_skew - 1
-            raw[group] = round(raw_score)
-        top, low = max(raw.values(), default=0), min(raw.values(), default=0)
-        scores = dict.fromkeys(groups, 0)
-        for group, value in raw.items():
-            scores[group] = MAX_NODE_SCORE * (top + low - value) // top if top else MAX_NODE_SCORE
-        return scores
+        scored = self._with_needed_labels(nodes, is_hard=False)
+        if not scored:
+            return {0: nodes}
 
-    def _normalizing_weight(self, index: int, scored: list[Any], groups: Mapping[Any, int]) -> float:
-        """Returns a constraint's weight. It grows with the number of domains, since more domains have fewer pods each."""
-        if self._constraints[index].key == HOSTNAME:
-            return math.log(sum(groups[group] for group in scored) + 2)
-        return math.log(len({group[index] for group in scored}) + 2)
+        # Sum the penalties of the constraints. A node without the label of a constraint gets no penalty for it.
+        by_penalty: dict[float, NodeSet] = {0.0: scored}
+        for spread in soft:
+            constraint = spread.constraint
+            labeled = scored & self.cache.index.labeled.get(constraint.key, 0)
+            if spread.is_per_node:
+                domains = scored.bit_count()
+            else:
+                domains = self._count_domains(constraint.key, scored)
+                if labeled != scored:  # the nodes without the label are one more domain
+                    domains += 1
+            # More domains have fewer pods each, so each pod weighs more.
+            weight = math.log(domains + 2)
+            penalties: dict[float, NodeSet] = {}
+            for count, members in spread.counts.by_sum.items():
+                add_nodes(penalties, count * weight + (constraint.max_skew - 1), members)
+                labeled &= ~members
+            add_nodes(penalties, float(constraint.max_skew - 1), labeled)
+            by_penalty = add_up(by_penalty, penalties)
+
+        top = round(max(by_penalty))
+        low = round(min(by_penalty))
+        by_score: dict[int, NodeSet] = {}
+        for penalty, members in by_penalty.items():
+            score = MAX_NODE_SCORE * (top + low - round(penalty)) // top if top else MAX_NODE_SCORE
+            add_nodes(by_score, score, members)
+        add_nodes(by_score, 0, nodes ^ scored)
+        return by_score
 
 
-class PodTopologySpread:
+class PodTopologySpread(ClusterPlugin):
     """The PodTopologySpread plugin.
 
     Pods without constraints get `default_constraints` if `defaulting_type` is "List", or the built-in ones for
@@ -284,6 +306,7 @@ class PodTopologySpread:
         given = [{**constraint, "labelSelector": {}} for constraint in default_constraints or ()]
         self._list_services: Callable[[str], list[dict[str, Any]]] = lambda namespace: []
         self._selectors: dict[Hashable, LabelSelector | None] = {}  # by namespace and labels of pods
+        self._policies = InclusionPolicies()
         self._is_system = defaulting_type == "System"
         self._defaults = (
             DEFAULTS if self._is_system else [_parse(constraint, {})._replace(selector=None) for constraint in given]
@@ -316,18 +339,20 @@ class PodTopologySpread:
     def sign(self, pod: PodInfo) -> Hashable:
         constraints = pod.spec.get("topologySpreadConstraints")
         if constraints:
-            return repr((constraints, pod.spec.get("nodeSelector"), pod.spec.get("affinity"), pod.tolerations))
-        return pod.owner if pod.owner_kind in SPREAD_OWNERS else self._service_selector(pod)
+            return repr(constraints), _node_rules(pod), repr(pod.tolerations)
+        selected = pod.owner if _has_spread_owner(pod) else self._service_selector(pod)
+        if not selected:
+            return None
+        return selected, _node_rules(pod), repr(pod.tolerations)
 
-    def track(self, pod: PodInfo, topology_keys: Iterable[str]) -> SpreadTracker | None:
-        constraints = pod.spec.get("topologySpreadConstraints")
-        if constraints:
-            return SpreadTracker(
-                pod, [_parse(constraint, pod.labels) for constraint in constraints], needs_all_labels=True
-            )
-        has_owner = pod.owner_kind in SPREAD_OWNERS
+    def create_results(self, pod: PodInfo, cache: Cache) -> SpreadCounts | None:
+        given = pod.spec.get("topologySpreadConstraints")
+        if given:
+            constraints = [_parse(constraint, pod.labels) for constraint in given]
+            return SpreadCounts(pod, cache, constraints, self._policies, needs_all_labels=True)
+        has_owner = _has_spread_owner(pod)
         selector = None if has_owner else self._service_selector(pod)
         if not self._defaults or not (has_owner or selector):
             return None
         defaults = [constraint._replace(selector=selector) for constraint in self._defaults]
-        return SpreadTracker(pod, defaults, needs_all_labels=not self._is_system)
+        return SpreadCounts(pod, cache, defaults, self._policies, needs_all_labels=not self._is_system)

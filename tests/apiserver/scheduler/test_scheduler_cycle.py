@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from apiserver.scheduler import (
     SUCCESS,
@@ -16,7 +14,6 @@ from apiserver.scheduler import (
     unschedulable,
 )
 from apiserver.scheduler.cache import MIN_CHANGES, Cache
-from apiserver.scheduler.candidates import Bucket
 from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.profile import SchedulingProfile
@@ -252,7 +249,7 @@ def test_the_first_pod_of_a_deployment_does_not_scan_every_node():
     assert calls[0] > 200 > calls[1]
 
 
-def test_the_cached_candidates_of_a_deployment_are_dropped_when_outdated():
+def test_the_cached_results_of_a_deployment_are_dropped_when_outdated():
     cache = make_cache(*"abcdefghij")
     decider = SchedulingCycle(default_profile(), cache, lambda count: 0)
     for number in range(100):
@@ -260,7 +257,7 @@ def test_the_cached_candidates_of_a_deployment_are_dropped_when_outdated():
         metadata = {"namespace": "d", "name": f"p{number}", "uid": f"{number}", "ownerReferences": [reference]}
         info = PodInfo({"metadata": metadata, "spec": {"containers": []}})
         cache.assume(info, decider.schedule_pod(info).node_name)
-    assert len(decider._classes) <= 2 * MIN_CHANGES + 1
+    assert max(len(plugin.results) for plugin in decider._plugins.cached) <= 2 * MIN_CHANGES + 1
 
 
 def test_a_pod_whose_affinity_names_a_node_is_tried_only_there():
@@ -280,13 +277,3 @@ def test_a_pod_whose_affinity_names_a_node_is_tried_only_there():
     )
     decision = schedule(default_profile(), pod_for("gone"), cache)
     assert decision.reason.startswith("0/3 nodes are available: 3 node(s) didn't satisfy plugin(s) [NodeAffinity].")
-
-
-@given(st.lists(st.tuples(st.booleans(), st.sampled_from("abcdef"))))
-def test_bucket_indexes_have_no_gaps_after_any_changes(steps: list[tuple[bool, str]]):
-    bucket = Bucket("ab")
-    for is_added, name in steps:
-        if is_added != (name in bucket):
-            (bucket.add if is_added else bucket.remove)(name)
-        assert sorted(bucket.names) == sorted(bucket)
-        assert [bucket[each] for each in bucket.names] == list(range(len(bucket)))

@@ -121,12 +121,12 @@ async def test_a_binding_brings_nothing_that_was_not_assumed(api, client, run, e
     await client.patch("nodes", "n1", {"metadata": {"labels": {"topology.kubernetes.io/zone": "a"}}})
     scheduler = run()
     await eventually(lambda: "n1" in scheduler.cache.nodes)
-    changes = scheduler.cache.position
+    changes = scheduler.cache.changes.position
     await client.create("pods", pod_with_cpu("web"))
     await eventually(lambda: node_of(api, "web") and not scheduler.cache.is_assumed(key(api, "web")))
     assert api.one("pods", "web")["metadata"]["labels"] == {"topology.kubernetes.io/zone": "a"}
     assert cached_pods(scheduler, "n1") == ["web"]
-    assert scheduler.cache.position == changes + 1
+    assert scheduler.cache.changes.position == changes + 1
 
 
 async def test_a_failed_binding_is_retried(api, client, run, eventually):

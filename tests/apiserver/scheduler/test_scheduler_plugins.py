@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import Any
 
 import pytest
 
 from apiserver.scheduler import SKIP, NodeInfo, PodInfo, WeightedPlugin, simulate
+from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.plugins import (
     DefaultBinder,
     ImageLocality,
@@ -297,18 +297,30 @@ def _spread(when: str) -> dict[str, Any]:
     }
 
 
-def results(plugin: Any, pod: PodInfo, *nodes: NodeInfo) -> tuple[dict[str, str], dict[str, int]]:
-    """Returns the reasons for excluded nodes and the scores of the rest, by node. The plugin must have `track`."""
-    tracker = plugin.track(
-        pod, [term.topology_key for node in nodes for each in node.pods.values() for term in each.terms]
-    )
+def cache_of(pod: PodInfo, *nodes: NodeInfo) -> Cache:
+    """Returns a cache with the nodes and their pods, in which `pod` is about to be scheduled."""
+    cache = Cache()
     for node in nodes:
-        tracker.add_node(node)
-    statuses = {node.name: tracker.filter(tracker.group(node.name)) for node in nodes}
-    groups = {node.name: tracker.group(node.name) for node in nodes if statuses[node.name].ok}
-    scores = tracker.score(Counter(groups.values()))
-    reasons = {name: status.reason for name, status in statuses.items() if not status.ok}
-    return reasons, {name: scores.get(group, 0) for name, group in groups.items()}
+        cache.set_node(node.node)
+        for other in node.pods.values():
+            cache.assume(other, node.name)
+    cache.note_selectors(pod)
+    return cache
+
+
+def results(plugin: Any, pod: PodInfo, *nodes: NodeInfo) -> tuple[dict[str, str], dict[str, int]]:
+    """Returns the reasons for excluded nodes and the scores of the rest, by node. The plugin must have `create_results`."""
+    cache = cache_of(pod, *nodes)
+    found = plugin.create_results(pod, cache)
+    list(found.catch_up(1))
+    reasons, feasible = {}, cache.index.all
+    for status, members in found.filter(pod, feasible).items():
+        reasons |= {node.name: status.reason for node in cache.index.nodes_of(members)}
+        feasible ^= members
+    scores = {node.name: 0 for node in cache.index.nodes_of(feasible)}
+    for score, members in found.score(pod, feasible).items():
+        scores |= {node.name: score for node in cache.index.nodes_of(members)}
+    return reasons, scores
 
 
 def test_do_not_schedule_excludes_nodes_that_exceed_max_skew():
@@ -412,10 +424,17 @@ def test_preferred_affinity_between_pods_adds_up_weights():
 
 
 def test_topology_keys_that_a_node_does_not_have_cost_nothing_there():
-    tracker = InterPodAffinity().track(pod_info(), [*(f"key-{number}" for number in range(1000)), "zone"])
-    assert tracker is not None
-    tracker.add_node(node_info("a", {"zone": "a"}))
-    assert tracker.group("a") == (("zone", "a"),)
+    pod = pod_info(labels=BLUE)
+    cache = cache_of(pod, node_info("a", {"zone": "a"}))
+    calls = []
+    for keys in (["zone"], [f"key-{number}" for number in range(1000)]):
+        cache.topology_keys.update(dict.fromkeys(keys))
+        with CountedCalls("apiserver") as counted:
+            found = InterPodAffinity().create_results(pod, cache)
+            list(found.catch_up(1))
+            assert found.filter(pod, cache.index.all) == {}
+        calls.append(len(counted.names))
+    assert calls[0] == calls[1]
 
 
 def test_nodes_that_have_the_image_of_the_pod_are_preferred():
@@ -467,4 +486,4 @@ def test_pods_of_one_service_are_spread_by_default():
     full.add_pod(pod_info("other", labels={"app": "web", "version": "1"}))
     _, scores = results(plugin, pod_info(labels={"app": "web", "version": "2"}), full, empty)
     assert scores["empty"] == 100 > scores["full"]
-    assert plugin.track(pod_info(labels={"app": "mail"}), ()) is None
+    assert plugin.create_results(pod_info(labels={"app": "mail"}), Cache()) is None

@@ -35,7 +35,15 @@ ZONE_A = {"matchExpressions": [{"key": ZONE, "operator": "In", "values": ["a"]}]
 NOT_B = {"matchExpressions": [{"key": ZONE, "operator": "NotIn", "values": ["b"]}]}
 PREFERENCES = [{"weight": 7, "preference": ZONE_A}, {"weight": 3, "preference": NOT_B}]
 KEYS = st.sampled_from([ZONE, ZONE, HOSTNAME])
-COLORS = st.sampled_from([{"matchLabels": {"color": "red"}}, {"matchLabels": {"color": "blue"}}, {}])
+COLORS = st.sampled_from(
+    [
+        {"matchLabels": {"color": "red"}},
+        {"matchLabels": {"color": "blue"}},
+        {},
+        {"matchExpressions": [{"key": "color", "operator": "In", "values": ["blue", "red"]}]},
+        {"matchExpressions": [{"key": "color", "operator": "NotIn", "values": ["red"]}]},
+    ]
+)
 TERMS = st.fixed_dictionaries(
     {"topologyKey": KEYS, "labelSelector": COLORS}, optional={"namespaces": st.just(["d", "e"])}
 )

@@ -1,0 +1,151 @@
+"""Gives each node a slot in the sets of node_sets.py, and indexes the nodes by their labels, images and resources."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Mapping
+from itertools import zip_longest
+from typing import TypeVar
+
+from apiserver.objects.placement import topology_labels
+from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.node_sets import NodeSet, add_nodes, remove_nodes, slots_of
+
+T = TypeVar("T")
+
+
+def _image_sizes(node: NodeInfo) -> dict[str, int]:
+    """Returns the size in bytes of each image on the node, under each of its names."""
+    sizes = {}
+    for image in (node.node.get("status") or {}).get("images") or ():
+        for name in image.get("names") or ():
+            sizes[name] = int(image.get("sizeBytes") or 0)
+    return sizes
+
+
+def _resources_of(node: NodeInfo) -> Hashable:
+    return len(node.pods), tuple(node.allocatable.items()), tuple(node.requested.items()), tuple(node.scored.items())
+
+
+def _index(partitions: dict[str, dict[T, NodeSet]], values: Mapping[str, T], node: NodeSet) -> None:
+    for key, value in values.items():
+        add_nodes(partitions.setdefault(key, {}), value, node)
+
+
+def _unindex(partitions: dict[str, dict[T, NodeSet]], values: Mapping[str, T], node: NodeSet) -> None:
+    for key, value in values.items():
+        remove_nodes(partitions[key], value, node)
+        if not partitions[key]:
+            del partitions[key]
+
+
+class NodeIndex:
+    """The nodes of the cache, as sets. The cache reports each change.
+
+    Attributes:
+        all: The set of all nodes.
+        slots: The slot of each node, by name. The slot of a removed node goes to a later node.
+        labels: For each label key, the nodes by their value.
+        labeled: For each label key, the nodes that have it.
+        images: For each image name, the nodes that have the image, by its size in bytes.
+        by_resources: The nodes, grouped by their allocatable and requested resources and their number of pods.
+        topology_version: Increases when a node is added or removed, or its labels or taints change.
+    """
+
+    def __init__(self) -> None:
+        self.all: NodeSet = 0
+        self.slots: dict[str, int] = {}
+        self.labels: dict[str, dict[str, NodeSet]] = {}
+        self.labeled: dict[str, NodeSet] = {}
+        self.images: dict[str, dict[int, NodeSet]] = {}
+        self.by_resources: dict[Hashable, NodeSet] = {}
+        self.topology_version = 0
+        self._nodes: dict[int, NodeInfo] = {}  # by slot
+        self._free_slots: list[int] = []
+        self._zone_order: list[int] = []
+
+    def node_at(self, slot: int) -> NodeInfo:
+        return self._nodes[slot]
+
+    def nodes_at(self, slots: list[int]) -> list[NodeInfo]:
+        return list(map(self._nodes.__getitem__, slots))
+
+    def nodes_of(self, nodes: NodeSet) -> list[NodeInfo]:
+        """Returns the nodes of a set, in the order of their slots."""
+        return self.nodes_at(slots_of(nodes))
+
+    def set_of(self, name: str) -> NodeSet:
+        """Returns the set with only this node. It is empty if there is no such node."""
+        slot = self.slots.get(name)
+        return 0 if slot is None else 1 << slot
+
+    def in_zone_order(self) -> list[int]:
+        """Returns the slots of all nodes: the first node of each zone, then the second of each, and so on.
+
+        Upstream: nodeTree.list in pkg/scheduler/backend/cache.
+        """
+        if not self._zone_order:
+            zones: dict[Hashable, list[int]] = {}
+            for slot, node in self._nodes.items():
+                zones.setdefault(tuple(topology_labels(node.labels).items()), []).append(slot)
+            for row in zip_longest(*zones.values()):
+                self._zone_order += [slot for slot in row if slot is not None]
+        return self._zone_order
+
+    # ---- changes ----
+
+    def add(self, node: NodeInfo) -> int:
+        """Adds a node, and returns its slot."""
+        slot = self._free_slots.pop() if self._free_slots else len(self._nodes)
+        self.slots[node.name] = slot
+        self._nodes[slot] = node
+        bit = 1 << slot
+        self.all |= bit
+        self._add_labels(node, bit)
+        _index(self.images, _image_sizes(node), bit)
+        add_nodes(self.by_resources, _resources_of(node), bit)
+        return slot
+
+    def remove(self, name: str) -> int:
+        """Removes a node, and returns the slot that it had."""
+        slot = self.slots.pop(name)
+        node = self._nodes.pop(slot)
+        self._free_slots.append(slot)
+        bit = 1 << slot
+        self.all ^= bit
+        self._remove_labels(node, bit)
+        _unindex(self.images, _image_sizes(node), bit)
+        remove_nodes(self.by_resources, _resources_of(node), bit)
+        return slot
+
+    def replace(self, node: NodeInfo, *, is_same_node: bool) -> int:
+        """Stores a new version of a node, and returns its slot. `is_same_node` means that only its pods may differ."""
+        slot = self.slots[node.name]
+        old = self._nodes[slot]
+        self._nodes[slot] = node
+        bit = 1 << slot
+        remove_nodes(self.by_resources, _resources_of(old), bit)
+        add_nodes(self.by_resources, _resources_of(node), bit)
+        if is_same_node:
+            return slot
+        _unindex(self.images, _image_sizes(old), bit)
+        _index(self.images, _image_sizes(node), bit)
+        if old.labels != node.labels or old.taints != node.taints:
+            self._remove_labels(old, bit)
+            self._add_labels(node, bit)
+        return slot
+
+    def _add_labels(self, node: NodeInfo, bit: NodeSet) -> None:
+        _index(self.labels, node.labels, bit)
+        for key in node.labels:
+            add_nodes(self.labeled, key, bit)
+        self._topology_changed()
+
+    def _remove_labels(self, node: NodeInfo, bit: NodeSet) -> None:
+        _unindex(self.labels, node.labels, bit)
+        for key in node.labels:
+            remove_nodes(self.labeled, key, bit)
+        self._topology_changed()
+
+    def _topology_changed(self) -> None:
+        self.topology_version += 1
+        self._zone_order = []

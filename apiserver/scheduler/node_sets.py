@@ -1,0 +1,156 @@
+"""Sets of nodes as the bits of an integer, so that one operation works on all nodes at once.
+
+Each node has a slot (node_index.py). The set of the nodes in slots 0 and 2 is 0b101. `a & b` is the intersection of two sets,
+`a | b` their union, and `a & ~b` their difference. With 5,000 nodes, a set has 625 bytes.
+
+A *partition* groups nodes by a value, such as their score or their zone: {75: 0b011, 50: 0b100}. No node is in two of its sets,
+and no set is empty. Work on a partition depends on the number of distinct values, and hardly on the number of nodes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import compress, count
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+NodeSet = int
+
+FEW_NODES = 16
+"""Up to this size, the slots of a set are found bit by bit. For larger sets, it is cheaper to convert all bits at once."""
+
+_DIGITS_TO_FLAGS = bytes.maketrans(b"01", b"\0\1")
+
+
+def slots_of(nodes: NodeSet) -> list[int]:
+    """Returns the slots of the nodes, in ascending order."""
+    if nodes.bit_count() > FEW_NODES:
+        lowest_bit_first = format(nodes, "b")[::-1]
+        return list(compress(count(), lowest_bit_first.encode().translate(_DIGITS_TO_FLAGS)))
+    slots = []
+    while nodes:
+        slot = nodes.bit_length() - 1
+        slots.append(slot)
+        nodes ^= 1 << slot
+    slots.reverse()
+    return slots
+
+
+def nth_slot(nodes: NodeSet, number: int) -> int:
+    """Returns `slots_of(nodes)[number]`, by binary search."""
+    slot = 0
+    while nodes.bit_length() > 1:
+        half = nodes.bit_length() // 2
+        lower = nodes & ((1 << half) - 1)
+        lower_count = lower.bit_count()
+        if number < lower_count:
+            nodes = lower
+        else:
+            nodes >>= half
+            number -= lower_count
+            slot += half
+    return slot
+
+
+def split(nodes: NodeSet, size: int) -> list[NodeSet]:
+    """Splits a set into sets of at most `size` nodes, for work in steps."""
+    if nodes.bit_length() <= size:
+        return [nodes]
+    window = (1 << size) - 1
+    return [nodes & (window << start) for start in range(0, nodes.bit_length(), size)]
+
+
+def union(sets: Iterable[NodeSet]) -> NodeSet:
+    united = 0
+    for nodes in sets:
+        united |= nodes
+    return united
+
+
+def add_nodes(partition: dict[T, NodeSet], value: T, nodes: NodeSet) -> None:
+    """Adds nodes, which may be none, to the set of a value."""
+    if nodes:
+        partition[value] = partition.get(value, 0) | nodes
+
+
+def remove_nodes(partition: dict[T, NodeSet], value: T, nodes: NodeSet) -> None:
+    """Removes nodes from the set of a value. That set must contain all of them."""
+    remaining = partition[value] ^ nodes
+    if remaining:
+        partition[value] = remaining
+    else:
+        del partition[value]
+
+
+def restrict(partition: Mapping[T, NodeSet], nodes: NodeSet) -> dict[T, NodeSet]:
+    """Returns a copy of the partition with only these nodes."""
+    restricted = {}
+    for value, members in partition.items():
+        common = members & nodes
+        if common:
+            restricted[value] = common
+    return restricted
+
+
+def value_of(partition: Mapping[T, NodeSet], slot: int) -> T | None:
+    """Returns the value of the node in a slot, or None if the node is not in the partition."""
+    node = 1 << slot
+    for value, members in partition.items():
+        if members & node:
+            return value
+    return None
+
+
+def add_up(totals: Mapping[Any, NodeSet], amounts: Mapping[Any, NodeSet]) -> dict[Any, NodeSet]:
+    """Adds each node's amount to its total. A node without an amount keeps its total, and one without a total is ignored."""
+    sums: dict[Any, NodeSet] = {}
+    for total, remaining in totals.items():
+        for amount, members in amounts.items():
+            common = remaining & members
+            if common:
+                add_nodes(sums, total + amount, common)
+                remaining ^= common
+        add_nodes(sums, total, remaining)
+    return sums
+
+
+def find_best(nodes: NodeSet, partitions: Iterable[Mapping[int, NodeSet]]) -> NodeSet:
+    """Returns the nodes that have the highest sum of scores.
+
+    Each partition has a score for all of `nodes`, or for none. The search tries high scores first, and skips the combinations
+    that cannot reach the best sum so far, so most sums are never computed.
+    """
+    # A partition in which all nodes have the same score does not change their order.
+    rankings = [sorted(partition.items(), reverse=True) for partition in partitions if len(partition) > 1]
+    if not rankings:
+        return nodes
+    _, best = _search(nodes, rankings, 0)
+    return best
+
+
+def _search(nodes: NodeSet, rankings: Sequence[list[tuple[int, NodeSet]]], needed: int) -> tuple[int, NodeSet]:
+    """Returns the highest sum among these nodes, and the nodes that have it. There are none if the sum is below `needed`."""
+    if not rankings:
+        return 0, nodes
+    others = rankings[1:]
+    most_of_others = 0
+    for ranking in others:
+        most_of_others += ranking[0][0]
+    best = 0
+    for score, members in rankings[0]:
+        if not nodes or score + most_of_others < needed:
+            break
+        common = nodes & members
+        if not common:
+            continue
+        nodes ^= common
+        rest, found = _search(common, others, needed - score)
+        if not found:
+            continue
+        if score + rest > needed:
+            needed = score + rest
+            best = found
+        else:
+            best |= found
+    return needed, best

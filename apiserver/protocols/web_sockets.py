@@ -89,6 +89,10 @@ class WebSocket:
         if self._frames.state is ConnectionState.OPEN and not self._connection.writer.is_closing():
             self._connection.writer.write(self._frames.send(_message(data, is_text)))
 
+    async def drain(self) -> None:
+        """Waits until the client has read most of the buffered bytes. Raises ConnectionError if it has disconnected."""
+        await self._connection.writer.drain()
+
     @property
     def buffered_bytes(self) -> int:
         """The number of buffered bytes that the client has not read yet."""

@@ -5,8 +5,8 @@
 
 Whenever a CRD changes, all CRDs are reconciled, so that several servers on one store serve the same resources. The
 results for unchanged CRDs are cached. The catalog is replaced before the status says Established, so that clients that
-wait for it do not get 404. If the spec of a CRD changes, the watches of its objects are closed, and clients start new
-ones.
+wait for it do not get 404. If the spec of a CRD changes, the watches of its objects are closed. Clients that resume them get
+410, and list again.
 
 Upstream: apiextensions-apiserver/pkg/apiserver and apiextensions-apiserver/pkg/controller.
 """

@@ -77,6 +77,9 @@ class ReportingSink:
         self._report()
         return self._sink.deliver(lines)
 
+    async def drain(self) -> None:
+        await self._sink.drain()
+
     def finish(self) -> None:
         self._sink.finish()
 
@@ -113,6 +116,9 @@ class DelayingSink:
         self._enqueue(lines)
         return True
 
+    async def drain(self) -> None:
+        await self._sink.drain()
+
     def finish(self) -> None:
         self._enqueue(None)
 
@@ -131,8 +137,9 @@ class DelayingSink:
             self._sink.finish()
             return
         self._bytes -= len(lines.data)
-        if not self._sink.deliver(lines):
-            self.abort()
+        if not self._sink.deliver(lines):  # the client resumes after the last event that it has received
+            self.drop()
+            self._sink.finish()
 
     def abort(self) -> None:
         self.drop()

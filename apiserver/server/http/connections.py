@@ -3,7 +3,7 @@
 aiohttp parses HTTP/1.1, rejects malformed requests, and queues pipelined ones. exchanges.py serves each request.
 
 Timeouts are checked once a second for all connections: a request that takes too long gets 504, and a connection that
-sends no request, or does not read its response, is closed. A watch is closed when WATCH_BUFFER_BYTES are buffered for
+sends no request, or does not read its response, is closed. A watch ends when WATCH_BUFFER_BYTES are buffered for
 its client. If more than MAX_UNREAD_BYTES are buffered for all clients together, the connections with the largest buffers are
 closed. When a client disconnects, its request is cancelled, unless it is a write that has reached the store (see pipeline.py).
 
@@ -226,7 +226,7 @@ class HttpServer:
             response = await exchange.get_response()
             headers = exchange.headers.values
             if response.is_upgradable and headers.get("upgrade", "").lower() == "websocket":
-                connection.expires_s = float("inf")
+                exchange.lift_deadline()
                 try:
                     from apiserver.server.http.messages import send_messages  # noqa: PLC0415 - WebSockets are slow to load
 

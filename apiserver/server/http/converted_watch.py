@@ -151,8 +151,8 @@ class ConvertedWatch:
                 async for lines in changes:
                     data = await self._translate(lines.data)
                     if data and not self._sink.deliver(EncodedLines(lines.revision, data, lines.count)):
-                        self._sink.abort()
-                        return
+                        break
+                    await self._sink.drain()
         except StatusError as error:
             self._sink.deliver(EncodedLines(0, encode_error(error, self._translate.format), 1))
         except Exception as error:

@@ -6,6 +6,8 @@
 A large response is written in chunks, with backpressure, and yields to other requests between them. A live watch is
 written straight to the transport, in chunks that all watchers of the same objects share. Its request's task only waits
 for the stream to close.
+
+A live stream has no deadline, but its client is disconnected if it stops reading (STALLED_S).
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import re
 import zlib
+from contextlib import suppress
 from copy import copy
 from functools import lru_cache, partial
 from http import HTTPStatus
@@ -37,6 +40,12 @@ LINGER_BYTES = 4 * 1024 * 1024
 
 They let a client finish a body that is somewhat above the limit of 3 MiB, and so read its error. Beyond them, the
 connection is closed.
+"""
+STALLED_S = REQUEST_TIMEOUT_S
+"""The interval at which the write buffer of a live stream is checked.
+
+If two checks in a row find the same number of unread bytes, the client has stopped reading, and its connection is aborted. So
+such a client gets at least the time in which any other response must be read.
 """
 CHUNK_BYTES = 1024 * 1024
 """The chunk size for writing a large body.
@@ -112,6 +121,7 @@ class Exchange:
         "_limit",
         "_has_responded",
         "_is_long_running",
+        "_unread_bytes",
     )
 
     def __init__(
@@ -125,13 +135,29 @@ class Exchange:
         self._limit: RequestTimeout | None = None
         self._has_responded = False
         self._is_long_running = False  # a watch, or another request that may take hours
+        self._unread_bytes: int | None = None  # at the last check; None while the request's deadline applies
 
     def expire(self) -> None:
-        """Times out the request."""
-        if not self._has_responded and self._limit is not None:
+        """Times out the request, or checks that the client of a live stream is still reading."""
+        transport = self._connection.transport
+        if self._unread_bytes is not None and transport is not None:
+            unread_bytes = transport.get_write_buffer_size()
+            if unread_bytes and unread_bytes == self._unread_bytes:
+                transport.abort()
+            else:
+                self._check_reading_later(unread_bytes)
+        elif not self._has_responded and self._limit is not None:
             self._limit.expire()
-        elif self._connection.transport is not None:  # too late for another response
-            self._connection.transport.abort()
+        elif transport is not None:  # too late for another response
+            transport.abort()
+
+    def lift_deadline(self) -> None:
+        """Lets the response take any time, as long as its client keeps reading."""
+        self._check_reading_later(0)
+
+    def _check_reading_later(self, unread_bytes: int) -> None:
+        self._unread_bytes = unread_bytes
+        self._connection.expires_s = asyncio.get_running_loop().time() + STALLED_S
 
     # ---- the request ----
 
@@ -275,10 +301,11 @@ class Exchange:
                     await asyncio.sleep(0)
             transport = connection.transport
             if transport is not None:
-                connection.expires_s = float("inf")
-                live = _LiveWatch(transport, is_chunked)
+                self.lift_deadline()
+                live = _LiveWatch(connection, transport, is_chunked)
                 stream.attach(live)
                 await live.closed.wait()
+                stream.close()  # now, because a slow client may take long to read the rest
             if is_chunked:
                 await self._write(LAST_CHUNK)
             return keep_alive and self._content.is_eof()
@@ -289,19 +316,24 @@ class Exchange:
 class _LiveWatch:
     """The StreamSink of a live stream: writes to the transport directly."""
 
-    __slots__ = ("closed", "_transport", "_is_chunked")
+    __slots__ = ("closed", "_connection", "_transport", "_is_chunked")
 
-    def __init__(self, transport: asyncio.Transport, is_chunked: bool) -> None:
+    def __init__(self, connection: RequestConnection, transport: asyncio.Transport, is_chunked: bool) -> None:
         self.closed = asyncio.Event()
+        self._connection = connection
         self._transport = transport
         self._is_chunked = is_chunked
 
     def deliver(self, lines: EncodedLines) -> bool:
         transport = self._transport
-        if transport.get_write_buffer_size() > WATCH_BUFFER_BYTES or transport.is_closing():
+        if transport.get_write_buffer_size() > WATCH_BUFFER_BYTES or transport.is_closing() or self.closed.is_set():
             return False
         transport.write(lines.framed(chunk) if self._is_chunked else lines.data)
         return True
+
+    async def drain(self) -> None:
+        with suppress(ConnectionError):  # the next `deliver` reports it
+            await self._connection.drain()
 
     def finish(self) -> None:
         self.closed.set()

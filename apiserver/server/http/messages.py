@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import base64
 from collections.abc import Iterator
+from contextlib import suppress
 
 from aiohttp import web
 
@@ -104,11 +105,15 @@ class _MessageSink:
                 start = end
 
     def deliver(self, lines: EncodedLines) -> bool:
-        if self._socket.buffered_bytes > WATCH_BUFFER_BYTES:
+        if self._socket.buffered_bytes > WATCH_BUFFER_BYTES or self._closed.is_set():
             return False
         for message in self._split(lines.data):
             self._socket.write_nowait(message, is_text=self._is_text)
         return True
+
+    async def drain(self) -> None:
+        with suppress(ConnectionError):  # `send_messages` notices it
+            await self._socket.drain()
 
     def finish(self) -> None:
         self._closed.set()

@@ -78,7 +78,7 @@ from kvcluster.support.errors import KvClusterError
 log = logging.getLogger(__name__)
 
 WATCH_BUFFER_BYTES = 4 * 1024 * 1024
-"""The size of the write buffer above which the connection of a watch or a log is closed.
+"""The size of the write buffer above which a watch is terminated.
 
 It must exceed the largest event, which has an object of up to 3 MiB.
 """
@@ -101,15 +101,19 @@ class StreamSink(Protocol):
     """The receiver of a live stream: a connection or a queue. Its methods must not raise."""
 
     def deliver(self, lines: EncodedLines) -> bool:
-        """Sends lines. Returns False if the buffer is full, which terminates the stream."""
+        """Sends lines. Returns False if the buffer is full or the sink is closed, which terminates the stream."""
+        ...
+
+    async def drain(self) -> None:
+        """Waits until the client has read most of the delivered lines, or is gone."""
         ...
 
     def finish(self) -> None:
-        """Closes the stream normally, after everything was delivered."""
+        """Closes the stream normally. The client can still read everything that was delivered."""
         ...
 
     def abort(self) -> None:
-        """Aborts the stream of a client that is too slow."""
+        """Breaks the connection, so that the client knows that the response is incomplete."""
         ...
 
 

@@ -28,7 +28,7 @@ Headers = Sequence[tuple[str, str]]
 QUIET_S = 0.05
 """The idle time after which the client is considered to have caught up with the backend.
 
-Until then, the backend is read at the client's pace; afterwards, a client that falls behind is disconnected.
+Until then, the response has the request's deadline, and faults do not delay it.
 """
 MAX_BUFFERED_BYTES = 1024 * 1024
 """The maximum size of a response that is buffered before it is sent.
@@ -47,8 +47,8 @@ _CREDENTIAL_PREFIXES = ("authorization", "cookie", "impersonate-", "x-remote-")
 class ProxiedBody:
     """The body of another server's response, as a BodyStream.
 
-    `initial` sends the available data, with backpressure. Later chunks are pushed to the sink, so that a client that
-    disconnects or is too slow terminates the stream without waiting for the next chunk.
+    `initial` sends the available data. Later chunks are pushed to the sink, so that a client that disconnects terminates
+    the stream without waiting for the next chunk. The backend is always read at the client's pace.
     """
 
     def __init__(self, session: aiohttp.ClientSession, response: aiohttp.ClientResponse) -> None:
@@ -56,6 +56,7 @@ class ProxiedBody:
         self._closing: asyncio.Future[None] | None = None
         self._next: asyncio.Future[bytes] | None = None
         self._pump: asyncio.Task[None] | None = None
+        self._sink: StreamSink | None = None
 
     async def _read(self, timeout_s: float | None = None) -> bytes | None:
         """Reads the next chunk. Returns b"" at EOF, and None on timeout."""
@@ -75,14 +76,18 @@ class ProxiedBody:
             yield EncodedLines(0, chunk, 1)
 
     def attach(self, sink: StreamSink) -> None:
-        self._pump = asyncio.ensure_future(self._push(sink))
+        self._sink = sink
+        if self._pump is None:
+            self._pump = asyncio.ensure_future(self._push())
 
-    async def _push(self, sink: StreamSink) -> None:
+    async def _push(self) -> None:
+        assert self._sink is not None
         while chunk := await self._read():
-            if not sink.deliver(EncodedLines(0, chunk, 1)):
-                sink.abort()
+            if not self._sink.deliver(EncodedLines(0, chunk, 1)):
+                self._sink.abort()  # a chunk may end in the middle of an event
                 return
-        sink.finish()
+            await self._sink.drain()
+        self._sink.finish()
 
     async def read_all(self) -> AsyncIterator[bytes]:
         """Yields the whole body in chunks."""

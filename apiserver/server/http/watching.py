@@ -5,10 +5,13 @@
     sendInitialEvents=true          ADDED for every object, a BOOKMARK that ends them, then changes
 
 The objects are read at one revision, and the changes follow it: none is missed or duplicated. With sendInitialEvents the
-watch waits for a revision that the store has not reached, as in kube-apiserver. An error after the headers were sent is an ERROR
-event.
+watch waits for a revision that the store has not reached, like a list. If the store does not reach it in time, or the revision
+is too old, the response has status 200 and one ERROR event.
 
-    initial chunks, each when the client has read the previous one ──▶ attach ──▶ changes, pushed ──▶ end
+    initial chunks ──▶ attach ──▶ chunks of the backlog ──▶ changes, pushed ──▶ end
+
+Each chunk is sent when the client has read the previous one. The watch of a client that falls behind the pushed changes ends
+like one that has timed out: after whole events, and without an error.
 
 The watch cache hands the lines of changes straight to the sink, which is the connection, or a bounded queue for a caller in the
 same process. An idle watch has no task of its own.
@@ -21,6 +24,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass, field
+from http import HTTPStatus
 from random import Random
 
 from apiserver.errors import ServerUnreachableError, StatusError
@@ -33,6 +37,8 @@ from apiserver.server.http.watch_events import build_renderer, encode_bookmark, 
 from apiserver.server.registry import Registry
 from apiserver.server.storage import (
     ADDED,
+    CHUNK_BYTES,
+    CHUNK_EVENTS,
     EncodedLines,
     Page,
     PageRequest,
@@ -57,11 +63,6 @@ LAST_BOOKMARK_S = 2.0
 
 The client's next watch resumes from that bookmark. The value is upstream's (cacheWatcher.nextBookmarkTime).
 """
-INITIAL_LINES, INITIAL_BYTES = 100, 1024 * 1024
-"""The maximum number and size of the initial events in one chunk.
-
-They bound how long other requests wait while a chunk is encoded; smaller chunks need more writes.
-"""
 MAX_QUEUED_BYTES, MAX_QUEUED_EVENTS = 16 * 1024 * 1024, 20_000
 """The maximum bytes, or shared events, queued for an in-process caller.
 
@@ -77,12 +78,9 @@ class WatchBodyStream:
     Attributes:
         cache: The watch cache of the resource.
         resource: The resource, in the requested version.
-        selection: The predicate that selects objects.
         format: The format of the response.
-        render: The encoder of events in that format.
-        revision: The revision after which changes are sent.
+        subscriber: The subscription to the changes.
         page: The objects to send first, or None.
-        min_revision: The revision that the store must reach before the objects are read, or 0.
         sends_initial_events_end: Whether a bookmark follows the initial objects.
         wants_bookmarks: Whether the client receives bookmarks between the events.
         timeout_s: The timeout of the watch, in seconds.
@@ -90,52 +88,26 @@ class WatchBodyStream:
 
     cache: WatchCache
     resource: Resource
-    selection: SelectionPredicate
     format: ResponseFormat
-    render: Render | SharedRender
+    subscriber: Subscriber
     _: KW_ONLY
-    revision: int
     page: Page | None
-    min_revision: int
     sends_initial_events_end: bool
     wants_bookmarks: bool
     timeout_s: float
-    _subscriber: Subscriber | None = field(default=None, init=False)
     _sink: StreamSink | None = field(default=None, init=False)
+    _backlog_task: asyncio.Task[None] | None = field(default=None, init=False)
     _timer: asyncio.TimerHandle | None = field(default=None, init=False)
     _is_closed: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:
         self._features = current_features()  # for `_finish`, which the task that ends the watch calls
         self._deadline_s = asyncio.get_running_loop().time() + self.timeout_s
-        if not self.min_revision:
-            self._subscribe()
-
-    def _subscribe(self) -> None:
-        """Subscribes to the watch cache. Raises Expired."""
-        if self.page is not None:
-            self.revision = self.page.revision
-        self._subscriber = self.cache.subscribe(
-            self.revision,
-            (self.selection.key, self.resource.stored.plural),
-            self.selection.accepts,
-            self.render,
-            is_first=not (self.page is not None and self.page.items) and self.format.form != OBJECT,
-            trigger=self.selection.trigger,
-        )
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
-        """Yields the existing objects, or only an ERROR event if the watch cannot start."""
+        """Yields the existing objects. An object that cannot be converted ends the watch with an ERROR event."""
+        page, self.page = self.page, None
         try:
-            if self.min_revision:
-                loop = asyncio.get_running_loop()
-                if not await self.cache.store_watch.wait_for_revision(
-                    self.min_revision, max(self._deadline_s - loop.time(), 0)
-                ):
-                    return
-                self.page = await self.cache.read_page(self.selection.key[0], self.selection.accepts, PageRequest(0))
-                self._subscribe()
-            page, self.page = self.page, None
             if page is not None:
                 for chunk in self._initial_chunks(page):
                     yield chunk
@@ -144,8 +116,9 @@ class WatchBodyStream:
             yield EncodedLines(0, encode_error(error, self.format), 1)
             return
         if self.sends_initial_events_end:
-            line = encode_bookmark(self.resource, self.revision, self.format, ends_initial_events=True)
-            yield EncodedLines(self.revision, line, 1)
+            revision = self.subscriber.after
+            line = encode_bookmark(self.resource, revision, self.format, ends_initial_events=True)
+            yield EncodedLines(revision, line, 1)
 
     def _initial_chunks(self, page: Page) -> Iterator[EncodedLines]:
         """Yields the initial events in chunks, which are cached for watches that start at the same state.
@@ -153,7 +126,7 @@ class WatchBodyStream:
         After a restart, the watches of all informers start at the same state.
         """
         items = page.items
-        render = self.render
+        render = self.subscriber.group.render
         shared = page.shared
         start = 0
         while start < len(items):
@@ -162,7 +135,7 @@ class WatchBodyStream:
                 data, start = chunk_and_end
                 yield EncodedLines(page.revision, data, 1)
                 continue
-            end = min(end_of_chunk(items, start, INITIAL_BYTES), start + INITIAL_LINES)
+            end = min(end_of_chunk(items, start, CHUNK_BYTES), start + CHUNK_EVENTS)
             events = [render(ADDED, items[index], not index) for index in range(start, end)]
             lines = join_lines(page.revision, events)
             if shared is not None and not lines.shared:
@@ -175,13 +148,29 @@ class WatchBodyStream:
 
         Another call redirects further events to another sink.
         """
-        if self._subscriber is None or self._is_closed:
+        if self._is_closed:
             sink.finish()
             return
         if self._sink is None:
             self._set_timer()
         self._sink = sink
-        self._subscriber.attach(sink.deliver, self._finish)
+        if self._backlog_task is not None:
+            return  # the task sends its next chunk to the new sink
+        if self.subscriber.send_backlog(sink.deliver):
+            self.subscriber.attach(sink.deliver, self._finish)
+        else:
+            self._backlog_task = asyncio.create_task(self._send_backlog(), name="backlog of a watch")
+
+    async def _send_backlog(self) -> None:
+        """Sends the rest of a backlog of several chunks, at the client's pace."""
+        assert self._sink is not None
+        is_sent = False
+        while not is_sent:
+            await self._sink.drain()
+            await asyncio.sleep(0)
+            is_sent = self.subscriber.send_backlog(self._sink.deliver)
+        self._backlog_task = None
+        self.subscriber.attach(self._sink.deliver, self._finish)
 
     def _finish(self, error: StatusError | None) -> None:
         sink = self._sink
@@ -191,11 +180,7 @@ class WatchBodyStream:
         if error is not None:
             with using_features(self._features):
                 sink.deliver(EncodedLines(0, encode_error(error, self.format), 1))
-            sink.finish()
-        elif self.cache.is_listed:
-            sink.abort()
-        else:
-            sink.finish()
+        sink.finish()
 
     # ---- bookmarks and timeout ----
 
@@ -216,14 +201,17 @@ class WatchBodyStream:
             self.close()
             sink.finish()
             return
-        assert self._subscriber is not None
-        self._subscriber.group.flush()
-        revision = max(self.revision, self.cache.revision)
-        line = encode_bookmark(self.resource, revision, self.format, ends_initial_events=False)
-        if not sink.deliver(EncodedLines(revision, line, 1)):
-            self.close()
-            sink.abort()
+        # A bookmark says that the client has all changes up to its revision, so it must not overtake any of them.
+        self.subscriber.group.flush()
+        if self._is_closed:  # the client was too slow for these changes
             return
+        if self._backlog_task is None:
+            revision = max(self.subscriber.after, self.cache.revision)
+            line = encode_bookmark(self.resource, revision, self.format, ends_initial_events=False)
+            if not sink.deliver(EncodedLines(revision, line, 1)):
+                self.close()
+                sink.finish()
+                return
         self._set_timer()
 
     def _mark_closed(self) -> None:
@@ -231,12 +219,14 @@ class WatchBodyStream:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+        if self._backlog_task is not None:
+            self._backlog_task.cancel()
+            self._backlog_task = None
 
     def close(self) -> None:
         """Terminates the watch immediately. It is idempotent."""
         self._mark_closed()
-        if self._subscriber is not None:
-            self.cache.unsubscribe(self._subscriber)
+        self.cache.unsubscribe(self.subscriber)
 
 
 # For callers in the same process --------------------------------------------------------------------------------------
@@ -275,15 +265,21 @@ class _Queue:
         self._events = 0
         self._is_closed = False
         self._has_changed = asyncio.Event()
+        self._emptied: asyncio.Event | None = None  # exists while `drain` waits
 
     def deliver(self, lines: EncodedLines) -> bool:
+        if self._is_closed or self._bytes > MAX_QUEUED_BYTES or self._events > MAX_QUEUED_EVENTS:
+            return False
         self._bytes += len(lines.data)
         self._events += len(lines.shared)
-        if self._bytes > MAX_QUEUED_BYTES or self._events > MAX_QUEUED_EVENTS:
-            return False
         self._queued.append(lines)
         self._has_changed.set()
         return True
+
+    async def drain(self) -> None:
+        if self._queued:
+            self._emptied = asyncio.Event()
+            await self._emptied.wait()
 
     def finish(self) -> None:
         self._is_closed = True
@@ -307,6 +303,9 @@ class _Queue:
             await self._has_changed.wait()
         queued, self._queued = self._queued, []
         self._bytes = self._events = 0
+        if self._emptied is not None:
+            self._emptied.set()
+            self._emptied = None
         return queued
 
 
@@ -329,7 +328,7 @@ async def open_watch(
 ) -> Response:
     """Builds the response to a watch request. For `shares_objects`, see Request.
 
-    Raises an error for an invalid request. A compacted revision instead becomes an ERROR event, with status 200.
+    Raises an error for an invalid request. A revision that is too old or too new instead becomes an ERROR event.
     """
     cache = await registry.cache(resource)
     revision = requested_revision(query)
@@ -338,14 +337,6 @@ async def open_watch(
     wants_initial = parse_bool(query, "sendInitialEvents")
     # With the gate WatchList, which is always on here, upstream takes a watch without a revision for one with sendInitialEvents.
     marks_end = wants_initial or (revision == 0 and "sendInitialEvents" not in query and parse_bool(query, "watch"))
-    min_revision, page = 0, None
-    if wants_initial and revision > cache.revision:
-        min_revision = revision
-    elif wants_initial or (revision == 0 and "sendInitialEvents" not in query):
-        request = PageRequest(revision if query.get("resourceVersion") else None)
-        page = await cache.read_page(selection.key[0], selection.accepts, request)
-    elif revision == 0:
-        revision = cache.revision if query.get("resourceVersion") else await cache.store_watch.newest_revision()
     if shares_objects and format.form == OBJECT and resource.hub is None:
         render: Render | SharedRender = SharedRender()
     elif shares_objects and format.form == PARTIAL:
@@ -355,11 +346,33 @@ async def open_watch(
     headers = {"Content-Type": watch_content_type(format)}
     if format.form == PARTIAL_LIST:  # upstream cannot encode an event in this form, and closes the watch
         return Response(200, headers, is_upgradable=True)
+
+    page = None
+    if wants_initial or (revision == 0 and "sendInitialEvents" not in query):
+        request = PageRequest(revision if query.get("resourceVersion") else None)
+        try:
+            page = await cache.read_page(selection.key[0], selection.accepts, request)
+        except StatusError as error:
+            if error.code != HTTPStatus.GATEWAY_TIMEOUT:
+                raise
+            return Response(200, headers, encode_error(error, format), is_upgradable=True)
+        revision = page.revision
+    elif revision == 0:
+        revision = cache.revision if query.get("resourceVersion") else await cache.store_watch.newest_revision()
+
     try:
-        watch = WatchBodyStream(
-            cache, resource, selection, format, render, revision=revision, page=page, min_revision=min_revision,
-            sends_initial_events_end=marks_end and wants_bookmarks, wants_bookmarks=wants_bookmarks, timeout_s=timeout_s,
-        )  # fmt: skip
+        subscriber = await cache.subscribe(
+            revision,
+            (selection.key, resource.stored.plural),
+            selection.accepts,
+            render,
+            is_first=not (page is not None and page.items) and format.form != OBJECT,
+            trigger=selection.trigger,
+        )
     except StatusError as error:
         return Response(200, headers, encode_error(error, format), is_upgradable=True)
+    watch = WatchBodyStream(
+        cache, resource, format, subscriber, page=page, sends_initial_events_end=marks_end and wants_bookmarks,
+        wants_bookmarks=wants_bookmarks, timeout_s=timeout_s,
+    )  # fmt: skip
     return Response(200, headers, stream=watch, is_upgradable=True)

@@ -71,8 +71,10 @@ class ServedResources:
         for prefix, resource in stored.items():
             if prefix not in self._stores:
                 self._stores[prefix] = ObjectStore(self._kv, prefix, to_json, record)
-            elif self._stored[prefix] is not resource and prefix in self._caches:
-                self._caches[prefix].close_watches()
+            elif self._stored[prefix] is not resource:  # its CRD has changed
+                self._initial_lists.take(prefix)  # a watch could resume from the revision of that list
+                if prefix in self._caches:
+                    self._caches[prefix].restart()
         removed = [prefix for prefix in self._stores if prefix not in stored]
         for prefix in removed:
             del self._stores[prefix]

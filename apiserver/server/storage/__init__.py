@@ -39,6 +39,8 @@ from apiserver.server.storage.watch_cache import NEWEST, PageRequest, WatchCache
 from apiserver.server.storage.watches import (
     ADDED,
     BOOKMARK,
+    CHUNK_BYTES,
+    CHUNK_EVENTS,
     DELETED,
     MODIFIED,
     EncodedLines,

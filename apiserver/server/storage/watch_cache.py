@@ -45,13 +45,11 @@ from apiserver.server.storage.watches import (
     CacheEvent,
     NullRenderer,
     Render,
-    SharedEvent,
     SharedRender,
     Subscriber,
     Trigger,
     WatchCacheLimits,
     WatchGroups,
-    join_lines,
 )
 from kvcluster.client import Event, KeyValue, prefix_end
 from kvcluster.errors import CompactedError
@@ -217,11 +215,14 @@ class WatchCache:
             self.watches.terminate_all(expired("The resourceVersion for the provided watch is too old."))
             self._clear()
 
-    def close_watches(self) -> None:
-        """Closes every watch after the resource's CRD has changed, so that clients start new ones."""
-        was_listed, self.is_listed = self.is_listed, False  # so that the watches close normally instead of aborting
+    def restart(self) -> None:
+        """Closes every watch and forgets the recent changes, after the resource's CRD has changed.
+
+        A client that resumes its watch gets 410 and lists again. That is because kube-apiserver builds a new watch cache.
+        """
         self.watches.terminate_all()
-        self.is_listed = was_listed
+        self.evict_changes(self.revision)
+        self._oldest = self.revision
         for stored in self._objects.values():
             stored.drop_views()
 
@@ -420,7 +421,7 @@ class WatchCache:
 
     # ---- watches ----
 
-    def subscribe(
+    async def subscribe(
         self,
         after: int,
         key: Hashable,
@@ -440,14 +441,27 @@ class WatchCache:
             is_first: Whether the client has received no lines yet.
             trigger: A field for which the selector requires one value.
         """
-        if not self.is_listed:
-            raise expired("the watch cache is relisting")
-        if after < self._oldest:
-            raise expired(f"too old resource version: {after} ({self._oldest})")
+        # Select the changes that the watch has missed. More may arrive while that yields to the event loop, so it is
+        # repeated until there are none.
+        missed: list[tuple[str, Stored]] = []
+        position = after
+        self._check_history(position)
+        while position < self.changed_revision:
+            changes = self.changes_after(position) or ()
+            position = self.changed_revision
+            left_bytes = SELECT_BYTES
+            for change in changes:
+                selected = change.filter(accepts)
+                if selected is not None:
+                    missed.append(selected)
+                left_bytes -= change.read_bytes
+                if left_bytes < 0:
+                    left_bytes = SELECT_BYTES
+                    await asyncio.sleep(0)
+            self._check_history(position)
+
         group = self.watches.join(key, accepts, render, trigger)
-        subscriber = Subscriber(self._limits, group, after, is_first)
-        if after < self.changed_revision:
-            self._replay(subscriber, after)
+        subscriber = Subscriber(self._limits, group, after, is_first, missed)
         # Members all get the same bytes. This watch cannot yet: its first event is encoded differently, or it must skip
         # the events up to `after`.
         if subscriber.is_first or after > self.revision:
@@ -457,19 +471,19 @@ class WatchCache:
         return subscriber
 
     def subscribe_to_changes(self) -> Subscriber:
-        """Returns a subscriber that is notified of future changes, without their content."""
-        return self.subscribe(self.revision, NullRenderer.key, None, NullRenderer(), is_first=False)
+        """Returns a subscriber that is notified of future changes, without their content. Raises 410 if not `is_listed`."""
+        self._check_history(self.revision)
+        group = self.watches.join(NullRenderer.key, None, NullRenderer(), None)
+        subscriber = Subscriber(self._limits, group, self.revision, is_first=False)
+        group.members[subscriber] = None
+        return subscriber
 
-    def _replay(self, subscriber: Subscriber, after: int) -> None:
-        group = subscriber.group
-        events: list[bytes | SharedEvent] = []
-        for change in self.changes_after(after) or ():
-            selected = change.filter(group.accepts)
-            if selected is not None:
-                events.append(group.render(*selected, subscriber.is_first))
-                subscriber.is_first = False
-        if events and not subscriber.deliver(join_lines(self.changed_revision, events)):
-            subscriber.terminate(expired(f"too old resource version: {after}: it has missed too many changes"))
+    def _check_history(self, after: int) -> None:
+        """Raises 410 unless the ring has all changes after a revision."""
+        if not self.is_listed:
+            raise expired("the watch cache is relisting")
+        if after < self._oldest:
+            raise expired(f"too old resource version: {after} ({self._oldest})")
 
     def unsubscribe(self, subscriber: Subscriber) -> None:
         """Removes a watch. It is idempotent, and safe for a terminated watch."""

@@ -11,9 +11,12 @@ all changes that arrive in one iteration of the event loop. So each watch costs 
 group also has a batching delay after each delivery (BATCH_DELAY_S): sending a change to 100 clients takes 100 socket
 writes, which cost more than the change itself.
 
-    subscribe ──▶ lines wait in a queue ──attach──▶ lines go directly to the client ──▶ closed
+    subscribe ──▶ the backlog is sent at the client's pace ──attach──▶ lines go directly to the client ──▶ closed
 
-The watch of a client that reads too slowly is terminated. The client can open another one.
+The backlog has the changes that a resumed watch has missed, and then the lines that were queued since it subscribed.
+
+The watch of a client that reads too slowly is terminated without an error. The client has received whole events without a
+gap, so it can resume from the last one.
 
 Upstream: apiserver/pkg/storage/cacher.
 """
@@ -40,6 +43,12 @@ BATCH_DELAY_S, MIN_BATCH_DELAY_S, MAX_BATCH_DELAY_S = 0.0005, 0.01, 0.05
 
 A delay below the minimum (under 20 watches) is skipped. The delay grows with the socket writes that a batch saves. The
 maximum, reached at 100 watches, is the latency that this may add to an event.
+"""
+
+CHUNK_EVENTS, CHUNK_BYTES = 100, 1024 * 1024
+"""The maximum number and size of the events in one chunk of a watch's initial events, or of its backlog.
+
+They bound how long other requests wait while a chunk is encoded; smaller chunks need more writes.
 """
 
 Accepts = Callable[[Stored], bool]
@@ -101,7 +110,7 @@ class WatchCacheLimits(NamedTuple):
     Attributes:
         ring: The number of recent changes in the ring buffer. A watch that starts before them gets 410.
         ring_bytes: The size of the ring buffer.
-        queue: The number of lines queued for one client. Beyond it, the watch is terminated.
+        queue: The number of new lines that wait for a client while it reads older ones. Beyond it, the watch is terminated.
         queue_bytes: The size of that queue.
     """
 
@@ -122,6 +131,11 @@ class CacheEvent:
         self.before = before
         self.size_bytes = 200 + (0 if before is None else before.size_bytes)  # `now` is in the cache anyway
         self._deleted: Stored | None = None
+
+    @property
+    def read_bytes(self) -> int:
+        """The size of both versions of the object, which a selector may have to decode."""
+        return self.size_bytes + (0 if self.now is None else self.now.size_bytes)
 
     def filter(self, accepts: Accepts | None) -> tuple[str, Stored] | None:
         """Returns the event type and object for a watch with this predicate, or None if there is no event."""
@@ -190,17 +204,37 @@ class Trigger(NamedTuple):
 
 
 class Subscriber:
-    """One watch. It starts after the revision `after`, which the watch cache may not have reached yet."""
+    """One watch.
+
+    Args:
+        limits: The limits of its queue.
+        group: The watches with the same selector and media type.
+        after: The revision after which it starts. The watch cache may not have reached it yet.
+        is_first: Whether the client has received no lines yet.
+        missed: The type and the object of each event that has happened since `after`, the oldest first.
+    """
 
     __slots__ = (
-        "group", "after", "is_first", "deliver", "_queue", "_lines", "_bytes", "_limits", "_on_close", "_is_closed", "_error",
+        "group", "after", "is_first", "deliver", "_missed", "_is_missed_first", "_queue", "_lines", "_bytes", "_limits",
+        "_on_close", "_is_closed", "_error",
     )  # fmt: skip
 
-    def __init__(self, limits: WatchCacheLimits, group: WatchGroup, after: int, is_first: bool) -> None:
+    def __init__(
+        self,
+        limits: WatchCacheLimits,
+        group: WatchGroup,
+        after: int,
+        is_first: bool,
+        missed: Sequence[tuple[str, Stored]] = (),
+    ) -> None:
         self.group = group
         self.after = after
-        self.is_first = is_first
+        self.is_first = is_first and not missed
+        """Whether the next line of the group is the first line of this watch."""
         self.deliver: Deliver = self._enqueue
+        # The missed events are encoded only when the client is ready for them, so they do not count against the queue.
+        self._missed = list(reversed(missed))
+        self._is_missed_first = is_first
         self._queue: list[EncodedLines] = []
         self._lines = 0
         self._bytes = 0
@@ -217,16 +251,56 @@ class Subscriber:
         self._queue.append(lines)
         return True
 
+    def send_backlog(self, deliver: Deliver) -> bool:
+        """Delivers the next chunk of the backlog. Returns whether the backlog is empty now."""
+        if self._missed:
+            try:
+                lines = self._render_missed()
+            except Exception as error:
+                self._drop_backlog(_rendering_error(error))
+                return True
+            if not deliver(lines):
+                self._drop_backlog()
+            return not self._missed and not self._queue
+        sent_bytes = 0
+        while self._queue and sent_bytes < CHUNK_BYTES:
+            lines = self._queue.pop(0)
+            self._lines -= lines.count
+            self._bytes -= len(lines.data)
+            sent_bytes += len(lines.data)
+            if not deliver(lines):
+                self._drop_backlog()
+        return not self._queue
+
+    def _render_missed(self) -> EncodedLines:
+        """Removes one chunk of the missed events, and encodes it."""
+        events: list[bytes | SharedEvent] = []
+        size_bytes = 0
+        while self._missed and len(events) < CHUNK_EVENTS and size_bytes < CHUNK_BYTES:
+            type, stored = self._missed.pop()
+            events.append(self.group.render(type, stored, self._is_missed_first))
+            self._is_missed_first = False
+            size_bytes += stored.size_bytes
+        return join_lines(stored.revision, events)
+
+    def _drop_backlog(self, error: StatusError | None = None) -> None:
+        """Terminates a watch that cannot be sent its next event. A later event would hide the gap from the client."""
+        self._missed.clear()
+        self._queue.clear()
+        self.group.remove(self)
+        self.terminate(error)
+
     def attach(self, deliver: Deliver, on_close: OnClose) -> None:
-        """Delivers the queued lines, and all later ones directly. Neither function may subscribe, unsubscribe or raise."""
-        queue, self._queue = self._queue, []
-        if not self._is_closed:
-            self.deliver, self._on_close = deliver, on_close
-        is_keeping_up = all(deliver(lines) for lines in queue)
+        """Delivers the rest of the backlog at once, and all later lines directly.
+
+        Neither function may subscribe, unsubscribe or raise.
+        """
+        while not self.send_backlog(deliver):
+            pass
         if self._is_closed:
             on_close(self._error)
-        elif not is_keeping_up:
-            self.group.drop(self)
+        else:
+            self.deliver, self._on_close = deliver, on_close
 
     def terminate(self, error: StatusError | None = None) -> None:
         """Terminates the watch. It is idempotent."""
@@ -238,6 +312,14 @@ class Subscriber:
             self.deliver = lambda _: False
             if on_close is not None:
                 on_close(error)
+
+
+def _rendering_error(error: Exception) -> StatusError:
+    """Returns the error that ends a watch whose selector or encoder has failed on an object."""
+    if isinstance(error, StatusError):
+        return error
+    log.error("an object cannot be rendered in a watch", exc_info=error)
+    return internal_error(f"{type(error).__name__}: {error}")
 
 
 class NullRenderer:
@@ -388,10 +470,10 @@ class WatchGroups:
 
     def _fail(self, group: WatchGroup, error: Exception) -> None:
         """Terminates the watches of a group that cannot render an object. Other groups still receive the object."""
-        log.error("an object cannot be rendered in a watch", exc_info=error)
+        status = _rendering_error(error)
         for subscriber in (*group.members, *group.newcomers):
             group.remove(subscriber)
-            subscriber.terminate(internal_error(f"{type(error).__name__}: {error}"))
+            subscriber.terminate(status)
         self.published[group] = None  # `flush` removes the empty group
 
     def flush(self, now_s: float) -> int:

@@ -16,6 +16,7 @@ from apiserver import AccessConfig, AsyncLocalCluster
 from apiserver.client import Client, discover
 from apiserver.errors import StatusError
 from apiserver.server.auth import User
+from apiserver.server.http import reverse_proxy, watching
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca
 from tests.apiserver.server.assembly.conftest import serving
 from tests.waiting import WAIT_S
@@ -185,6 +186,23 @@ async def test_watch_events_are_forwarded_immediately(cluster, shop):
         shop.events.put_nowait(b'{"type":"%b","object":{"metadata":{"name":"o1"}}}\n' % kind.encode())
         async with asyncio.timeout(WAIT_S):
             assert (await anext(events)).type == kind
+    await stream.close()
+
+
+async def test_a_forwarded_watch_is_read_at_the_pace_of_its_client(cluster, shop, monkeypatch):
+    monkeypatch.setattr(watching, "MAX_QUEUED_BYTES", 1)
+    monkeypatch.setattr(reverse_proxy, "QUIET_S", 0.0)
+    line = b'{"type":"ADDED","object":{"metadata":{"name":"o1"},"filler":"%b"}}\n' % (b"x" * 100_000)
+    stream = await cluster.client().watch(ORDERS, "default")
+    events = aiter(stream)
+    async with asyncio.timeout(WAIT_S):
+        first = asyncio.create_task(anext(events))
+        await cluster.client().list(ORDERS, "default")  # meanwhile the watch finds its backend quiet
+        for _ in range(20):
+            shop.events.put_nowait(line)
+        await first
+        await cluster.client().list(ORDERS, "default")  # meanwhile the client does not read
+        assert [(await anext(events)).type for _ in range(19)] == ["ADDED"] * 19
     await stream.close()
 
 

@@ -147,7 +147,8 @@ async def test_new_defaults_also_apply_to_stored_objects(api: Api):
     assert listed["spec"]["color"] == "white"
 
 
-async def test_watches_end_when_the_schema_changes_and_can_be_resumed(api: Api):
+async def test_watches_end_when_the_schema_changes_and_their_clients_must_list_again(api: Api):
+    """As on kube-apiserver 1.34.3, which builds a new watch cache for the changed CRD."""
     await api.declare(make_crd())
     made = await api.create(WIDGETS, widget())
     url = f"{api.server.url}{WIDGETS}?watch=1&resourceVersion="
@@ -157,10 +158,25 @@ async def test_watches_end_when_the_schema_changes_and_can_be_resumed(api: Api):
     properties["extra"] = {"type": "string"}
     assert (await api.call("PUT", f"{CRDS}/widgets.ex.io", crd))[0] == 200
     assert await watch.content.readline() == b""
+    async with api.session.get(url + made["metadata"]["resourceVersion"]) as resumed:
+        (event,) = map(json.loads, (await resumed.read()).splitlines())
+    assert (event["type"], event["object"]["code"], event["object"]["reason"]) == ("ERROR", 410, "Expired")
+    listed = await api.get(WIDGETS)
     await api.patch(f"{WIDGETS}/a", {"spec": {"extra": "x"}})
-    async with api.session.get(url + made["metadata"]["resourceVersion"]) as again:
+    async with api.session.get(url + listed["metadata"]["resourceVersion"]) as again:
         event = json.loads(await again.content.readline())
     assert (event["type"], event["object"]["spec"]["extra"]) == ("MODIFIED", "x")
+
+
+async def test_a_watch_can_be_resumed_after_a_change_of_only_the_metadata_of_its_crd(api: Api):
+    await api.declare(make_crd())
+    made = await api.create(WIDGETS, widget())
+    await api.patch(f"{CRDS}/widgets.ex.io", {"metadata": {"labels": {"a": "b"}}})
+    await api.create(WIDGETS, widget("b"))
+    url = f"{api.server.url}{WIDGETS}?watch=1&resourceVersion={made['metadata']['resourceVersion']}"
+    async with api.session.get(url) as resumed:
+        event = json.loads(await resumed.content.readline())
+    assert (event["type"], event["object"]["metadata"]["name"]) == ("ADDED", "b")
 
 
 async def test_unchanged_values_are_valid_under_a_stricter_schema(api: Api):

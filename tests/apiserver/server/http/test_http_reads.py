@@ -7,6 +7,7 @@ import asyncio
 import pytest
 import yaml
 
+from apiserver.server.storage import watch_cache
 from apiserver.server.storage.pagination import ListPosition, encode_continue
 from tests.apiserver.server.http.conftest import CONFIGMAPS, TABLE
 
@@ -153,19 +154,29 @@ async def test_the_deprecated_watch_paths(http, revisions, path: str, expected: 
 
 
 async def test_initial_events_wait_for_a_future_version(http, revisions):
-    """The response headers are sent at once, and the events when the store has reached the version."""
-    watch = await http.watch(f"{WATCH_LIST}&resourceVersion={revisions[2] + 1}")
-    assert watch.status == 200
-    next_event = asyncio.create_task(watch.next())
-    await asyncio.sleep(0)
-    assert not next_event.done()
+    opening = asyncio.create_task(http.watch(f"{WATCH_LIST}&resourceVersion={revisions[2] + 1}"))
+    await http.call("GET", CONFIGMAPS)
+    assert not opening.done()
     await http.create("d")
-    seen = [await next_event]
+    watch = await opening
+    assert watch.status == 200
+    seen = [await watch.next()]
     while seen[-1]["type"] != "BOOKMARK":
         seen.append(await watch.next())
     assert {"a", "b", "c", "d"} <= {event["object"]["metadata"].get("name") for event in seen}
     assert seen[-1]["object"]["metadata"]["annotations"] == {"k8s.io/initial-events-end": "true"}
     watch.close()
+
+
+async def test_initial_events_from_a_version_that_the_store_does_not_reach_end_with_504(http, revisions, monkeypatch):
+    """As on kube-apiserver 1.34.3. By this error, a client knows that it must start over without a version."""
+    monkeypatch.setattr(watch_cache, "WAIT_S", 0.0)
+    watch = await http.watch(f"{WATCH_LIST}&resourceVersion=1000000")
+    event = await watch.next()
+    assert (watch.status, event["type"], event["object"]["code"]) == (200, "ERROR", 504)
+    assert event["object"]["message"].startswith("Timeout: Too large resource version: 1000000, current: ")
+    assert event["object"]["details"]["causes"][0]["reason"] == "ResourceVersionTooLarge"
+    assert await watch.ended()
 
 
 async def test_initial_events_without_bookmarks(http, revisions):

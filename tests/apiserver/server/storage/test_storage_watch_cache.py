@@ -10,7 +10,7 @@ import orjson
 import pytest
 
 from apiserver.errors import StatusError
-from apiserver.server.storage import JsonRender, Stored, Trigger, WatchCache, WatchCacheLimits
+from apiserver.server.storage import JsonRender, Stored, Trigger, WatchCache, WatchCacheLimits, watch_cache
 from tests.apiserver.server.storage.conftest import Recorder, lose_watch, value
 from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
@@ -27,19 +27,19 @@ async def next_events(watcher: Recorder, count: int) -> list[tuple[str, str, int
     ]
 
 
-def watch_all(cache: WatchCache, after: int) -> Recorder:
+async def watch_all(cache: WatchCache, after: int) -> Recorder:
     """Watches all changes after this revision."""
-    return Recorder(cache.subscribe(after, "all", None, RENDER, is_first=True))
+    return Recorder(await cache.subscribe(after, "all", None, RENDER, is_first=True))
 
 
 async def test_a_watcher_receives_all_changes_after_its_revision(store, cache):
     first = await store.create("ns", "a", value("a"))
-    early = watch_all(cache, first.revision)
+    early = await watch_all(cache, first.revision)
     second = await store.replace(first, value("a", x=1))
     third = await store.remove(second)
     expected = [("MODIFIED", "a", second.revision), ("DELETED", "a", third.revision)]
     assert await next_events(early, 2) == expected
-    late = watch_all(cache, first.revision)
+    late = await watch_all(cache, first.revision)
     assert await next_events(late, 2) == expected, "the cache must keep recent changes"
 
 
@@ -48,7 +48,7 @@ async def test_old_objects_are_compressed_here_and_in_the_store(store, cache, kv
     text = "x" * 15_000
     created = [await store.create("ns", f"a{number}", value(f"a{number}", text=text)) for number in range(1200)]
     replaced = [await store.replace(old, value(f"b{number}", text=text)) for number, old in enumerate(created[:32])]
-    watcher = watch_all(cache, created[0].revision)
+    watcher = await watch_all(cache, created[0].revision)
     assert [name for _, name, _ in await next_events(watcher, 1231)][-2:] == ["b30", "b31"]
     found = [await cache.read("ns", f"a{number}") for number in (0, 40, 1199)]
     assert [each.is_packed for each in found] == [False, True, False]
@@ -70,14 +70,14 @@ async def test_objects_are_freed_when_the_store_gets_another_state(kv, store, ca
 async def test_a_watcher_ahead_of_the_cache_gets_no_event_twice(store, cache):
     """Its revision comes from a list of the store, which may be newer than the cache."""
     created = [await store.create("ns", f"a{number}", value("a")) for number in range(5)]
-    ahead = watch_all(cache, created[-1].revision)
+    ahead = await watch_all(cache, created[-1].revision)
     last = await store.create("ns", "z", value("z"))
     assert await next_events(ahead, 1) == [("ADDED", "z", last.revision)]
 
 
 async def test_many_watchers_get_changes_in_quick_succession_together(store, cache):
     base = await store.create("ns", "a", value("a"))
-    watchers = [Recorder(cache.subscribe(base.revision, "all", None, RENDER, is_first=False)) for _ in range(100)]
+    watchers = [Recorder(await cache.subscribe(base.revision, "all", None, RENDER, is_first=False)) for _ in range(100)]
     made = [
         ("ADDED", f"b{number}", (await store.create("ns", f"b{number}", value(f"b{number}"))).revision)
         for number in range(50)
@@ -89,7 +89,7 @@ async def test_many_watchers_get_changes_in_quick_succession_together(store, cac
 
 async def test_lines_are_encoded_and_framed_once_for_all_watchers(store, cache):
     base = await store.create("ns", "a", value("a"))
-    watchers = [Recorder(cache.subscribe(base.revision, "all", None, RENDER, is_first=False)) for _ in range(50)]
+    watchers = [Recorder(await cache.subscribe(base.revision, "all", None, RENDER, is_first=False)) for _ in range(50)]
     framed: list[bytes] = []
 
     def frame(data: bytes) -> bytes:
@@ -112,24 +112,26 @@ async def test_the_first_line_of_a_watch_can_be_encoded_differently(store, cache
             return b"first\n" if first else b"later\n"
 
     base = await store.create("ns", "a", value("a"))
-    early = Recorder(cache.subscribe(base.revision, "all", None, FirstOrLater(), is_first=True))
+    early = Recorder(await cache.subscribe(base.revision, "all", None, FirstOrLater(), is_first=True))
     second = await store.replace(base, value("a", x=1))
     assert await early.next(1) == [b"first"]
-    late = Recorder(cache.subscribe(second.revision, "all", None, FirstOrLater(), is_first=True))
+    late = Recorder(await cache.subscribe(second.revision, "all", None, FirstOrLater(), is_first=True))
     await store.replace(second, value("a", x=2))
     assert (await early.next(1), await late.next(1)) == ([b"later"], [b"first"])
 
 
 async def test_watchers_with_the_same_selector_evaluate_it_once(store, cache):
     base = await store.create("ns", "a", value("a"))
-    await next_events(watch_all(cache, base.revision - 1), 1)  # waits until the cache has it
+    await next_events(await watch_all(cache, base.revision - 1), 1)  # waits until the cache has it
     evaluated: list[int] = []
 
     def accepts(stored: Stored) -> bool:
         evaluated.append(stored.revision)
         return True
 
-    watchers = [Recorder(cache.subscribe(base.revision, "the same", accepts, RENDER, is_first=True)) for _ in range(50)]
+    watchers = [
+        Recorder(await cache.subscribe(base.revision, "the same", accepts, RENDER, is_first=True)) for _ in range(50)
+    ]
     await store.replace(base, value("a", x=1))
     for watcher in watchers:
         await next_events(watcher, 1)
@@ -140,15 +142,15 @@ async def test_triggers_avoid_evaluating_all_selectors(store, cache):
     """1,000 nodes watch their pods. A change concerns only the node that the pod is on, and the one that it was on."""
     evaluated: list[str] = []
 
-    def watch(node: str) -> Recorder:
+    async def watch(node: str) -> Recorder:
         def accepts(stored: Stored) -> bool:
             evaluated.append(node)
             return stored.obj["node"] == node
 
         trigger = Trigger("node", lambda stored: stored.obj["node"], node)
-        return Recorder(cache.subscribe(cache.revision, node, accepts, RENDER, is_first=True, trigger=trigger))
+        return Recorder(await cache.subscribe(cache.revision, node, accepts, RENDER, is_first=True, trigger=trigger))
 
-    nodes = {f"n{number}": watch(f"n{number}") for number in range(1000)}
+    nodes = {f"n{number}": await watch(f"n{number}") for number in range(1000)}
     created = await store.create("ns", "pod", value("pod", node="n7"))
     moved = await store.replace(created, value("pod", node="n8"))
     assert await next_events(nodes["n7"], 2) == [("ADDED", "pod", created.revision), ("DELETED", "pod", moved.revision)]
@@ -161,7 +163,7 @@ async def test_triggers_avoid_evaluating_all_selectors(store, cache):
 
 async def test_lists_reuse_decoded_objects_of_the_cache(store, cache):
     base = await store.create("ns", "a", value("a"))
-    await next_events(watch_all(cache, base.revision - 1), 1)
+    await next_events(await watch_all(cache, base.revision - 1), 1)
     (listed,) = (await store.list(known=cache.known)).items
     (again,) = (await store.list(known=cache.known)).items
     assert listed is again
@@ -174,7 +176,7 @@ async def test_pages_of_the_cache_equal_those_of_the_store(store, cache):
     for name in ("b", "a", "c"):
         last = await store.create("ns", name, value(name))
     await store.create("ns2", "x", value("x"))
-    await next_events(watch_all(cache, last.revision), 1)
+    await next_events(await watch_all(cache, last.revision), 1)
     for namespace in ("", "ns", "ns2", "n"):
         expected = await store.list(namespace)
         found = cache.page(namespace)
@@ -188,10 +190,10 @@ async def test_a_watch_from_an_evicted_revision_gets_410(store, store_watch, lim
     created = [await store.create("ns", "a", value("a"))]
     for number in range(6):
         created.append(await store.replace(created[-1], value("a", x=number)))
-    await next_events(watch_all(cache, created[-2].revision), 1)
-    assert len(await next_events(watch_all(cache, created[3].revision), 3)) == 3
+    await next_events(await watch_all(cache, created[-2].revision), 1)
+    assert len(await next_events(await watch_all(cache, created[3].revision), 3)) == 3
     with pytest.raises(StatusError) as expired:
-        watch_all(cache, created[2].revision)
+        await watch_all(cache, created[2].revision)
     assert (expired.value.code, expired.value.reason) == (410, "Expired")
     await cache.stop()
 
@@ -200,17 +202,17 @@ async def test_compacted_changes_are_not_delivered(store, cache):
     first = await store.create("ns", "a", value("a"))
     second = await store.replace(first, value("a", x=1))
     third = await store.replace(second, value("a", x=2))
-    await next_events(watch_all(cache, first.revision - 1), 3)
+    await next_events(await watch_all(cache, first.revision - 1), 3)
     cache.evict_changes(second.revision)
     with pytest.raises(StatusError, match="too old resource version"):
-        watch_all(cache, first.revision)
-    assert await next_events(watch_all(cache, second.revision), 1) == [("MODIFIED", "a", third.revision)]
+        await watch_all(cache, first.revision)
+    assert await next_events(await watch_all(cache, second.revision), 1) == [("MODIFIED", "a", third.revision)]
 
 
 async def test_a_slow_watcher_is_terminated_without_delaying_others(store, cache):
     after = await store.revision()
-    slow = Recorder(cache.subscribe(after, "all", None, RENDER, is_first=False), capacity=3)
-    other = watch_all(cache, after)
+    slow = Recorder(await cache.subscribe(after, "all", None, RENDER, is_first=False), capacity=3)
+    other = await watch_all(cache, after)
     for number in range(6):
         await store.create("ns", f"a{number}", value("a"))
         await next_events(other, 1)
@@ -225,8 +227,8 @@ async def test_the_queue_of_a_watcher_that_does_not_read_yet_is_limited(store, s
     """Sending the existing objects may take minutes. The changes that happen meanwhile wait in a queue."""
     cache = WatchCache(store, store_watch, limits)
     await cache.start()
-    waiting = Recorder(cache.subscribe(cache.revision, "all", None, RENDER, is_first=False), attached=False)
-    other = watch_all(cache, cache.revision)
+    waiting = Recorder(await cache.subscribe(cache.revision, "all", None, RENDER, is_first=False), attached=False)
+    other = await watch_all(cache, cache.revision)
     for number in range(6):
         await store.create("ns", f"a{number}", value("a", filler="x" * 100))
         await next_events(other, 1)
@@ -238,7 +240,7 @@ async def test_the_queue_of_a_watcher_that_does_not_read_yet_is_limited(store, s
 
 async def test_losing_the_store_watch_terminates_all_watches_and_relists(kv, store, cache):
     created = await store.create("ns", "a", value("a"))
-    watcher = watch_all(cache, created.revision - 1)
+    watcher = await watch_all(cache, created.revision - 1)
     await next_events(watcher, 1)
     listing = asyncio.Event()
     kv.before["range"] = listing.wait
@@ -247,14 +249,14 @@ async def test_losing_the_store_watch_terminates_all_watches_and_relists(kv, sto
     assert watcher.error.code == 410
     restart = asyncio.create_task(cache.start())
     with pytest.raises(StatusError) as expired:
-        watch_all(cache, created.revision)
+        await watch_all(cache, created.revision)
     assert expired.value.code == 410, "the cache cannot know the changes between the two lists"
     await store.replace(created, value("a", x=1))
     listing.set()
     async with asyncio.timeout(WAIT_S):
         await restart
     assert [each.obj["x"] for each in cache.page().items] == [1]
-    following = watch_all(cache, cache.revision)
+    following = await watch_all(cache, cache.revision)
     last = await store.create("ns", "b", value("b"))
     assert await next_events(following, 1) == [("ADDED", "b", last.revision)]
 
@@ -270,7 +272,7 @@ async def test_changes_during_the_first_list_are_delivered_once(kv, store, store
     kv.before["range"] = write
     await cache.start()
     assert [each.obj["metadata"]["name"] for each in cache.page().items] == ["a", "b"]
-    watcher = watch_all(cache, cache.revision)
+    watcher = await watch_all(cache, cache.revision)
     changed = await store.replace(created, value("a", x=1))
     assert await next_events(watcher, 1) == [("MODIFIED", "a", changed.revision)]
     await cache.stop()
@@ -282,7 +284,7 @@ async def test_values_that_are_not_objects_are_skipped(kv, store, store_watch):
         await kv.put(store.key("ns", name), b"k8s\x00\x0a\x02v1")
     cache = WatchCache(store, store_watch)
     await cache.start()
-    watcher = watch_all(cache, cache.revision)
+    watcher = await watch_all(cache, cache.revision)
     await kv.put(store.key("ns", "binary"), b"k8s\x00other")
     await kv.delete(store.key("ns", "later"))
     last = await store.create("ns", "z", value("z"))
@@ -292,14 +294,15 @@ async def test_values_that_are_not_objects_are_skipped(kv, store, store_watch):
 
 
 async def test_stopping_the_cache_ends_all_watches(store, cache):
-    watchers = [watch_all(cache, cache.revision) for _ in range(3)]
+    watchers = [await watch_all(cache, cache.revision) for _ in range(3)]
     await cache.stop()
     assert all(watcher.has_ended and watcher.error is None for watcher in watchers)
 
 
 async def test_unsubscribing_removes_groups_without_watchers(store, cache):
     watchers = [
-        cache.subscribe(cache.revision, f"selector {number % 3}", None, RENDER, is_first=True) for number in range(9)
+        await cache.subscribe(cache.revision, f"selector {number % 3}", None, RENDER, is_first=True)
+        for number in range(9)
     ]
     for watcher in watchers:
         cache.unsubscribe(watcher)
@@ -321,7 +324,9 @@ async def test_applying_all_events_gives_the_listed_state(store, cache, seed: in
     for accepts, key in ((None, "all"), (is_even, "even")):
         page = await store.list(accepts=accepts)
         state = {each.obj["metadata"]["name"]: each.obj["x"] for each in page.items}
-        views.append((accepts, state, Recorder(cache.subscribe(page.revision, key, accepts, RENDER, is_first=True))))
+        views.append(
+            (accepts, state, Recorder(await cache.subscribe(page.revision, key, accepts, RENDER, is_first=True)))
+        )
     for step in range(60):
         name = f"n{dice.randrange(6)}"
         old = await store.find("ns", name)
@@ -333,7 +338,7 @@ async def test_applying_all_events_gives_the_listed_state(store, cache, seed: in
             await store.replace(old, value(name, x=dice.randrange(100)))
     end = await store.revision()
     async with asyncio.timeout(WAIT_S):
-        marker = watch_all(cache, end)
+        marker = await watch_all(cache, end)
         await store.create("ns", "end", value("end", x=0))
         await next_events(marker, 1)
     for accepts, state, watcher in views:
@@ -377,8 +382,8 @@ async def test_an_object_that_one_watch_cannot_render_terminates_only_that_watch
         def __call__(self, type: str, stored: Stored, first: bool) -> bytes:
             raise TypeError("this object cannot be rendered")
 
-    failing = Recorder(cache.subscribe(cache.revision, "failing", None, Failing(), is_first=False))
-    following = watch_all(cache, cache.revision)
+    failing = Recorder(await cache.subscribe(cache.revision, "failing", None, Failing(), is_first=False))
+    following = await watch_all(cache, cache.revision)
     made = await store.create("ns", "a", value("a"))
     assert await next_events(following, 1) == [("ADDED", "a", made.revision)]
     assert failing.has_ended and failing.error is not None and failing.error.code == 500
@@ -387,12 +392,26 @@ async def test_an_object_that_one_watch_cannot_render_terminates_only_that_watch
     assert "cannot be rendered" in caplog.text
 
 
-async def test_a_watcher_that_missed_more_than_it_can_be_sent_has_to_list_again(store, store_watch):
-    """Otherwise it would come back with the same revision, and miss even more."""
-    cache = WatchCache(store, store_watch, WatchCacheLimits(queue_bytes=500))
+async def test_the_missed_changes_of_a_watcher_do_not_count_against_its_queue(store, store_watch):
+    cache = WatchCache(store, store_watch, WatchCacheLimits(queue=3, queue_bytes=500))
     await cache.start()
     revisions = [(await store.create("ns", f"a{number}", value("a", filler="x" * 100))).revision for number in range(6)]
-    await watch_all(cache, revisions[-2]).next(1)
-    late = watch_all(cache, revisions[0])
-    assert late.has_ended and late.error is not None and late.error.reason == "Expired"
+    await store_watch.wait_for_revision(revisions[-1])
+    late = await watch_all(cache, revisions[0])
+    assert [revision for _, _, revision in await next_events(late, 5)] == revisions[1:]
+    assert not late.has_ended
     await cache.stop()
+
+
+async def test_changes_that_arrive_while_the_missed_ones_are_selected_are_delivered_once(store, cache, monkeypatch):
+    monkeypatch.setattr(watch_cache, "SELECT_BYTES", 1)  # yields to the event loop after each change
+    revisions = [(await store.create("ns", f"a{number}", value("a"))).revision for number in range(30)]
+    await cache.store_watch.wait_for_revision(revisions[-1])
+    subscribing = asyncio.create_task(watch_all(cache, revisions[0]))
+    await asyncio.sleep(0)
+    revisions.append((await store.create("ns", "b", value("b"))).revision)
+    await cache.store_watch.wait_for_revision(revisions[-1])
+    assert not subscribing.done(), "the change must arrive in between"
+    watcher = await subscribing
+    revisions.append((await store.create("ns", "c", value("c"))).revision)
+    assert [revision for _, _, revision in await next_events(watcher, 31)] == revisions[1:]

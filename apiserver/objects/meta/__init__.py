@@ -161,6 +161,7 @@ from apiserver.objects.meta.result_cache import ResultCache, SizedCache
 from apiserver.objects.meta.schema import Field, Type, Types
 from apiserver.objects.meta.selectors import (
     EVERYTHING,
+    IN,
     NOTHING,
     FieldSelector,
     LabelSelector,

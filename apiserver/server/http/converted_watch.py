@@ -45,7 +45,12 @@ async def open_converted_watch(
     if accepts is not None and revision and not parse_bool(query, "sendInitialEvents"):
         request = PageRequest(revision, is_exact=True)
         page = await registry.list(
-            resource, selection.key[0], request, accepts=selection.namespace_filter, accepts_view=accepts
+            resource,
+            selection.key[0],
+            request,
+            accepts=selection.namespace_filter,
+            accepts_view=accepts,
+            terms=selection.terms,
         )
         known = page.items
     response = await open_watch(registry, resource.stored, selection, query, ResponseFormat(OBJECT, JSON))

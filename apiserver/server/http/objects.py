@@ -49,7 +49,7 @@ from apiserver.server.registry import (
     delete_warnings,
     parse_delete_options,
 )
-from apiserver.server.storage import MAX_REVISION, PageRequest
+from apiserver.server.storage import BY_NAME, MAX_REVISION, PageRequest
 
 Handler = Callable[[Registry, Request, RequestTarget], Awaitable[Response]]
 Handlers = Mapping[str, Mapping[str, Handler]]
@@ -87,14 +87,14 @@ async def list_objects(registry: Registry, request: Request, target: RequestTarg
     selection = parse_selection(target.resource, target.namespace, "", query)
     page = await registry.list(
         target.resource, target.namespace, _page_request(target, selection, query),
-        accepts=selection.namespace_filter, accepts_view=selection.accepts_view,
+        accepts=selection.namespace_filter, accepts_view=selection.accepts_view, terms=selection.terms,
     )  # fmt: skip
     return await responder.page(page)
 
 
 def _page_request(target: RequestTarget, selection: SelectionPredicate, query: Mapping[str, str]) -> PageRequest:
     """Returns the page of a list. As upstream, the list of one named object has no pages, and so no exact revision."""
-    is_named = selection.trigger is not None and selection.trigger[0] == "metadata.name"
+    is_named = any(term.indexer is BY_NAME for term in selection.terms)
     if is_named and (target.namespace or not target.resource.namespaced):
         query = {**query, "limit": "0"}
     return parse_page_request(query)
@@ -255,6 +255,7 @@ async def delete_collection(registry: Registry, request: Request, target: Reques
         selection.namespace_filter,
         _page_request(target, selection, query),
         selection.accepts_view,
+        selection.terms,
     )
     return await responder.page(page)
 

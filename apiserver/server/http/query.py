@@ -13,7 +13,9 @@ from typing import NamedTuple
 from apiserver.errors import Causes, StatusError, bad_request, invalid
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import (
+    IN,
     FieldSelector,
+    LabelSelector,
     Object,
     forbidden,
     not_supported,
@@ -21,7 +23,19 @@ from apiserver.objects.meta import (
     parse_label_selector,
 )
 from apiserver.server.registry import as_served
-from apiserver.server.storage import MAX_REVISION, NEWEST, PageRequest, Stored, Trigger, decode_continue, parse_revision
+from apiserver.server.storage import (
+    BY_LABELS,
+    BY_NAME,
+    BY_NAMESPACE,
+    MAX_REVISION,
+    NEWEST,
+    Indexer,
+    PageRequest,
+    Stored,
+    Term,
+    decode_continue,
+    parse_revision,
+)
 
 EXACT, NOT_OLDER_THAN = "Exact", "NotOlderThan"
 _ALL_VALUES = {"command": "\0", "dryRun": "\0", "exclude": "\0", "ports": ","}
@@ -35,14 +49,14 @@ class SelectionPredicate(NamedTuple):
     Attributes:
         accepts: The filter function, or None to select everything.
         key: The namespace, labels and fields. Equal selections have equal keys.
-        trigger: The field by which the watch cache indexes this watch.
+        terms: The equality conditions of `accepts`, for the indexes of the watch cache.
         accepts_view: The filter on labels and on fields of the requested version, for objects that a webhook converts.
             `accepts` and `key` cover only the other fields.
     """
 
     accepts: Callable[[Stored], bool] | None
     key: tuple[str, str, str]
-    trigger: Trigger | None = None
+    terms: tuple[Term, ...] = ()
     accepts_view: Callable[[Stored], bool] | None = None
 
     @property
@@ -58,7 +72,7 @@ def parse_selection(resource: Resource, namespace: str, name: str, query: Mappin
         if not namespace:
             return EVERYTHING
         return SelectionPredicate(
-            _in_namespace(resource, namespace), (namespace, "", ""), _namespace_trigger(namespace)
+            _in_namespace(resource, namespace), (namespace, "", ""), (_namespace_term(namespace),)
         )
     labels = parse_label_selector(label_selector)
     if name:
@@ -90,7 +104,7 @@ def parse_selection(resource: Resource, namespace: str, name: str, query: Mappin
             return False
         return matches_fields is None or matches_fields(_content(selected, stored))
 
-    return SelectionPredicate(accepts, key, _find_trigger(resource, namespace, fields), accepts_view)
+    return SelectionPredicate(accepts, key, _find_terms(resource, namespace, labels, fields), accepts_view)
 
 
 EVERYTHING = SelectionPredicate(None, ("", "", ""))
@@ -104,15 +118,11 @@ def _matches_view(
 
 def _in_namespace(resource: Resource, namespace: str) -> Callable[[Stored], bool]:
     prefix = f"{resource.storage_prefix}/{namespace}/".encode()
-    return lambda stored: stored.key.startswith(prefix)
 
+    def accepts(stored: Stored) -> bool:
+        return stored.key.startswith(prefix)
 
-def _read_name(stored: Stored) -> str:
-    return stored.key[stored.key.rfind(b"/") + 1 :].decode()
-
-
-def _read_namespace(stored: Stored) -> str:
-    return stored.key.rsplit(b"/", 2)[1].decode()
+    return accepts
 
 
 def _content(resource: Resource, stored: Stored) -> Object:
@@ -120,27 +130,34 @@ def _content(resource: Resource, stored: Stored) -> Object:
     return (as_served(resource, stored) if resource.is_custom else stored).content
 
 
-def _read_field(resource: Resource, read: Callable[[Object], str], stored: Stored) -> str:
-    try:
-        return read(_content(resource, stored))
-    except StatusError:  # the object is stored in a version that no longer exists
-        return ""
+def _read_field(resource: Resource, read: Callable[[Object], str], stored: Stored) -> tuple[str]:
+    return (read(_content(resource, stored)),)
 
 
-def _namespace_trigger(namespace: str) -> Trigger:
-    return Trigger("metadata.namespace", _read_namespace, namespace)
+def _namespace_term(namespace: str) -> Term:
+    return Term(BY_NAMESPACE, (namespace.encode(),))
 
 
-def _find_trigger(resource: Resource, namespace: str, fields: FieldSelector) -> Trigger | None:
-    """Returns the most selective field: the name, else a selected field such as a pod's node, else the namespace."""
+def _find_terms(resource: Resource, namespace: str, labels: LabelSelector, fields: FieldSelector) -> tuple[Term, ...]:
+    """Returns the equality conditions of a selection. Those that usually select fewer objects come first."""
+    terms = []
     name = fields.find_exact("metadata.name")
-    if name is not None:
-        return Trigger("metadata.name", _read_name, name)
-    for term in fields.terms:
-        read = resource.field_labels.get(term.field)
-        if read is not None and not term.negated:
-            return Trigger(f"{resource.api_version} {term.field}", partial(_read_field, resource, read), term.value)
-    return _namespace_trigger(namespace) if namespace else None
+    if name is not None:  # at most one object in each namespace has the name, so other indexes would not help
+        terms.append(Term(BY_NAME, (name.encode(),)))
+    else:
+        for field, is_negated, value in fields.terms:
+            read = resource.field_labels.get(field)
+            if read is not None and not is_negated:
+                indexer = Indexer((resource, field), partial(_read_field, resource, read))
+                terms.append(Term(indexer, (value,)))
+        for key, operator, values in labels.requirements:
+            if operator == IN:
+                terms.append(Term(BY_LABELS, tuple((key, value) for value in values)))
+    if not namespace and resource.namespaced:
+        namespace = fields.find_exact("metadata.namespace") or ""
+    if namespace:
+        terms.append(_namespace_term(namespace))
+    return tuple(terms)
 
 
 def collect_query(pairs: Iterable[tuple[str, str]]) -> Mapping[str, str]:

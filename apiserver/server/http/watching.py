@@ -351,7 +351,7 @@ async def open_watch(
     if wants_initial or (revision == 0 and "sendInitialEvents" not in query):
         request = PageRequest(revision if query.get("resourceVersion") else None)
         try:
-            page = await cache.read_page(selection.key[0], selection.accepts, request)
+            page = await cache.read_page(selection.key[0], selection.accepts, request, selection.terms)
         except StatusError as error:
             if error.code != HTTPStatus.GATEWAY_TIMEOUT:
                 raise
@@ -367,7 +367,7 @@ async def open_watch(
             selection.accepts,
             render,
             is_first=not (page is not None and page.items) and format.form != OBJECT,
-            trigger=selection.trigger,
+            terms=selection.terms,
         )
     except StatusError as error:
         return Response(200, headers, encode_error(error, format), is_upgradable=True)

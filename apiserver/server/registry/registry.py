@@ -77,7 +77,7 @@ from apiserver.server.registry.validation import (
     validate_object,
 )
 from apiserver.server.registry.writes import Projection, Write, apply_change, changed_to_hub, prepare_update
-from apiserver.server.storage import NEWEST, Page, PageRequest, Stored, WatchCache
+from apiserver.server.storage import NEWEST, Page, PageRequest, Stored, Term, WatchCache
 from kvcluster.client import Client
 from kvcluster.support.timing.clock import Clock
 
@@ -433,9 +433,10 @@ class Registry(Persistence):
         accepts: Callable[[Stored], bool] | None,
         request: PageRequest = NEWEST,
         accepts_view: Callable[[Stored], bool] | None = None,
+        terms: Sequence[Term] = (),
     ) -> Page:
         """Deletes the objects of a list, or of one page, one after the other. Returns the list. See `list`."""
-        page = await self.list(resource, namespace, request, accepts=accepts, accepts_view=accepts_view)
+        page = await self.list(resource, namespace, request, accepts=accepts, accepts_view=accepts_view, terms=terms)
         for stored in page.items:
             metadata = stored.obj["metadata"]
             with ignoring("NotFound"):  # another client may have deleted it

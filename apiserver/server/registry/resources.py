@@ -26,6 +26,7 @@ from apiserver.server.storage import (
     PageRequest,
     Stored,
     StoreWatch,
+    Term,
     WatchCache,
     clear_interned,
     decode_continue,
@@ -199,16 +200,17 @@ class ServedResources:
         *,
         accepts: Callable[[Stored], bool] | None = None,
         accepts_view: Callable[[Stored], bool] | None = None,
+        terms: Sequence[Term] = (),
     ) -> Page:
         """Returns a page of objects. Raises 410 or 504.
 
         The predicate `accepts` receives objects in the storage version. `accepts_view` receives them in the requested
-        version.
+        version. Each object that `accepts` selects must satisfy all `terms`, by which the watch cache finds the candidates.
         """
         cache = await self.cache(resource)
         if resource.lifetime_s and request.revision == 0 and request.limit:
             request = request._replace(revision=None)  # Kubernetes does not cache Events, so it keeps to the limit
-        page = await cache.read_page(namespace, accepts, request)
+        page = await cache.read_page(namespace, accepts, request, terms)
         if resource.hub is None:
             return page
         if accepts_view is None:
@@ -216,7 +218,7 @@ class ServedResources:
         items = [view for view in await self.views(resource, page.items) if accepts_view(view)]
         while page.token and len(items) < request.limit:
             rest = request._replace(limit=request.limit - len(items), position=decode_continue(page.token))
-            page = await cache.read_page(namespace, accepts, rest)
+            page = await cache.read_page(namespace, accepts, rest, terms)
             items += [view for view in await self.views(resource, page.items) if accepts_view(view)]
         return page._replace(items=items, remaining=None, shared=None)
 

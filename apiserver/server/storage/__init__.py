@@ -3,6 +3,7 @@
 object_store     reads and writes the objects of one resource in the store, without a cache
 store_watch      one watch of the store for all resources
 watch_cache      the objects of one resource and their recent changes, in memory
+indexes          finds the objects and the recent changes that an equality selector may select
 initial_lists    the objects at the start, from which a watch cache is built on first use
 watches          dispatches events to the watches of clients
 stored           one stored object: its bytes and its revision
@@ -14,6 +15,7 @@ Upstream: apiserver/pkg/storage.
 """
 
 from apiserver.server.storage.compaction import compact_periodically
+from apiserver.server.storage.indexes import BY_LABELS, BY_NAME, BY_NAMESPACE, Indexer, Term
 from apiserver.server.storage.initial_lists import InitialLists, find_prefix
 from apiserver.server.storage.interning import clear_interned
 from apiserver.server.storage.object_store import (
@@ -49,7 +51,6 @@ from apiserver.server.storage.watches import (
     SharedMetadataRender,
     SharedRender,
     Subscriber,
-    Trigger,
     WatchCacheLimits,
     join_lines,
 )

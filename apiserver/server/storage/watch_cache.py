@@ -6,7 +6,7 @@
 
 The cache has exactly the objects that the store had at `revision`, because the store watch (store_watch.py) delivers every
 change, in order. Each version of an object is decoded only once, whether it comes from the store watch, from a list (`known`) or
-from a write of this server (`add`).
+from a write of this server (`add`). Reads and watches with equality selectors use indexes (indexes.py).
 
 The resourceVersion and resourceVersionMatch of a read determine which state it returns:
 
@@ -25,17 +25,17 @@ Upstream: apiserver/pkg/storage/cacher.
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_left
 from collections import deque
-from collections.abc import Hashable, Sequence
-from itertools import islice, takewhile
-from operator import attrgetter
+from collections.abc import Hashable, Iterator, Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from sortedcontainers import SortedList
 
 from apiserver.errors import expired, service_unavailable, too_large_resource_version
 from apiserver.objects.meta import Object
+from apiserver.server.storage import indexes
+from apiserver.server.storage.indexes import BY_NAMESPACE, Indexes, Term
 from apiserver.server.storage.object_store import ObjectStore
 from apiserver.server.storage.pagination import ListPosition, Page, SharedChunks, encode_continue
 from apiserver.server.storage.store_watch import StoreWatch
@@ -47,7 +47,6 @@ from apiserver.server.storage.watches import (
     Render,
     SharedRender,
     Subscriber,
-    Trigger,
     WatchCacheLimits,
     WatchGroups,
 )
@@ -74,12 +73,6 @@ LIST_KEYS = 10_000
 """The batch size for listing.
 
 One response with 100,000 objects would block the event loop. The value is upstream's storageWatchListPageSize.
-"""
-SELECT_BYTES = 4 * 1024 * 1024
-"""The size of the objects that are filtered before yielding to the event loop.
-
-A selector may decode them. It bounds how long other requests wait; a smaller value makes a long list wait for them more
-often.
 """
 
 
@@ -134,6 +127,7 @@ class WatchCache:
         self._keys: SortedList[bytes] = SortedList()
         self._ring: deque[CacheEvent] = deque()
         self._ring_bytes = 0
+        self.indexes = Indexes(self._objects, self._keys, self._ring, limits.indexes)
         self._oldest = 0  # the ring has all changes after this revision
         self._listed_revision = 0
         self._listing: asyncio.Task[None] | None = None
@@ -197,8 +191,9 @@ class WatchCache:
     def fill(self, items: Sequence[Stored], revision: int) -> None:
         """Starts an unlisted cache from a list. The store watch must not have dropped a later change of its objects."""
         self.store_watch.add(self._prefix, self)
+        self.indexes.clear()  # a read may have indexed the empty cache
         if items:
-            self._objects = {stored.key: stored for stored in items}  # an unlisted cache is empty
+            self._objects.update((stored.key, stored) for stored in items)  # an unlisted cache is empty
             self._keys.update(self._objects)
         self._listed_revision = self._oldest = self.changed_revision = revision
         self.listings += 1
@@ -221,6 +216,7 @@ class WatchCache:
         A client that resumes its watch gets 410 and lists again. That is because kube-apiserver builds a new watch cache.
         """
         self.watches.terminate_all()
+        self.indexes.clear()  # the selectable fields and their defaults may have changed
         self.evict_changes(self.revision)
         self._oldest = self.revision
         for stored in self._objects.values():
@@ -229,6 +225,7 @@ class WatchCache:
     def _clear(self) -> None:
         for stored in self._objects.values():
             stored.drop_views()
+        self.indexes.clear()
         self._objects.clear()
         self._keys.clear()
         while self._ring:
@@ -270,8 +267,10 @@ class WatchCache:
         stored = self.find(namespace, name) if self.is_listed else None
         return stored if stored is not None and self.store_watch.is_current(stored.key, stored.revision) else None
 
-    async def read_page(self, namespace: str, accepts: Accepts | None, request: PageRequest = NEWEST) -> Page:
-        """Returns a page of the objects that `accepts` selects.
+    async def read_page(
+        self, namespace: str, accepts: Accepts | None, request: PageRequest = NEWEST, terms: Sequence[Term] = ()
+    ) -> Page:
+        """Returns a page of the objects that `accepts` selects. Each such object must satisfy all `terms`.
 
         Raises 410 for a compacted revision, or 504 like `read`.
         """
@@ -284,11 +283,15 @@ class WatchCache:
         if revision == 0:
             limit = 0  # resourceVersion 0 ignores the limit, as in Kubernetes
         at = (revision or 0) if is_exact else 0
+        if namespace:  # the keys of a namespace are adjacent, so they need no index
+            terms = [term for term in terms if term.indexer is not BY_NAMESPACE]
+        if terms:
+            await self.indexes.cover_objects(terms)
         # The cache has only the newest state, which equals an older one if this resource has not changed since.
         if await self._wait_until_fresh(revision) and (not is_exact or self.changed_revision <= at):
             if accepts is None:
                 return self.page(namespace, revision=at, limit=limit, position=position)
-            return await self._select(self.page(namespace, revision=at), namespace, accepts, limit, position)
+            return await self._select(namespace, accepts, terms, at or self.revision, limit, position)
         return await self.store.list(
             namespace, revision=at, limit=limit, position=position, accepts=accepts, known=self.known
         )
@@ -353,26 +356,36 @@ class WatchCache:
         )
 
     async def _select(
-        self, whole: Page, namespace: str, accepts: Accepts, limit: int, position: ListPosition | None
+        self,
+        namespace: str,
+        accepts: Accepts,
+        terms: Sequence[Term],
+        revision: int,
+        limit: int,
+        position: ListPosition | None,
     ) -> Page:
-        """Filters the complete list `whole` through `accepts`, yielding to the event loop every SELECT_BYTES."""
-        all_items = whole.items
-        revision = whole.revision
+        """Returns a page of the cached objects that `accepts` selects, yielding to the event loop every STEP_BYTES."""
         prefix = self.store.key_prefix(namespace)
-        range_start = (
-            0 if position is None else bisect_left(all_items, prefix + position.start.encode(), key=attrgetter("key"))
-        )
+        range_start = prefix if position is None else prefix + position.start.encode()
+        end = prefix_end(prefix)
+        # As in the store, a full page has a continue token if any object follows, even one that is not selected.
+        last_key = next(self._keys.irange(prefix, end, (True, False), reverse=True), None) if limit else None
+        keys = self.indexes.find_keys(terms, range_start, end)
+        candidates: Iterator[Stored] = filter(None, map(self._objects.get, keys))
+        is_snapshot = False
         items: list[Stored] = []
-        left = SELECT_BYTES
-        for number in range(range_start, len(all_items)):
-            stored = all_items[number]
+        left_bytes = indexes.STEP_BYTES
+        while (stored := next(candidates, None)) is not None:
             if accepts(stored):
                 items.append(stored)
-                if len(items) == limit and number + 1 < len(all_items):
+                if len(items) == limit and stored.key != last_key:
                     return Page(items, revision, _continue_token(revision, prefix, stored.key))
-            left -= stored.size_bytes
-            if left < 0:
-                left = SELECT_BYTES
+            left_bytes -= stored.size_bytes
+            if left_bytes <= 0:
+                left_bytes = indexes.STEP_BYTES
+                if not is_snapshot:  # the cache may change from now on
+                    candidates = iter(list(candidates))
+                    is_snapshot = True
                 await asyncio.sleep(0)
         return Page(items, revision)
 
@@ -380,9 +393,7 @@ class WatchCache:
         """Returns the changes after a revision, the oldest first; None if the ring no longer has all of them."""
         if revision < self._oldest or not self.is_listed:
             return None
-        newest = list(takewhile(lambda change: change.revision > revision, reversed(self._ring)))
-        newest.reverse()
-        return newest
+        return self.indexes.find_changes((), revision)
 
     def _cache_page(self, namespace: str, page: Page) -> Page:
         """Caches a complete list until something changes: after a restart, many clients request the same list."""
@@ -429,7 +440,7 @@ class WatchCache:
         render: Render | SharedRender,
         *,
         is_first: bool,
-        trigger: Trigger | None = None,
+        terms: Sequence[Term] = (),
     ) -> Subscriber:
         """Starts a watch of the changes after a revision. Raises 410 if the ring no longer has all of them.
 
@@ -439,28 +450,32 @@ class WatchCache:
             accepts: The predicate that selects objects, or None for all.
             render: The encoder of events.
             is_first: Whether the client has received no lines yet.
-            trigger: A field for which the selector requires one value.
+            terms: Conditions that each selected object satisfies. If in doubt, the first one is used to dispatch events.
         """
+        self._check_history(after)
+        if after < self.changed_revision:
+            await self.indexes.cover_changes(terms, after)
+
         # Select the changes that the watch has missed. More may arrive while that yields to the event loop, so it is
         # repeated until there are none.
         missed: list[tuple[str, Stored]] = []
         position = after
         self._check_history(position)
         while position < self.changed_revision:
-            changes = self.changes_after(position) or ()
+            changes = self.indexes.find_changes(terms, position)
             position = self.changed_revision
-            left_bytes = SELECT_BYTES
+            left_bytes = indexes.STEP_BYTES
             for change in changes:
                 selected = change.filter(accepts)
                 if selected is not None:
                     missed.append(selected)
                 left_bytes -= change.read_bytes
-                if left_bytes < 0:
-                    left_bytes = SELECT_BYTES
+                if left_bytes <= 0:
+                    left_bytes = indexes.STEP_BYTES
                     await asyncio.sleep(0)
             self._check_history(position)
 
-        group = self.watches.join(key, accepts, render, trigger)
+        group = self.watches.join(key, accepts, render, terms)
         subscriber = Subscriber(self._limits, group, after, is_first, missed)
         # Members all get the same bytes. This watch cannot yet: its first event is encoded differently, or it must skip
         # the events up to `after`.
@@ -473,7 +488,7 @@ class WatchCache:
     def subscribe_to_changes(self) -> Subscriber:
         """Returns a subscriber that is notified of future changes, without their content. Raises 410 if not `is_listed`."""
         self._check_history(self.revision)
-        group = self.watches.join(NullRenderer.key, None, NullRenderer(), None)
+        group = self.watches.join(NullRenderer.key, None, NullRenderer())
         subscriber = Subscriber(self._limits, group, self.revision, is_first=False)
         group.members[subscriber] = None
         return subscriber
@@ -530,6 +545,7 @@ class WatchCache:
         if self._pages:
             self._invalidate_pages()
         change = CacheEvent(revision, now, before)
+        self.indexes.add_change(key, change)
         self.watches.publish(change)
         if now is None:
             # After `publish`, whose selectors and encoders need the decoded object. The ring keeps only bytes.
@@ -550,6 +566,7 @@ class WatchCache:
 
     def _evict_oldest(self) -> None:
         oldest = self._ring.popleft()
+        self.indexes.evict_oldest()
         oldest.drop_decoded()
         self._ring_bytes -= oldest.size_bytes
         self._oldest = oldest.revision

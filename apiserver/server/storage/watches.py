@@ -11,6 +11,9 @@ all changes that arrive in one iteration of the event loop. So each watch costs 
 group also has a batching delay after each delivery (BATCH_DELAY_S): sending a change to 100 clients takes 100 socket
 writes, which cost more than the change itself.
 
+A group whose selector has terms (indexes.py) is filed under the values of one of them. A change is only tested against the groups
+that are filed under a value of its object, and against those without terms.
+
     subscribe ──▶ the backlog is sent at the client's pace ──attach──▶ lines go directly to the client ──▶ closed
 
 The backlog has the changes that a resumed watch has missed, and then the lines that were queued since it subscribed.
@@ -29,6 +32,7 @@ from typing import Any, NamedTuple, Protocol
 
 from apiserver.errors import StatusError, internal_error
 from apiserver.objects.meta import Object, deep_copy, partial_object
+from apiserver.server.storage.indexes import UNKNOWN, Indexer, Term
 from apiserver.server.storage.stored import Stored
 
 log = logging.getLogger(__name__)
@@ -112,12 +116,15 @@ class WatchCacheLimits(NamedTuple):
         ring_bytes: The size of the ring buffer.
         queue: The number of new lines that wait for a client while it reads older ones. Beyond it, the watch is terminated.
         queue_bytes: The size of that queue.
+        indexes: The number of indexes, each of which makes every write slightly slower. The default is more than the
+            name, the namespace, the labels and all selectable fields of a pod need. Beyond it, a read tests all objects.
     """
 
     ring: int = 10_000
     ring_bytes: int = 64 * 1024 * 1024
     queue: int = 10_000
     queue_bytes: int = 16 * 1024 * 1024
+    indexes: int = 16
 
 
 class CacheEvent:
@@ -189,18 +196,6 @@ Deliver = Callable[[EncodedLines], bool]
 
 OnClose = Callable[[StatusError | None], object]
 """A callback that runs once, when the watch terminates. The error is None for a slow client or a server shutdown."""
-
-
-class Trigger(NamedTuple):
-    """A field for which a selector requires one value.
-
-    Watch groups are indexed by their trigger, so that each change is tested against only a few selectors. `label` is
-    the name of the field, and `read` returns the field's value in an object.
-    """
-
-    label: str
-    read: Callable[[Stored], str]
-    value: str
 
 
 class Subscriber:
@@ -335,22 +330,23 @@ class WatchGroup:
     """Watches with the same selector and media type.
 
     Attributes:
+        term: The term of the selector under whose values the group is filed, or None.
         members: The watches that share the same lines.
         newcomers: The watches that get their own lines until they have reached the revision of the members.
         next_flush_s: The earliest time of the next delivery, on the event loop's clock.
     """
 
     __slots__ = (
-        "key", "accepts", "render", "trigger", "members", "newcomers", "next_flush_s", "_pending", "_revision",
+        "key", "accepts", "render", "term", "members", "newcomers", "next_flush_s", "_pending", "_revision",
     )  # fmt: skip
 
     def __init__(
-        self, key: Hashable, accepts: Accepts | None, render: Render | SharedRender, trigger: Trigger | None
+        self, key: Hashable, accepts: Accepts | None, render: Render | SharedRender, term: Term | None
     ) -> None:
         self.key = key
         self.accepts = accepts
         self.render = render
-        self.trigger = trigger
+        self.term = term
         self.members: dict[Subscriber, None] = {}
         self.newcomers: dict[Subscriber, None] = {}
         self.next_flush_s = 0.0
@@ -406,14 +402,20 @@ class WatchGroup:
         self.newcomers.pop(subscriber, None)
 
 
+class _FiledGroups(NamedTuple):
+    """The groups whose terms have the same indexer. Each is also filed under UNKNOWN."""
+
+    indexer: Indexer
+    by_value: dict[Hashable, dict[WatchGroup, None]]
+
+
 class WatchGroups:
     """All groups of watches of one resource."""
 
     def __init__(self) -> None:
         self._groups: dict[Hashable, WatchGroup] = {}
-        self._untriggered: dict[WatchGroup, None] = {}
-        # label of the trigger → (its `read`, value → groups)
-        self._triggered: dict[str, tuple[Callable[[Stored], str], dict[str, dict[WatchGroup, None]]]] = {}
+        self._without_term: dict[WatchGroup, None] = {}
+        self._by_indexer: dict[Hashable, _FiledGroups] = {}
         self.published: dict[WatchGroup, None] = {}
         """The groups with lines that `flush` has to deliver."""
 
@@ -421,52 +423,61 @@ class WatchGroups:
         return len(self._groups)
 
     def join(
-        self, key: Hashable, accepts: Accepts | None, render: Render | SharedRender, trigger: Trigger | None
+        self, key: Hashable, accepts: Accepts | None, render: Render | SharedRender, terms: Sequence[Term] = ()
     ) -> WatchGroup:
         """Returns the group for the selector that `key` identifies and this media type, after flushing it."""
         key = (key, render.key)
         group = self._groups.get(key)
         if group is None:
-            group = self._groups[key] = WatchGroup(key, accepts, render, trigger)
-            if trigger is None:
-                self._untriggered[group] = None
+            # Of 2,000 selectors `app=web,instance=…`, only the first is filed under `app=web`, which every pod may have.
+            term = min(terms, key=self._count_filed, default=None)
+            group = self._groups[key] = WatchGroup(key, accepts, render, term)
+            if term is None:
+                self._without_term[group] = None
             else:
-                _, by_value = self._triggered.setdefault(trigger.label, (trigger.read, {}))
-                by_value.setdefault(trigger.value, {})[group] = None
+                filed = self._by_indexer.setdefault(term.indexer.name, _FiledGroups(term.indexer, {}))
+                for value in (*term.values, UNKNOWN):
+                    filed.by_value.setdefault(value, {})[group] = None
         group.flush()
         return group
+
+    def _count_filed(self, term: Term) -> int:
+        """Returns the number of groups that are filed under the values of a term."""
+        filed = self._by_indexer.get(term.indexer.name)
+        if filed is None:
+            return 0
+        return sum(len(filed.by_value.get(value, ())) for value in term.values)
 
     def remove_if_empty(self, group: WatchGroup) -> None:
         if group.members or group.newcomers or self._groups.get(group.key) is not group:
             return
         del self._groups[group.key]
-        self._untriggered.pop(group, None)
-        trigger = group.trigger
-        if trigger is not None:
-            _, by_value = self._triggered[trigger.label]
-            del by_value[trigger.value][group]
-            if not by_value[trigger.value]:
-                del by_value[trigger.value]
-            if not by_value:
-                del self._triggered[trigger.label]
+        term = group.term
+        if term is None:
+            del self._without_term[group]
+            return
+        by_value = self._by_indexer[term.indexer.name].by_value
+        for value in (*term.values, UNKNOWN):
+            del by_value[value][group]
+            if not by_value[value]:
+                del by_value[value]
+        if not by_value:
+            del self._by_indexer[term.indexer.name]
 
     def publish(self, change: CacheEvent) -> None:
+        # A group may be filed under both the old and the new value, but must get the change only once.
+        candidates = dict(self._without_term)
+        for indexer, by_value in self._by_indexer.values():
+            for value in indexer.values(change.now) | indexer.values(change.before):
+                if value in by_value:
+                    candidates |= by_value[value]
         lines: dict[Hashable, bytes | SharedEvent] = {}
-        published = self.published
-        for group in self._untriggered:
+        for group in candidates:
             try:
                 if group.publish(change, lines):
-                    published[group] = None
+                    self.published[group] = None
             except Exception as error:
                 self._fail(group, error)
-        for read, by_value in self._triggered.values():
-            for value in {read(stored): None for stored in (change.now, change.before) if stored is not None}:
-                for group in by_value.get(value, ()):
-                    try:
-                        if group.publish(change, lines):
-                            published[group] = None
-                    except Exception as error:
-                        self._fail(group, error)
 
     def _fail(self, group: WatchGroup, error: Exception) -> None:
         """Terminates the watches of a group that cannot render an object. Other groups still receive the object."""
@@ -501,8 +512,8 @@ class WatchGroups:
     def terminate_all(self, error: StatusError | None = None) -> None:
         groups = list(self._groups.values())
         self._groups.clear()
-        self._untriggered.clear()
-        self._triggered.clear()
+        self._without_term.clear()
+        self._by_indexer.clear()
         self.published.clear()
         for group in groups:
             group.flush()

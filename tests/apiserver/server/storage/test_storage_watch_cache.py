@@ -10,7 +10,7 @@ import orjson
 import pytest
 
 from apiserver.errors import StatusError
-from apiserver.server.storage import JsonRender, Stored, Trigger, WatchCache, WatchCacheLimits, watch_cache
+from apiserver.server.storage import Indexer, JsonRender, Stored, Term, WatchCache, WatchCacheLimits, indexes
 from tests.apiserver.server.storage.conftest import Recorder, lose_watch, value
 from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
@@ -138,7 +138,7 @@ async def test_watchers_with_the_same_selector_evaluate_it_once(store, cache):
     assert len(evaluated) == 2, "the selector was not evaluated once for each of the two states"
 
 
-async def test_triggers_avoid_evaluating_all_selectors(store, cache):
+async def test_terms_avoid_evaluating_all_selectors(store, cache):
     """1,000 nodes watch their pods. A change concerns only the node that the pod is on, and the one that it was on."""
     evaluated: list[str] = []
 
@@ -147,8 +147,8 @@ async def test_triggers_avoid_evaluating_all_selectors(store, cache):
             evaluated.append(node)
             return stored.obj["node"] == node
 
-        trigger = Trigger("node", lambda stored: stored.obj["node"], node)
-        return Recorder(await cache.subscribe(cache.revision, node, accepts, RENDER, is_first=True, trigger=trigger))
+        term = Term(Indexer("node", lambda stored: [stored.obj["node"]]), (node,))
+        return Recorder(await cache.subscribe(cache.revision, node, accepts, RENDER, is_first=True, terms=[term]))
 
     nodes = {f"n{number}": await watch(f"n{number}") for number in range(1000)}
     created = await store.create("ns", "pod", value("pod", node="n7"))
@@ -404,7 +404,7 @@ async def test_the_missed_changes_of_a_watcher_do_not_count_against_its_queue(st
 
 
 async def test_changes_that_arrive_while_the_missed_ones_are_selected_are_delivered_once(store, cache, monkeypatch):
-    monkeypatch.setattr(watch_cache, "SELECT_BYTES", 1)  # yields to the event loop after each change
+    monkeypatch.setattr(indexes, "STEP_BYTES", 1)  # yields to the event loop after each change
     revisions = [(await store.create("ns", f"a{number}", value("a"))).revision for number in range(30)]
     await cache.store_watch.wait_for_revision(revisions[-1])
     subscribing = asyncio.create_task(watch_all(cache, revisions[0]))

@@ -1,0 +1,324 @@
+"""Indexes of a watch cache, so that a read with an equality selector costs what it returns.
+
+An *indexer* returns the values of an object: the value of one field, or all its labels as pairs. A *term* is the part of a
+selector that requires one of some values. `spec.nodeName=n1,app in (a,b),!canary` has two terms:
+
+    the indexer of spec.nodeName    "n1"
+    the indexer of labels           ("app", "a"), ("app", "b")
+
+For each value, an index has the keys of the objects with that value, for lists and watch-lists; and the recent changes of such
+objects, for watches that resume. watches.py files the open watches under the same values. An index only narrows the
+candidates: the whole selector is still tested on each of them.
+
+An index is built in steps, by the reads that need it. Changes keep the part that is already built up to date, so a read
+that is cancelled leaves no work behind. All labels share one index, so a client that selects by ever new label keys causes no
+further builds (decision 0051).
+
+Upstream: apiserver/pkg/storage/cacher, which has a few fixed indexes, such as that of spec.nodeName.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+from bisect import bisect_left, insort
+from collections import deque
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
+from itertools import takewhile
+from operator import attrgetter
+from typing import TYPE_CHECKING, NamedTuple
+
+from sortedcontainers import SortedList
+
+from apiserver.server.storage.stored import Stored
+
+if TYPE_CHECKING:
+    from apiserver.server.storage.watches import CacheEvent
+
+MAX_VALUES = 64
+"""The maximum number of labels under which an object is indexed.
+
+An object with more labels is a candidate for every label selector instead. This bounds what one write costs. The value is
+several times the number of labels that charts and controllers put on a pod.
+"""
+STEP_BYTES = 4 * 1024 * 1024
+"""The size of the objects that are indexed or filtered before yielding to the event loop.
+
+An indexer or a selector may decode them. It bounds how long other requests wait; a smaller value makes a long list wait for
+them more often.
+"""
+UNKNOWN: Hashable = object()
+"""The value of an object that has too many values, or that the indexer cannot read. It satisfies every term."""
+
+
+class Indexer(NamedTuple):
+    """A way to index objects.
+
+    Attributes:
+        name: The identity of the indexer. Indexers with equal names must return equal values.
+        read: Returns the values of an object.
+    """
+
+    name: Hashable
+    read: Callable[[Stored], Collection[Hashable]]
+
+    def values(self, stored: Stored | None) -> dict[Hashable, None]:
+        """Returns the values of an object, as a set with a fixed order. It never raises."""
+        if stored is None:
+            return {}
+        try:
+            values = self.read(stored)
+            if len(values) <= MAX_VALUES:
+                return dict.fromkeys(values)
+        except Exception:  # the selector fails on this object too, and reports the error to its client
+            pass
+        return {UNKNOWN: None}
+
+
+class Term(NamedTuple):
+    """A condition that each selected object meets: it has exactly one of these values."""
+
+    indexer: Indexer
+    values: tuple[Hashable, ...]
+
+
+def _read_name(stored: Stored) -> tuple[bytes]:
+    return (stored.key.rpartition(b"/")[2],)
+
+
+def _read_namespace(stored: Stored) -> tuple[bytes]:
+    return (stored.key.rsplit(b"/", 2)[1],)
+
+
+def _read_labels(stored: Stored) -> Collection[Hashable]:
+    return stored.labels.items()
+
+
+BY_NAME = Indexer("name", _read_name)
+BY_NAMESPACE = Indexer("namespace", _read_namespace)
+BY_LABELS = Indexer("labels", _read_labels)
+
+
+class _Bucket:
+    """The entries of an index for one value.
+
+    Attributes:
+        value: The value.
+        keys: The sorted keys of the objects that have the value.
+        changes: The recent changes in which the object had the value, before or afterwards. The oldest is first.
+    """
+
+    __slots__ = ("value", "keys", "changes")
+
+    def __init__(self, value: Hashable) -> None:
+        self.value = value
+        self.keys: list[bytes] = []
+        self.changes: list[CacheEvent] = []
+
+
+class _Index:
+    """The index of one indexer. It covers the objects before `next_key`, and the newest changes.
+
+    Attributes:
+        next_key: The key at which the build continues; None if all objects are covered.
+        recorded: For each covered change, the buckets that have it. The entries correspond to the end of the ring.
+    """
+
+    __slots__ = ("indexer", "buckets", "next_key", "recorded")
+
+    def __init__(self, indexer: Indexer) -> None:
+        self.indexer = indexer
+        self.buckets: dict[Hashable, _Bucket] = {}
+        self.next_key: bytes | None = b""
+        self.recorded: deque[tuple[_Bucket, ...]] = deque()
+
+    def bucket(self, value: Hashable) -> _Bucket:
+        """Returns the bucket of a value, which is created if necessary."""
+        bucket = self.buckets.get(value)
+        if bucket is None:
+            bucket = self.buckets[value] = _Bucket(value)
+        return bucket
+
+    def find_buckets(self, term: Term) -> list[_Bucket]:
+        """Returns the buckets that have the candidates of a term."""
+        return [self.buckets[value] for value in (*term.values, UNKNOWN) if value in self.buckets]
+
+    def add_change(self, key: bytes, change: CacheEvent) -> None:
+        """Records the newest change, and moves the key of its object to the buckets of its new values."""
+        old = self.indexer.values(change.before)
+        new = self.indexer.values(change.now)
+        buckets = tuple([self.bucket(value) for value in old | new])
+        self.recorded.append(buckets)
+        moves_key = old != new and (self.next_key is None or key < self.next_key)
+        for bucket in buckets:
+            bucket.changes.append(change)
+            if not moves_key:
+                continue
+            if bucket.value not in old:
+                insort(bucket.keys, key)
+            elif bucket.value not in new:
+                position = bisect_left(bucket.keys, key)
+                # The key may be elsewhere, if a client in this process has modified an object that it shares with the cache.
+                if position < len(bucket.keys) and bucket.keys[position] == key:
+                    del bucket.keys[position]
+
+    def add_older_change(self, change: CacheEvent) -> None:
+        """Records the change that precedes the covered ones."""
+        values = self.indexer.values(change.before) | self.indexer.values(change.now)
+        buckets = tuple([self.bucket(value) for value in values])
+        self.recorded.appendleft(buckets)
+        for bucket in buckets:
+            bucket.changes.insert(0, change)
+
+    def remove_oldest_change(self) -> None:
+        for bucket in self.recorded.popleft():
+            del bucket.changes[0]
+            if not bucket.changes and not bucket.keys:
+                del self.buckets[bucket.value]
+
+
+class Indexes:
+    """The indexes of one watch cache. The cache reports each change of the containers that it passes here.
+
+    Args:
+        objects: The objects, by key.
+        keys: Their sorted keys.
+        ring: The recent changes, the oldest first.
+        limit: The maximum number of indexes. The terms of further indexers are ignored.
+    """
+
+    __slots__ = ("_objects", "_keys", "_ring", "_limit", "_indexes")
+
+    def __init__(
+        self, objects: Mapping[bytes, Stored], keys: SortedList[bytes], ring: deque[CacheEvent], limit: int
+    ) -> None:
+        self._objects = objects
+        self._keys = keys
+        self._ring = ring
+        self._limit = limit
+        self._indexes: dict[Hashable, _Index] = {}
+
+    def __len__(self) -> int:
+        return len(self._indexes)
+
+    # ---- changes of the cache ----
+
+    def add_change(self, key: bytes, change: CacheEvent) -> None:
+        """Updates the indexes for a change that is appended to the ring."""
+        for index in self._indexes.values():
+            index.add_change(key, change)
+
+    def evict_oldest(self) -> None:
+        """Updates the indexes after the oldest change was removed from the ring."""
+        for index in self._indexes.values():
+            if len(index.recorded) > len(self._ring):
+                index.remove_oldest_change()
+
+    def clear(self) -> None:
+        self._indexes.clear()
+
+    # ---- building ----
+
+    def _find_or_create(self, indexer: Indexer) -> _Index | None:
+        index = self._indexes.get(indexer.name)
+        if index is None and len(self._indexes) < self._limit:
+            index = self._indexes[indexer.name] = _Index(indexer)
+        return index
+
+    async def cover_objects(self, terms: Iterable[Term]) -> None:
+        """Extends the indexes of these terms to all objects."""
+        for term in terms:
+            # The index is looked up in each step, because the cache may have been cleared meanwhile.
+            while (index := self._find_or_create(term.indexer)) is not None and index.next_key is not None:
+                self._add_objects(index)
+                if index.next_key is not None:
+                    await asyncio.sleep(0)
+
+    def _add_objects(self, index: _Index) -> None:
+        """Adds the next STEP_BYTES of objects to an index."""
+        left_bytes = STEP_BYTES
+        for key in self._keys.irange(index.next_key):
+            if left_bytes <= 0:
+                index.next_key = key
+                return
+            stored = self._objects[key]
+            for value in index.indexer.values(stored):
+                index.bucket(value).keys.append(key)
+            left_bytes -= stored.size_bytes
+        index.next_key = None
+
+    async def cover_changes(self, terms: Iterable[Term], after: int) -> None:
+        """Extends the indexes of these terms back to the first change after a revision."""
+        for term in terms:
+            left_bytes = STEP_BYTES
+            while (index := self._find_or_create(term.indexer)) is not None:
+                change = self._find_uncovered_change(index, after)
+                if change is None:
+                    break
+                index.add_older_change(change)
+                left_bytes -= change.read_bytes
+                if left_bytes <= 0:
+                    left_bytes = STEP_BYTES
+                    await asyncio.sleep(0)
+
+    def _find_uncovered_change(self, index: _Index, after: int) -> CacheEvent | None:
+        """Returns the newest change after a revision that an index does not cover."""
+        position = len(self._ring) - len(index.recorded) - 1
+        if position < 0 or self._ring[position].revision <= after:
+            return None
+        return self._ring[position]
+
+    # ---- reading ----
+
+    def find_keys(self, terms: Iterable[Term], start: bytes, end: bytes) -> Iterator[bytes]:
+        """Returns the sorted keys in [start, end) whose objects may satisfy all terms.
+
+        The next change of the cache invalidates the iterator.
+        """
+        best: list[tuple[list[bytes], range]] | None = None
+        fewest = 0
+        for term in terms:
+            index = self._indexes.get(term.indexer.name)
+            if index is None or index.next_key is not None:
+                continue
+            slices = []
+            count = 0
+            for bucket in index.find_buckets(term):
+                positions = range(bisect_left(bucket.keys, start), bisect_left(bucket.keys, end))
+                slices.append((bucket.keys, positions))
+                count += len(positions)
+            if best is None or count < fewest:
+                best, fewest = slices, count
+        if best is None:
+            return self._keys.irange(start, end, (True, False))
+        # An object has only one of the values of a term, so the buckets have no key in common.
+        return heapq.merge(*[map(keys.__getitem__, positions) for keys, positions in best])
+
+    def find_changes(self, terms: Iterable[Term], after: int) -> list[CacheEvent]:
+        """Returns the changes after a revision whose object may satisfy all terms, before or afterwards. The oldest is first."""
+        best: list[tuple[list[CacheEvent], int]] | None = None
+        fewest = 0
+        for term in terms:
+            index = self._indexes.get(term.indexer.name)
+            if index is None or self._find_uncovered_change(index, after) is not None:
+                continue
+            tails = []
+            count = 0
+            for bucket in index.find_buckets(term):
+                first = bisect_left(bucket.changes, after + 1, key=_revision)
+                tails.append((bucket.changes, first))
+                count += len(bucket.changes) - first
+            if best is None or count < fewest:
+                best, fewest = tails, count
+        if best is None:
+            newest = list(takewhile(lambda change: change.revision > after, reversed(self._ring)))
+            newest.reverse()
+            return newest
+        # A change from one value of the term to another is in both buckets.
+        unique: dict[CacheEvent, None] = {}
+        for changes, first in best:
+            unique |= dict.fromkeys(changes[first:])
+        return sorted(unique, key=_revision)
+
+
+_revision = attrgetter("revision")

@@ -123,7 +123,7 @@ kinds: | $(BIN)/pip  ## Rebuild the tables about Kubernetes from the packages in
 	$(BIN)/python tools/build_kinds.py build/kinds
 
 # `make bench NAME=store` runs BENCH_store. benchmarks/README.md describes each benchmark and its variables.
-BENCHMARKS := basic crds envtest explore growth knee large ordinary resets scale simulate store tests
+BENCHMARKS := basic crds envtest explore growth knee kubernetes large ordinary resets scale simulate store tests
 MEASURE = PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m
 FETCH = $(BIN)/python tools/binaries
 BEFORE_FLAG = $(if $(BEFORE),--before $(BEFORE))
@@ -133,11 +133,11 @@ BENCH_envtest = $(FETCH) kube-apiserver && $(MEASURE) benchmarks.envtest $(PAIRS
 BENCH_explore = $(MEASURE) benchmarks.explore $(BEFORE_FLAG) $(if $(PAIRS),--pairs $(PAIRS))
 BENCH_growth = $(MEASURE) benchmarks.growth && $(MEASURE) benchmarks.growth_apiserver
 BENCH_knee = $(MEASURE) benchmarks.knee
+BENCH_kubernetes = $(FETCH) kube-apiserver kube-scheduler kubectl && $(MEASURE) benchmarks.ordinary_kubernetes $(ROWS) --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
 BENCH_large = $(MEASURE) benchmarks.large_requests $(if $(KEYS),--keys $(KEYS))
 BENCH_ordinary = $(MEASURE) benchmarks.ordinary --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
 BENCH_resets = $(MEASURE) benchmarks.resets $(BEFORE_FLAG)
-# Only some rows need the binaries of Kubernetes, so the benchmark also runs if they cannot be fetched.
-BENCH_scale = $(FETCH) kube-apiserver kube-controller-manager kube-scheduler; $(MEASURE) benchmarks.scale_report $(or $(BEFORE),ef363ddd)
+BENCH_scale = $(MEASURE) benchmarks.scale_report $(or $(BEFORE),ef363ddd)
 BENCH_simulate = $(MEASURE) benchmarks.simulate --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
 BENCH_store = $(MEASURE) benchmarks.store --pairs $(or $(PAIRS),5) $(ROWS)
 BENCH_tests = $(MEASURE) benchmarks.testing

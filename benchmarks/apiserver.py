@@ -279,32 +279,11 @@ def main(pairs: str = "3", only: str = "") -> dict[str, Any]:
     return summary
 
 
-TITLES = {
-    "get": "get a pod",
-    "list": "list 2,000 pods",
-    "create": "create a pod",
-    "patch": "merge patch of a pod's label",
-}
-
-
 def table_rows(summary: dict[str, Any] | None) -> list[str]:
-    """Returns the table rows for benchmarks/README.md. "per core" is the number of requests per second of CPU time."""
+    """Returns the table rows for benchmarks/README.md. For single requests, that page has ordinary_kubernetes.py."""
     if summary is None:
         return []
-    rows = [
-        "| API server, embedded store | requests/s | baseline | ratio | CPU/request | baseline | per core |",
-        "|---|---|---|---|---|---|---|",
-    ]
-    for name, title in TITLES.items():
-        row = summary["works"].get(name)
-        if row is None:
-            continue
-        ours, bare, core = row["ours"], row["bare"], 1e6 / row["ours"]["cpu_us"]
-        rows.append(
-            f"| {title} ({ours['body_bytes']:,.0f} bytes) | {ours['per_s']:,.0f} | {bare['per_s']:,.0f} | **{row['ratio']:.2f}** "
-            f"| {ours['cpu_us']:,.0f} µs | {bare['cpu_us']:,.0f} µs | {core:,.0f}/s |"
-        )
-    rows += ["", "| API server, other measurements | result |", "|---|---|"]
+    rows = ["| API server with identical pods, embedded store | result |", "|---|---|"]
     for fan_out in summary["fan_out"]:
         cost = fan_out["cpu_us"]
         rows.append(

@@ -19,7 +19,17 @@ from contextlib import AbstractContextManager, asynccontextmanager, contextmanag
 from pathlib import Path
 
 from apiserver.client import Client, HttpTransport, load_kubeconfig
-from benchmarks.servers import START_TIMEOUT_S, Server, cpu_s, etcd_server, free_port, memory_dir, rss_mb, stop
+from benchmarks.servers import (
+    START_TIMEOUT_S,
+    Server,
+    cpu_s,
+    etcd_server,
+    free_port,
+    kvcluster_server,
+    memory_dir,
+    rss_mb,
+    stop,
+)
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
 
 
@@ -64,11 +74,16 @@ def processes_of(root: int) -> list[int]:
 
 
 @contextmanager
-def up(nodes: int, *flags: str, python: str = sys.executable) -> Iterator[ControlPlane]:
-    """Runs `apiserver up` with the interpreter `python`, and yields when all nodes are ready."""
+def up(nodes: int, *flags: str, python: str = sys.executable, packages: Path | None = None) -> Iterator[ControlPlane]:
+    """Runs `apiserver up` with the interpreter `python`, and yields when all nodes are ready.
+
+    It imports the directory `packages`, or else the installed packages.
+    """
     with tempfile.TemporaryDirectory() as directory:
         kubeconfig = Path(directory) / "kubeconfig"
         command = [python, "-P", "-m", "apiserver", "up", "--json", f"--nodes={nodes}", f"--kubeconfig={kubeconfig}"]
+        if packages is not None:
+            command = ["env", f"PYTHONPATH={packages}", *command]
         process = subprocess.Popen([*command, *flags], stdout=subprocess.PIPE)
         assert process.stdout is not None
         try:
@@ -81,14 +96,35 @@ def up(nodes: int, *flags: str, python: str = sys.executable) -> Iterator[Contro
 
 
 @contextmanager
+def serve(*flags: str, packages: Path) -> Iterator[ControlPlane]:
+    """Runs only our API server and its store, as two processes that import the directory `packages`."""
+    with kvcluster_server(packages=packages) as store, tempfile.TemporaryDirectory() as directory:
+        kubeconfig = Path(directory) / "kubeconfig"
+        command = ["env", f"PYTHONPATH={packages}", sys.executable, "-P", "-m", "apiserver", "serve", *flags]
+        command += [f"--etcd-servers=http://{store.endpoint}", "--port=0", f"--admin-kubeconfig={kubeconfig}"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+            assert process.stdout is not None
+            try:
+                if not process.stdout.readline():
+                    raise RuntimeError("the API server did not start")
+                yield ControlPlane(kubeconfig, lambda: [*store.pids, process.pid])
+            finally:
+                stop([process])
+
+
+@contextmanager
 def kubernetes(
-    *api_flags: str, only_api: bool = False, start_store: Callable[[], AbstractContextManager[Server]] = etcd_server
+    *api_flags: str,
+    only_api: bool = False,
+    controllers: bool = True,
+    start_store: Callable[[], AbstractContextManager[Server]] = etcd_server,
 ) -> Iterator[ControlPlane]:
     """Runs kube-apiserver, kube-controller-manager and kube-scheduler, without nodes.
 
     Args:
         api_flags: More flags for kube-apiserver.
         only_api: Whether to run only kube-apiserver.
+        controllers: Whether to run kube-controller-manager.
         start_store: The function that runs its store.
     """
     port = free_port()
@@ -113,6 +149,8 @@ def kubernetes(
                 --leader-elect=false --kube-api-qps=3000 --kube-api-burst=5000
             """,
         }
+        if not controllers:
+            del flags["kube-controller-manager"]
         processes = []
         try:
             for name in ["kube-apiserver"] if only_api else flags:
@@ -120,7 +158,7 @@ def kubernetes(
                     command = [find_binary(name), *flags[name].split()]
                     processes.append(subprocess.Popen(command, stdout=log, stderr=log, cwd=directory))
                 _wait_for("--raw=/readyz", directory, processes)  # kube-controller-manager would wait only 10 s
-            if not only_api:  # pods need the default ServiceAccount, which a controller creates
+            if controllers and not only_api:  # pods need the default ServiceAccount, which a controller creates
                 _wait_for("serviceaccount/default", directory, processes)
             pids = [*store.pids, *(process.pid for process in processes)]
             yield ControlPlane(directory / "kubeconfig", lambda: pids)

@@ -1,19 +1,14 @@
 // The twelve phases of ordinary.py, with etcd's Go client: ordinary ENDPOINT
 //
-// Before each phase it waits for a line on standard input, so that ordinary.py can read the server's CPU time in between.
-// After each phase it prints the name, the number of operations and the seconds. An error or a wrong result ends it with 1.
+// It is built together with phases.go, which has the protocol.
 package main
 
 import (
 	"context"
 	"encoding/hex"
 	"fmt"
-	"log"
 	"math/rand"
 	"os"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	etcd "go.etcd.io/etcd/clientv3"
 )
@@ -49,21 +44,21 @@ func main() {
 		must(client.Txn(ctx).If(unchanged).Then(etcd.OpPut(key, randomValue(4000))).Else(etcd.OpGet(key)).Commit())
 	})
 	phase("range-500", 400, 8, func(i int) {
-		expectKeys(pageKeys, len(get(namespace(i), etcd.WithPrefix()).Kvs))
+		expectItems(pageKeys, len(get(namespace(i), etcd.WithPrefix()).Kvs))
 	})
 	phase("range-500-keys-only", 400, 8, func(i int) {
-		expectKeys(pageKeys, len(get(namespace(i), etcd.WithPrefix(), etcd.WithKeysOnly()).Kvs))
+		expectItems(pageKeys, len(get(namespace(i), etcd.WithPrefix(), etcd.WithKeysOnly()).Kvs))
 	})
 	phase("page-at-old-revision", 60, 4, func(i int) {
 		page := get(namespace(i), etcd.WithRange("/registry/pods0"), etcd.WithLimit(pageKeys), etcd.WithRev(oldRevision))
-		expectKeys(pageKeys, len(page.Kvs))
-		expectKeys(pods-i*pageKeys, int(page.Count))
+		expectItems(pageKeys, len(page.Kvs))
+		expectItems(pods-i*pageKeys, int(page.Count))
 	})
 	phase("count-100000", 60, 4, func(int) {
-		expectKeys(pods, int(get("/registry/pods/", etcd.WithPrefix(), etcd.WithCountOnly()).Count))
+		expectItems(pods, int(get("/registry/pods/", etcd.WithPrefix(), etcd.WithCountOnly()).Count))
 	})
 	phase("oldest-of-500", 400, 8, func(i int) {
-		expectKeys(1, len(get(namespace(i), etcd.WithFirstCreate()...).Kvs))
+		expectItems(1, len(get(namespace(i), etcd.WithFirstCreate()...).Kvs))
 	})
 	phase("lease-put-revoke", 5000, 32, func(i int) {
 		lease := must(client.Grant(ctx, 60)).ID
@@ -74,34 +69,11 @@ func main() {
 		must(client.Put(ctx, fmt.Sprintf("/big/%d", i%20), randomValue(100000)))
 	})
 	phase("delete-500", 100, 4, func(i int) {
-		expectKeys(pageKeys, int(must(client.Delete(ctx, namespace(i), etcd.WithPrefix())).Deleted))
+		expectItems(pageKeys, int(must(client.Delete(ctx, namespace(i), etcd.WithPrefix())).Deleted))
 	})
 	phase("compact", 1, 1, func(int) {
 		must(client.Compact(ctx, get("x").Header.Revision, etcd.WithCompactPhysical()))
 	})
-}
-
-// phase runs operation(0) to operation(total-1) from several concurrent callers.
-func phase(name string, total, callers int, operation func(i int)) {
-	must(fmt.Scanln())
-	var started atomic.Int64
-	var running sync.WaitGroup
-	begin := time.Now()
-	for caller := 0; caller < callers; caller++ {
-		running.Add(1)
-		go func() {
-			defer running.Done()
-			for {
-				i := int(started.Add(1)) - 1
-				if i >= total {
-					return
-				}
-				operation(i)
-			}
-		}()
-	}
-	running.Wait()
-	fmt.Println(name, total, time.Since(begin).Seconds())
 }
 
 func namespace(i int) string {
@@ -117,17 +89,4 @@ func randomValue(size int) string {
 	raw := make([]byte, size/2)
 	rand.Read(raw)
 	return hex.EncodeToString(raw)
-}
-
-func expectKeys(expected, actual int) {
-	if actual != expected {
-		log.Fatalf("a response has %d keys instead of %d", actual, expected)
-	}
-}
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		log.Fatal(err)
-	}
-	return value
 }

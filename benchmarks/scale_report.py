@@ -2,8 +2,7 @@
 
     python -m benchmarks.scale_report BEFORE         # a commit; takes about half an hour
 
-Both commits are installed in new environments, as users would. The compiled build is included if `make fast` has built it, and
-Kubernetes' own API server if `tools/binaries` has installed it.
+Both commits are installed in new environments, as users would. The compiled build is included if `make fast` has built it.
 
 The speed of a shared host varies by a third from minute to minute. So the versions get their pods at the same time, on the same
 core: then the ratio of their CPU times varies by a few percent. In the other measurements they alternate.
@@ -15,7 +14,6 @@ import asyncio
 import datetime
 import os
 import resource
-import shutil
 import statistics
 import subprocess
 import sys
@@ -28,12 +26,9 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
-from urllib.parse import urlsplit
 
-from apiserver.client import load_kubeconfig
-from benchmarks.apiserver import measure_api_server
 from benchmarks.builds import COMPILED, PLANS
-from benchmarks.control_planes import ControlPlane, kubernetes, up
+from benchmarks.control_planes import ControlPlane, up
 from benchmarks.pairs import measure_plan, write, write_table
 from benchmarks.scale import SCALED, STEP, Report, following
 from benchmarks.servers import Server, etcd_name, etcd_server, kvcluster_server
@@ -46,7 +41,6 @@ Reports = Mapping[str, Report]
 ROOT = Path(__file__).parent.parent
 SIZES = (500, 1000, 2000, 5000)
 NODES, MOST_NODES, MOST_PODS = 1000, SIZES[-1], 50_000
-REQUESTS = ("create", "get", "patch")
 ROUNDS = 5
 UPSTREAM = "original"
 FURTHER_TESTS = 50
@@ -159,13 +153,6 @@ async def measure_largest(python: str, report: Report) -> None:
         report.update({**found, **report})  # keeps the cost of the first pods on fewer nodes
 
 
-def measure_requests(plane: ControlPlane) -> dict[str, float]:
-    """Measures requests per second over HTTPS, with a client certificate, in a control plane without nodes."""
-    kubeconfig = load_kubeconfig(plane.kubeconfig)
-    server = Server("", (urlsplit(kubeconfig.server).netloc,), tuple(plane.pids()), kubeconfig.ssl_context)
-    return {work: figures.per_s for work, figures in asyncio.run(measure_api_server(server, REQUESTS)).items()}
-
-
 def measure_txn(store: Server) -> dict[str, float]:
     plan = replace(PLANS["txn"], endpoints=list(store.endpoints), server_pids=list(store.pids))
     return {"txn": asyncio.run(measure_plan(plan)).throughput}
@@ -209,8 +196,6 @@ def table_rows(reports: Reports) -> Iterator[str]:
     yield row("memory with 50,000 pods on 5,000 nodes", "memory with 50,000 pods", "{:.0f} MB")
     for work in ("a Deployment of 5,000 pods, CPU/pod", "scale-down to 0, CPU/pod", "scale-up, CPU/pod"):
         yield row(work, work, "{:.2f} ms")
-    for work in (work for work in REQUESTS if work in now):
-        yield row(f"{work} pod, throughput relative to kube-apiserver", work, "{:.2f} ×")
     yield row("first test with `kube`, CPU time relative to a script", "first test", "{:.2f} ×")
     yield row("each subsequent test, CPU time", "further test", "{:.0f} ms")
     yield row(f"txn, throughput relative to {etcd_name()}", "txn", "{:.2f} ×")
@@ -224,10 +209,6 @@ def measure_all(pythons: Pythons, directory: Path) -> Reports:
             reports[version].add(work, statistics.median(each[work] for each in rounds), unit)
     stores = {version: partial(kvcluster_server, python=python) for version, python in pythons.items()}
     compare({**stores, UPSTREAM: etcd_server}, measure_txn, reports)
-    if shutil.which("kube-apiserver"):
-        flags = "--tls", "--authorization-mode=Node,RBAC"
-        planes = {version: partial(up, 0, *flags, python=python) for version, python in pythons.items()}
-        compare({**planes, UPSTREAM: kubernetes}, measure_requests, reports)
     measure_nodes(pythons, reports)
     asyncio.run(measure_pods(pythons, reports))
     asyncio.run(measure_largest(pythons["now"], reports["now"]))

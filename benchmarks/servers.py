@@ -70,18 +70,13 @@ def cpu_s(pid: int) -> float:
 
 
 def precise_cpu_s(pid: int) -> float:
-    """Returns the CPU time of a process's live threads, which Linux counts in nanoseconds. Raises OSError elsewhere.
+    """Returns the CPU time of a process, including its threads that have exited. It needs Linux, and raises OSError.
 
-    `cpu_s` counts in ticks of 10 ms, but includes the threads that have exited.
+    `cpu_s` counts in ticks of 10 ms. This function reads the process's CPU clock, which counts nanoseconds.
     """
-    nanoseconds = 0
-    for thread in Path(f"/proc/{pid}/task").iterdir():
-        try:
-            nanoseconds += int((thread / "schedstat").read_text().split()[0])
-        except OSError:
-            if thread.exists():
-                raise
-    return nanoseconds / 1e9
+    # Python lacks clock_getcpuclockid(3). This is the ID that it returns on Linux.
+    clock_id = (~pid << 3) | 2
+    return time.clock_gettime(clock_id)
 
 
 def peak_rss_mb(pid: int) -> float:

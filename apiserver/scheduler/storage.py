@@ -17,6 +17,7 @@ CLAIMS = "persistentvolumeclaims"
 VOLUMES = "persistentvolumes"
 CLASSES = "storage.k8s.io/v1/storageclasses"
 CSI_NODES = "storage.k8s.io/v1/csinodes"
+ATTACHMENTS = "storage.k8s.io/v1/volumeattachments"
 DRIVERS, CAPACITIES = "storage.k8s.io/v1/csidrivers", "storage.k8s.io/v1/csistoragecapacities"
 CLAIM_EVENTS = tuple(f"{resource}/{change}" for resource in (CLAIMS, VOLUMES, CLASSES) for change in ("Add", "Update"))
 _FREE_INDEX = "class of unbound volumes"
@@ -25,6 +26,12 @@ _FREE_INDEX = "class of unbound volumes"
 def _class_of_unbound(volume: Object) -> list[str]:
     is_bound = (volume.get("status") or {}).get("phase") == "Bound"
     return [] if is_bound else [storage_class_of(volume)]
+
+
+def named_claims(pod: PodInfo) -> list[str]:
+    """Returns the names of the pod's PVCs, without those of ephemeral volumes, which some plugins ignore."""
+    volumes = pod.spec.get("volumes") or ()
+    return [volume["persistentVolumeClaim"]["claimName"] for volume in volumes if volume.get("persistentVolumeClaim")]
 
 
 class Storage(NamedTuple):

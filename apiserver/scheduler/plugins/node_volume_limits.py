@@ -1,5 +1,7 @@
 """NodeVolumeLimits: filters out nodes that have reached a CSI driver's attach limit, as reported in the CSINode.
 
+A volume counts while a pod on the node uses it, and until its VolumeAttachment is gone.
+
 It also filters out nodes without a driver whose CSIDriver sets preventPodSchedulingIfMissing.
 
 Upstream: pkg/scheduler/framework/plugins/nodevolumelimits.
@@ -14,22 +16,29 @@ from apiserver.client import Indexer, InformerFactory
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.storage import CLAIM_EVENTS, CSI_NODES, DRIVERS, Storage
+from apiserver.scheduler.storage import ATTACHMENTS, CLAIM_EVENTS, CSI_NODES, DRIVERS, Storage
 
 MAX_VOLUME_COUNT_EXCEEDED = unschedulable("node(s) exceed max volume count")
+_NODE_INDEX = "node of attachments"
 
 
 class NodeVolumeLimits:
     name = "NodeVolumeLimits"
-    events = ("Node/Add", "Pod/Delete", f"{CSI_NODES}/Add", f"{CSI_NODES}/Update", f"{DRIVERS}/Update", *CLAIM_EVENTS)
+    events = (
+        "Node/Add", "Pod/Delete", f"{CSI_NODES}/Add", f"{CSI_NODES}/Update", f"{DRIVERS}/Update", f"{ATTACHMENTS}/Delete",
+        *CLAIM_EVENTS,
+    )  # fmt: skip
 
     def __init__(self) -> None:
         self._storage: Storage | None = None
         self._nodes = Indexer()
+        self._attachments = Indexer()
 
     def use(self, informers: InformerFactory) -> None:
         self._storage = Storage.from_informers(informers)
         self._nodes = informers.informer(CSI_NODES).store
+        self._attachments = informers.informer(ATTACHMENTS).store
+        self._attachments.add_index(_NODE_INDEX, lambda attachment: [attachment["spec"]["nodeName"]])
 
     def _volumes_of(self, pod: PodInfo) -> Iterator[tuple[str, str]]:
         """Yields (driver, volume handle) for each bound PVC, and (provisioner, PVC key) for each unbound one."""
@@ -42,6 +51,14 @@ class NodeVolumeLimits:
                     yield volume["spec"]["csi"]["driver"], volume["spec"]["csi"]["volumeHandle"]
             elif storage_class is not None:
                 yield storage_class["provisioner"], f"{pod.key.namespace}/{claim['metadata']['name']}"
+
+    def _attached_volumes(self, node_name: str) -> Iterator[tuple[str, str]]:
+        """Yields (driver, volume handle) for each VolumeAttachment of the node."""
+        assert self._storage is not None
+        for attachment in self._attachments.by_index(_NODE_INDEX, node_name):
+            volume = self._storage.volumes.find(attachment["spec"]["source"].get("persistentVolumeName") or "")
+            if volume is not None and "csi" in volume["spec"]:
+                yield attachment["spec"]["attacher"], volume["spec"]["csi"]["volumeHandle"]
 
     def _is_required(self, driver: str) -> bool:
         assert self._storage is not None
@@ -64,8 +81,12 @@ class NodeVolumeLimits:
                 return unschedulable(f"{driver} CSI driver is not installed on the node")
         if all(limits.get(driver) is None for driver, _ in wanted):
             return SUCCESS
-        attached = {volume: None for other in node.pods.values() if other.claims for volume in self._volumes_of(other)}
-        counts = Counter(driver for driver, _ in attached | wanted)
-        added = {driver: limits.get(driver) for driver, name in wanted if (driver, name) not in attached}
-        is_full = any(limit is not None and counts[driver] > limit for driver, limit in added.items())
-        return MAX_VOLUME_COUNT_EXCEEDED if is_full else SUCCESS
+        in_use = {volume for other in node.pods.values() if other.claims for volume in self._volumes_of(other)}
+        attached = Counter(driver for driver, _ in in_use.union(self._attached_volumes(node.name)))
+        # As in kube-scheduler, a wanted volume that is attached but not in use counts twice.
+        added = Counter(driver for driver, handle in wanted if (driver, handle) not in in_use)
+        for driver, count in added.items():
+            limit = limits.get(driver)
+            if limit is not None and attached[driver] + count > limit:
+                return MAX_VOLUME_COUNT_EXCEEDED
+        return SUCCESS

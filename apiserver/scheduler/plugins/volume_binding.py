@@ -42,10 +42,10 @@ from apiserver.scheduler.storage import CAPACITIES, CLAIM_EVENTS, CLAIMS, DRIVER
 
 HOSTNAME = "kubernetes.io/hostname"
 UNBOUND = unresolvable("pod has unbound immediate PersistentVolumeClaims")
-PV_NOT_FOUND = unresolvable("node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)")
-NODE_AFFINITY_CONFLICT = unresolvable("node(s) didn't match PersistentVolume's node affinity")
-NO_VOLUME = unresolvable("node(s) didn't find available persistent volumes to bind")
-NO_CAPACITY = unresolvable("node(s) did not have enough free storage")
+PV_NOT_FOUND = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)"
+NODE_AFFINITY_CONFLICT = "node(s) didn't match PersistentVolume's node affinity"
+NO_VOLUME = "node(s) didn't find available persistent volumes to bind"
+NO_CAPACITY = "node(s) did not have enough free storage"
 
 ByHost = Mapping[str, list[Object]]
 """The available PVs, by the only host that can access them. The key "" holds PVs accessible from several hosts."""
@@ -156,34 +156,31 @@ class VolumeBinding:
         annotations, uid = claim["metadata"].get("annotations") or {}, claim["metadata"]["uid"]
         storage_class = storage.class_of(claim) or {}
         reserved = self._reserved.get(uid)
-        taken = [reservation.volume for reservation in self._reserved.values() if reservation.volume]
+        selected = annotations.get(SELECTED_NODE, "")
+        # A reservation counts as if it were written already: as the PV's claimRef, or as the PVC's selected node.
+        if reserved is not None and reserved.volume:
+            reserved_volume = storage.volumes.find(reserved.volume)
+            volumes = [] if reserved_volume is None else [reserved_volume]
+        else:
+            taken = {reservation.volume for reservation in self._reserved.values()}
+            volumes = [volume for volume in storage.volumes_for(claim) if volume["metadata"]["name"] not in taken]
+            if reserved is not None:
+                selected = selected or reserved.node_name
         by_host: dict[str, list[Object]] = {}
-        for volume in storage.volumes_for(claim):
-            if volume["metadata"]["name"] not in taken:
-                by_host.setdefault(_host_of(volume), []).append(volume)
+        for volume in volumes:
+            by_host.setdefault(_host_of(volume), []).append(volume)
         return UnboundClaim(
-            claim, annotations.get(SELECTED_NODE) or (reserved.node_name if reserved else ""), by_host,
+            claim, selected, by_host,
             storage_class.get("provisioner") != NO_PROVISIONER, storage_class.get("allowedTopologies") or [],
             storage.nodes_with_capacity(claim),
         )  # fmt: skip
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         needs: PodVolumes = state[self.name]
-        if None in needs.bound:
-            return PV_NOT_FOUND
-        if not all(volume_fits_node(volume, node.name, node.labels) for volume in needs.bound if volume is not None):
-            return NODE_AFFINITY_CONFLICT
         chosen: list[tuple[Object, Object | None]] = []
-        for unbound in needs.unbound:
-            free_volume = None if unbound.selected else _choose(unbound.volumes, node, [volume for _, volume in chosen])
-            can_provision = unbound.can_provision and _allows(unbound.zones, node.labels)
-            if unbound.selected not in ("", node.name) or (
-                free_volume is None and not can_provision and not unbound.selected
-            ):
-                return NO_VOLUME
-            if free_volume is None and not unbound.has_capacity(node):
-                return NO_CAPACITY
-            chosen.append((unbound.claim, free_volume))
+        problems = [_check_bound(needs.bound, node), _choose_volumes(needs.unbound, node, chosen)]
+        if any(problems):
+            return unresolvable("\n".join(filter(None, problems)))
         needs.chosen[node.name] = chosen
         return SUCCESS
 
@@ -281,6 +278,32 @@ def _rejection(pod: PodInfo, name: str, claim: Object | None) -> str:
         return f'persistentvolumeclaim "{name}" is being deleted'
     if is_ephemeral and pod.key.uid not in [owner["uid"] for owner in metadata.get("ownerReferences") or ()]:
         return f"PVC {pod.key.namespace}/{name} was not created for pod {pod.name} (pod is not owner)"
+    return ""
+
+
+def _check_bound(volumes: list[Object | None], node: NodeInfo) -> str:
+    """Returns why the node cannot use the bound PVs, or "" if it can."""
+    for volume in volumes:
+        if volume is None:
+            return PV_NOT_FOUND
+        if not volume_fits_node(volume, node.name, node.labels):
+            return NODE_AFFINITY_CONFLICT
+    return ""
+
+
+def _choose_volumes(claims: list[UnboundClaim], node: NodeInfo, chosen: list[tuple[Object, Object | None]]) -> str:
+    """Appends each PVC to `chosen`, with its PV or with None for a new one. Returns why that is impossible, or ""."""
+    if any(unbound.selected not in ("", node.name) for unbound in claims):
+        return NO_VOLUME
+    # The first PVC that cannot be provisioned gives the reason. Upstream checks those with a selected node first.
+    for unbound in sorted(claims, key=lambda unbound: not unbound.selected):
+        volume = None if unbound.selected else _choose(unbound.volumes, node, [volume for _, volume in chosen])
+        if volume is None:
+            if not unbound.can_provision or not _allows(unbound.zones, node.labels):
+                return NO_VOLUME
+            if not unbound.has_capacity(node):
+                return NO_CAPACITY
+        chosen.append((unbound.claim, volume))
     return ""
 
 

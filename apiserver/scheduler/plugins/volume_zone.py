@@ -10,15 +10,18 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from apiserver.client import InformerFactory
+from apiserver.objects.placement import is_bound_claim
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unresolvable
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.storage import CLAIM_EVENTS, Storage
+from apiserver.scheduler.storage import CLAIM_EVENTS, Storage, named_claims
 
-TOPOLOGY_LABELS = (
-    "topology.kubernetes.io/zone", "topology.kubernetes.io/region", "failure-domain.beta.kubernetes.io/zone",
-    "failure-domain.beta.kubernetes.io/region",
-)  # fmt: skip
+SUCCESSORS = {
+    "failure-domain.beta.kubernetes.io/zone": "topology.kubernetes.io/zone",
+    "failure-domain.beta.kubernetes.io/region": "topology.kubernetes.io/region",
+}
+"""A deprecated label of a volume is compared with its successor on a node that lacks the deprecated label."""
+TOPOLOGY_LABELS = (*SUCCESSORS, *SUCCESSORS.values())
 SEPARATOR = "__"
 """The separator of the zones in the label of a multi-zone volume."""
 ZONE_CONFLICT = unresolvable("node(s) had no available volume zone")
@@ -35,14 +38,17 @@ class VolumeZone:
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
         if not pod.claims or self._storage is None:
             return SKIP
-        volumes = [self._storage.volume_of(claim) for claim in self._storage.claims_of(pod)]
-        topologies = [
-            (label, value.split(SEPARATOR))
-            for volume in volumes
-            if volume is not None
-            for label, value in (volume["metadata"].get("labels") or {}).items()
-            if label in TOPOLOGY_LABELS
-        ]
+        topologies = []
+        for name in named_claims(pod):
+            claim = self._storage.find_claim(pod, name)
+            if claim is None or not is_bound_claim(claim):
+                continue
+            volume = self._storage.volume_of(claim)
+            if volume is None:
+                return unresolvable(f'persistentvolume "{claim["spec"]["volumeName"]}" not found')
+            for label, value in (volume["metadata"].get("labels") or {}).items():
+                if label in TOPOLOGY_LABELS:
+                    topologies.append((label, value.split(SEPARATOR)))
         state[self.name] = topologies
         return SUCCESS if topologies else SKIP
 
@@ -50,5 +56,9 @@ class VolumeZone:
         """Allows every volume on nodes without labels for a zone or region."""
         if not any(label in node.labels for label in TOPOLOGY_LABELS):
             return SUCCESS
-        fits = all(node.labels.get(label) in values for label, values in state[self.name])
-        return SUCCESS if fits else ZONE_CONFLICT
+        for label, values in state[self.name]:
+            if label not in node.labels:
+                label = SUCCESSORS.get(label, label)
+            if node.labels.get(label) not in values:
+                return ZONE_CONFLICT
+        return SUCCESS

@@ -103,10 +103,7 @@ REQUIRED_DRIVER = {
             [{**disk_pvc("gone"), "status": {"phase": "Lost"}}],
             f'persistentvolumeclaim "data" bound to non-existent persistentvolume "gone". {NOT_TRIED}',
         ),
-        (
-            [disk_pvc("gone")],
-            f"2 node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s). {NOT_HELPFUL}",
-        ),
+        ([disk_pvc("gone")], f'persistentvolume "gone" not found. {NOT_TRIED}'),
         (
             [disk_pvc("v"), disk_pv("v", nodeAffinity=affinity(ZONE, "c"), claimRef={})],
             f"2 node(s) didn't match PersistentVolume's node affinity. {NOT_HELPFUL}",

@@ -43,7 +43,10 @@ def _pdb_violating_pods(pods: Iterable[PodInfo], pdbs: Iterable[dict[str, Any]])
     for pod in pods:
         violates = False
         for index, (namespace, selector, pdb) in enumerate(rules):
-            if namespace != pod.key.namespace or not selector.matches(pod.labels):
+            # Unlike for evictions, an empty selector protects no pod, and no selector protects a pod without labels.
+            if namespace != pod.key.namespace or not selector.requirements or not pod.labels:
+                continue
+            if not selector.matches(pod.labels):
                 continue
             if pod.key.name not in ((pdb.get("status") or {}).get("disruptedPods") or {}):
                 allowed[index] -= 1

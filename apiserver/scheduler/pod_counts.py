@@ -67,6 +67,10 @@ class PodCounts(PluginResults):
         """Counts a pod that was added to a node (`change` is 1), or removed from it (-1)."""
         raise NotImplementedError
 
+    def count_supposed(self, pod: PodInfo, node: NodeInfo, change: int) -> None:
+        """Like `count`, for a pod that `check` only supposes to be added or removed: a nominated pod, or a victim."""
+        self.count(pod, node, change)
+
     @property
     def is_outdated(self) -> bool:
         return not self.cache.changes.retains(self._position)
@@ -107,8 +111,8 @@ class PodCounts(PluginResults):
         differences = [(other, -1) for key, other in actual.items() if key not in node.pods]
         differences += [(other, 1) for key, other in node.pods.items() if key not in actual]
         for other, amount in differences:
-            self.count(other, node, amount)
+            self.count_supposed(other, node, amount)
         rejections = self.filter(pod, self.cache.index.set_of(node.name))
         for other, amount in differences:
-            self.count(other, node, -amount)
+            self.count_supposed(other, node, -amount)
         return next(iter(rejections), SUCCESS)

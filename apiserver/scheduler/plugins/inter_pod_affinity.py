@@ -21,7 +21,7 @@ from typing import Any
 from apiserver.client import InformerFactory
 from apiserver.scheduler.affinity_terms import AffinityTerm, NamespaceLabels
 from apiserver.scheduler.cache import Cache
-from apiserver.scheduler.framework import MAX_NODE_SCORE, Status, unresolvable, unschedulable
+from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, Status, unresolvable, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.node_sets import NodeSet, add_nodes, add_up, union
 from apiserver.scheduler.plugin_results import ClusterPlugin
@@ -45,14 +45,14 @@ class AffinityCounts(PodCounts):
     """Sums affinity matches and weights by topology domain."""
 
     def __init__(
-        self, pod: PodInfo, cache: Cache, namespaces: NamespaceLabels, required_weight: int, own_only: bool
+        self, pod: PodInfo, cache: Cache, namespaces: NamespaceLabels, required_weight: int, is_scored: bool
     ) -> None:
         super().__init__(cache)
         self.is_local = False
         self._pod = pod
         self._namespaces = namespaces
         self._required_weight = required_weight
-        self._own_only = own_only
+        self._is_scored = is_scored
         self._required = [term for term in pod.terms if not term.is_anti and not term.weight]
         self._other_terms = [term for term in pod.terms if term.is_anti or term.weight]
         self._matches_itself = bool(self._required) and all(self._matches(term, pod) for term in self._required)
@@ -99,7 +99,7 @@ class AffinityCounts(PodCounts):
             if term.topology_key in labels and self._matches(term, other):
                 yield PREFERRED if term.weight else ANTI_AFFINITY, term.topology_key, term.weight or 1
         for term in other.terms:
-            if (term.weight and self._own_only) or not self._matches(term, self._pod):
+            if not self._matches(term, self._pod):
                 continue
             if term.is_anti and not term.weight:
                 yield EXCLUDED, term.topology_key, 1
@@ -107,6 +107,13 @@ class AffinityCounts(PodCounts):
                 yield PREFERRED, term.topology_key, term.weight or self._required_weight
 
     # ---- results ----
+
+    def check(self, pod: PodInfo, node: NodeInfo) -> Status:
+        # Upstream skips the filter if neither the pod nor an assigned pod has a required term that applies. The
+        # anti-affinity of nominated pods then has no effect.
+        if not self._sums[EXCLUDED] and all(term.weight for term in self._pod.terms):
+            return SUCCESS
+        return super().check(pod, node)
 
     def filter(self, pod: PodInfo, nodes: NodeSet) -> dict[Status, NodeSet]:
         rejections: dict[Status, NodeSet] = {}
@@ -132,7 +139,7 @@ class AffinityCounts(PodCounts):
         return rejections
 
     def score(self, pod: PodInfo, nodes: NodeSet) -> dict[int, NodeSet]:
-        if not self._sums[PREFERRED]:
+        if not self._is_scored or not self._sums[PREFERRED]:
             return {}
         by_weight: dict[int, NodeSet] = {0: nodes}
         for sums in self._sums[PREFERRED].values():
@@ -151,6 +158,8 @@ class InterPodAffinity(ClusterPlugin):
     """The InterPodAffinity plugin.
 
     `hard_pod_affinity_weight` is the score that an existing pod's required affinity term gives to pods that match it.
+    `ignore_preferred_terms_of_existing_pods` turns off the score for pods without preferred terms. For other pods it changes
+    nothing, in spite of its name.
     """
 
     name = "InterPodAffinity"
@@ -160,7 +169,7 @@ class InterPodAffinity(ClusterPlugin):
         self, hard_pod_affinity_weight: int = 1, ignore_preferred_terms_of_existing_pods: bool = False
     ) -> None:
         self._required_weight = hard_pod_affinity_weight
-        self._own_only = ignore_preferred_terms_of_existing_pods
+        self._needs_own_preferences = ignore_preferred_terms_of_existing_pods
         self._namespaces: dict[str, Mapping[str, str]] = {}
         self._relabeled = 0
 
@@ -179,4 +188,5 @@ class InterPodAffinity(ClusterPlugin):
     def create_results(self, pod: PodInfo, cache: Cache) -> AffinityCounts | None:
         if not cache.topology_keys:  # no pod has ever had a term
             return None
-        return AffinityCounts(pod, cache, self._namespaces, self._required_weight, self._own_only)
+        is_scored = not self._needs_own_preferences or any(term.weight for term in pod.terms)
+        return AffinityCounts(pod, cache, self._namespaces, self._required_weight, is_scored)

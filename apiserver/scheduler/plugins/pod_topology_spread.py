@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 
 from apiserver.client import InformerFactory
 from apiserver.objects.meta import LabelSelector, label_selector_of
+from apiserver.objects.meta.selectors import EVERYTHING
 from apiserver.objects.placement import HARD_EFFECTS, node_matches, tolerates
 from apiserver.scheduler.affinity_terms import REQUIRED
 from apiserver.scheduler.cache import Cache
@@ -160,12 +161,11 @@ class SpreadCounts(PodCounts):
         self._spreads: list[Spread] = []
 
     def _matches(self, constraint: SpreadConstraint, other: PodInfo) -> bool:
-        if other.is_terminating or other.key.namespace != self._pod.key.namespace:
+        if other.key.namespace != self._pod.key.namespace:
             return False
         if constraint.selector is None:
             return other.owner == self._pod.owner
-        # An empty selector counts no pods, although it selects all pods elsewhere. Upstream changes that in 1.38.
-        return not constraint.selector.is_everything and constraint.selector.matches(other.labels)
+        return constraint.selector.matches(other.labels)
 
     def _with_needed_labels(self, nodes: NodeSet, *, is_hard: bool) -> NodeSet:
         if self._needs_all_labels:
@@ -207,8 +207,20 @@ class SpreadCounts(PodCounts):
         return pods
 
     def count(self, pod: PodInfo, node: NodeInfo, change: int) -> None:
+        if pod.is_terminating:
+            return
+        # An empty selector counts no pods, although it selects all pods elsewhere. Upstream changes that in 1.38.
+        spreads = [spread for spread in self._spreads if spread.constraint.selector != EVERYTHING]
+        self._add(spreads, pod, node, change)
+
+    def count_supposed(self, pod: PodInfo, node: NodeInfo, change: int) -> None:
+        # Upstream's updateWithPod has neither of the exceptions in `count`. For example, a terminating victim lowers the
+        # count of its domain, although it has never been counted.
+        self._add(self._spreads, pod, node, change)
+
+    def _add(self, spreads: list[Spread], pod: PodInfo, node: NodeInfo, change: int) -> None:
         index = self.cache.index
-        for spread in self._spreads:
+        for spread in spreads:
             if not self._matches(spread.constraint, pod):
                 continue
             bit = index.set_of(node.name)

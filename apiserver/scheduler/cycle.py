@@ -50,7 +50,7 @@ That is ten rules on 5,000 nodes, so ordinary pods avoid the cost of yielding.
 COMPARISONS_PER_STEP = 5_000
 """The rules × nodes, or rules × pods, after which such an evaluation yields. That is a tenth of the limit."""
 MAX_NAMED = 10
-"""The maximum number of nodes that a pod's affinity may list by name. With more, all nodes are evaluated.
+"""The number of nodes that a pod's affinity may list by name, and still be evaluated without yielding.
 
 The usual case is a DaemonSet's pod, which names one.
 """
@@ -82,8 +82,7 @@ class ScheduleResult(NamedTuple):
 
 
 def _required_node_names(pod: PodInfo) -> list[str] | None:
-    names = affinity_node_names(pod.spec) if "affinity" in pod.spec else None
-    return names if names is None or len(names) <= MAX_NAMED else None
+    return affinity_node_names(pod.spec) if "affinity" in pod.spec else None
 
 
 def _count_rules(pod: PodInfo) -> int:
@@ -176,7 +175,10 @@ class SchedulingCycle:
     def prepare(self, pod: PodInfo) -> Iterator[None]:
         """Fills the caches for a pod with many rules before `schedule_pod`, yielding so that other tasks can run."""
         rules = _count_rules(pod) + sum(call_plugin(name, rules, pod) for name, rules in self._profile.points["rules"])
-        if rules * len(self._cache.nodes) < MANY_COMPARISONS or _required_node_names(pod) is not None:
+        if rules * len(self._cache.nodes) < MANY_COMPARISONS:
+            return
+        names = _required_node_names(pod)
+        if names is not None and len(names) <= MAX_NAMED:
             return
         step = max(1, COMPARISONS_PER_STEP // rules)
         attempt = Attempt()
@@ -358,14 +360,23 @@ class SchedulingCycle:
         feasible = _filter_nodes(attempt.filters, pod, nodes, attempt.rejected)
         if not self._cache.nominated:
             return feasible
+        others = nodes ^ feasible
+        feasible ^= self._reject_with_nominated(attempt, pod, feasible)
+        if not feasible:
+            # Upstream filters a node with its nominated pods first, so that status is the one in the pod's message.
+            self._reject_with_nominated(attempt, pod, others)
+        return feasible
 
+    def _reject_with_nominated(self, attempt: Attempt, pod: PodInfo, nodes: NodeSet) -> NodeSet:
+        """Returns the nodes on which the pod does not fit beside their nominated pods, and replaces their statuses."""
         # While many pods preempt others, many nodes have nominated pods, so the results are kept for equivalent pods.
         key = attempt.local_key
         if key is None or key != self._nominated_key:
             self._nominated_key = key
             self._with_nominated = {}
+        rejected: dict[Status, NodeSet] = {}
         for node_name in self._cache.nominated:
-            bit = feasible & self._cache.index.set_of(node_name)
+            bit = nodes & self._cache.index.set_of(node_name)
             if not bit:
                 continue
             nominated_pods = self._other_nominated_pods(pod, node_name)
@@ -377,9 +388,13 @@ class SchedulingCycle:
                 status = _check_node(attempt.filters, pod, _with_pods(node, nominated_pods))
                 known = self._with_nominated[node_name] = node, nominated_pods, status
             if known[2] is not None:
-                add_nodes(attempt.rejected, known[2], bit)
-                feasible ^= bit
-        return feasible
+                add_nodes(rejected, known[2], bit)
+
+        all_rejected = union(rejected.values())
+        for status, members in attempt.rejected.items():
+            add_nodes(rejected, status, members & ~all_rejected)
+        attempt.rejected = rejected
+        return all_rejected
 
     def _score(self, attempt: Attempt, pod: PodInfo) -> dict[str, dict[int, NodeSet]]:
         """Runs PreScore and Score. Returns for each plugin the feasible nodes by their weighted score."""
@@ -415,11 +430,11 @@ class SchedulingCycle:
             return None if slot is None else value_of(attempt.rejected, slot)
 
         def check(node: NodeInfo) -> Status | None:
-            status = pre_filter_status or _check_node(attempt.filters, pod, node)
-            if status is not None:
-                return status
+            status = pre_filter_status
             nominated_pods = self._other_nominated_pods(pod, node.name)
-            return _check_node(attempt.filters, pod, _with_pods(node, nominated_pods)) if nominated_pods else None
+            if status is None and nominated_pods:
+                status = _check_node(attempt.filters, pod, _with_pods(node, nominated_pods))
+            return status or _check_node(attempt.filters, pod, node)
 
         rejections = NodeToStatus(
             nodes=cache.nodes,

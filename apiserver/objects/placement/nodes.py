@@ -98,7 +98,9 @@ def affinity_node_names(spec: Object) -> list[str] | None:
         fields = [field for field in term.get("matchFields") or () if field.get("operator") == "In"]
         if not fields:
             return None
-        names.update(dict.fromkeys(fields[0].get("values") or ()))
+        for name in fields[0].get("values") or ():
+            if all(name in (field.get("values") or ()) for field in fields[1:]):
+                names[name] = None
     return list(names)
 
 

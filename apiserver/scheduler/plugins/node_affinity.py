@@ -8,10 +8,10 @@ Upstream: pkg/scheduler/framework/plugins/nodeaffinity.
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Collection, Hashable
 from typing import Any
 
-from apiserver.objects.placement import node_matches, term_matches
+from apiserver.objects.placement import affinity_node_names, node_matches, term_matches
 from apiserver.scheduler.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.framework import SUCCESS, CycleState, Status, normalize_to_max, unresolvable
 from apiserver.scheduler.node_info import NodeInfo
@@ -45,6 +45,12 @@ class NodeAffinity:
 
     def reads(self, pod: PodInfo) -> Reads:
         return Reads.NODE
+
+    def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
+        """Rejects a pod whose terms each require two different node names."""
+        if "affinity" in pod.spec and affinity_node_names(pod.spec) == []:
+            return unresolvable("pod affinity terms conflict")
+        return SUCCESS
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         if self._added and not node_matches(self._added_spec, node.name, node.labels):

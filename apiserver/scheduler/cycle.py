@@ -59,9 +59,6 @@ MIN_SAMPLE = 100
 RUNNERS_UP = 3
 """The number of other nodes whose scores `explain` returns, so that they fit into a table beside the chosen node."""
 
-NOT_NAMED = Status(Code.UNRESOLVABLE, "node(s) didn't satisfy plugin(s) [NodeAffinity]", "NodeAffinity")
-"""The status of the unlisted nodes, for a pod whose node affinity lists its nodes by name."""
-
 Filters = list[tuple[str, PluginResults]]
 
 
@@ -313,8 +310,8 @@ class SchedulingCycle:
         sample_size = self._sample_size()
         if names is not None:
             named = union(map(index.set_of, names))
-            add_nodes(attempt.rejected, NOT_NAMED, index.all ^ named)
             attempt.feasible = self._filter(attempt, pod, named)
+            add_nodes(attempt.rejected, self._status_of_unnamed_nodes(attempt, pod), index.all ^ named)
         elif sample_size < len(self._cache.nodes):
             self._filter_sample(attempt, pod, sample_start, sample_size)
         else:
@@ -328,6 +325,17 @@ class SchedulingCycle:
                 attempt.filters += extender
                 attempt.has_uncached_filters = True
         return attempt
+
+    def _status_of_unnamed_nodes(self, attempt: Attempt, pod: PodInfo) -> Status:
+        """Returns the status of the other nodes, for a pod whose node affinity lists its nodes by name."""
+        plugins = {"NodeAffinity"}
+        # Upstream has tried the nominated node by now, and also blames the plugin that has rejected that node.
+        nominated = self._cache.index.set_of(self._cache.nominated_node(pod.key))
+        for status, members in attempt.rejected.items():
+            if members & nominated:
+                plugins.add(status.plugin)
+        reason = f"node(s) didn't satisfy plugin(s) [{' '.join(sorted(plugins))}]"
+        return Status(Code.UNRESOLVABLE, reason, "NodeAffinity")
 
     def _sample_size(self) -> int:
         """Returns the number of feasible nodes after which filtering stops. Upstream: numFeasibleNodesToFind."""

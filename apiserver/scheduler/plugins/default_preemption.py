@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Any
 
-from apiserver.client import InformerFactory
+from apiserver.client import InformerFactory, find_condition
 from apiserver.objects.meta import label_selector_of
 from apiserver.scheduler.framework import Code, CycleState, Status, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
@@ -31,6 +31,14 @@ NOT_HELPFUL = unschedulable("Preemption is not helpful for scheduling")
 def _importance(pod: PodInfo) -> tuple[int, str]:
     """Returns a sort key that orders pods by descending priority, then by start time."""
     return -pod.priority, pod.start_time
+
+
+def _is_terminating_victim(pod: PodInfo) -> bool:
+    """Returns whether a preemption has deleted the pod. A preemptor does not wait for pods that others have deleted."""
+    if not pod.is_terminating:
+        return False
+    condition = find_condition(pod.pod, "DisruptionTarget") or {}
+    return condition.get("status") == "True" and condition.get("reason") == "PreemptionByScheduler"
 
 
 def _pdb_violating_pods(pods: Iterable[PodInfo], pdbs: Iterable[dict[str, Any]]) -> list[PodInfo]:
@@ -120,7 +128,7 @@ class DefaultPreemption:
         nominated = rejections.nodes.get(rejections.nominated)
         if nominated is not None and rejections[nominated.name].code is not Code.UNRESOLVABLE:
             lower = [other for other in nominated.pods.values() if other.priority < pod.priority]
-            if any(other.is_terminating for other in lower):
+            if any(_is_terminating_victim(other) for other in lower):
                 message = "preemption: not eligible due to a terminating pod on the nominated node."
                 return Nomination(nominated.name, reason=message)
         unresolvable_count = sum(

@@ -51,6 +51,9 @@ SAMPLES = """
 ---
 {apiVersion: storage.k8s.io/v1, kind: CSIStorageCapacity, metadata: {name: slow}, storageClassName: slow}
 ---
+{apiVersion: storage.k8s.io/v1, kind: VolumeAttachment, metadata: {name: slow},
+ spec: {attacher: slow.example.com, nodeName: node-0, source: {persistentVolumeName: slow}}}
+---
 {apiVersion: resource.k8s.io/v1, kind: DeviceTaintRule, metadata: {name: none}, spec: {taint: {key: a, effect: NoSchedule}}}
 ---
 {apiVersion: resource.k8s.io/v1, kind: ResourceClaimTemplate, metadata: {name: gpu},

@@ -180,9 +180,14 @@ def judge(condition: str, metric: str, failure: str | None, runs: Sequence[Mappi
     """Returns the verdict on a condition. On doubtful runs it neither passes nor fails, unless it counts faults.
 
     It never passes on a run that was interrupted or completed nothing: the missing requests might have violated it.
+    For the same reason, a condition on the latency never passes on a run with errors. A request that has timed out
+    has no latency, although it was the slowest.
     """
     if not failure and any(run.get("interrupted") or not run["throughput"] for run in runs):
         return Verdict("Inconclusive", f"{condition} is false, but a run was interrupted or completed no operation")
+    is_latency = metric.removesuffix("_ms") in LATENCIES
+    if not failure and is_latency and any(run["errors"] for run in runs):
+        return Verdict("Inconclusive", f"{condition} is false, but some operations failed and have no latency")
     is_measured = all(metric in metrics_of(run) and run["throughput"] for run in runs)
     if is_measured and metric not in FAULT_COUNTS and (doubts := collect_doubts(runs)):
         return Verdict("Inconclusive", f"{condition} is {'true' if failure else 'false'}, but {' and '.join(doubts)}")

@@ -107,6 +107,13 @@ def test_gate(compare: Compare, runs: Runs, condition: str, code: int, message: 
     assert output.code == code and message in output.err and len(output.err.splitlines()) == bool(code)
 
 
+def test_a_gate_on_the_latency_does_not_pass_if_requests_have_failed(compare: Compare):
+    """Requests that a hanging server leaves unanswered are errors, and are missing from the latencies."""
+    runs = [{**run, "errors": 4} for run in make_runs(2000, 2000)]
+    output = compare(runs, "--fail-if", "max_ms > 1000")
+    assert output.code == 3 and "some operations failed and have no latency" in output.err
+
+
 @pytest.mark.parametrize(
     ("runs", "reason"),
     [

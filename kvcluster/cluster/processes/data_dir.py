@@ -61,8 +61,13 @@ def read_member_specs(data_dir: Path) -> list[MemberSpec]:
 
 def write_member_specs(data_dir: Path, specs: Sequence[MemberSpec]) -> None:
     """Writes and syncs members.json. Without it, a cluster with data could not be restarted."""
-    with open_private_file(data_dir / MEMBERS) as file:
-        file.write(json.dumps([spec._asdict() for spec in specs]).encode() + b"\n")
+    path = data_dir / MEMBERS
+    content = json.dumps([spec._asdict() for spec in specs]).encode() + b"\n"
+    # A cluster must be able to start on a full disk, so that its user can delete keys.
+    if path.exists() and path.read_bytes() == content:
+        return
+    with open_private_file(path) as file:
+        file.write(content)
         file.flush()
         os.fsync(file.fileno())
 

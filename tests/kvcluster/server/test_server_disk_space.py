@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from kvcluster import connect
+from kvcluster import ProcessCluster, connect
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import KvClusterError, NoSpaceError
 from kvcluster.server import Server
@@ -95,6 +95,15 @@ async def test_a_small_store_can_write_more_than_its_disk_holds(start: StartServ
         await client.compact((await client.put(b"k", VALUE)).revision)
         await server.driver.until(lambda: shutil.disk_usage(small_disk).free > 3 << 20)
     await server.stop()
+
+
+async def test_a_cluster_of_processes_starts_again_on_a_full_disk(small_disk: Path, tmp_path: Path):
+    options = {"members": 1, "base_port": 0, "state_dir": tmp_path / "state", "data_dir": small_disk / "data"}
+    async with ProcessCluster(**options) as cluster, await connect(cluster.client_urls) as client:
+        await client.put(b"k", b"v")
+    (small_disk / "other").write_bytes(bytes(shutil.disk_usage(small_disk).free))
+    async with ProcessCluster(**options) as cluster, await connect(cluster.client_urls) as client:
+        assert (await client.get(b"k")).kv.value == b"v"
 
 
 async def test_defragment_says_what_is_missing_if_other_files_have_taken_its_room(start: StartServer, small_disk: Path):

@@ -143,8 +143,9 @@ class _Index:
         """Returns the buckets that have the candidates of a term."""
         return [self.buckets[value] for value in (*term.values, UNKNOWN) if value in self.buckets]
 
-    def add_change(self, key: bytes, change: CacheEvent) -> None:
+    def add_change(self, change: CacheEvent) -> None:
         """Records the newest change, and moves the key of its object to the buckets of its new values."""
+        key = change.key
         old = self.indexer.values(change.before)
         new = self.indexer.values(change.now)
         buckets = tuple([self.bucket(value) for value in old | new])
@@ -203,10 +204,10 @@ class Indexes:
 
     # ---- changes of the cache ----
 
-    def add_change(self, key: bytes, change: CacheEvent) -> None:
+    def add_change(self, change: CacheEvent) -> None:
         """Updates the indexes for a change that is appended to the ring."""
         for index in self._indexes.values():
-            index.add_change(key, change)
+            index.add_change(change)
 
     def evict_oldest(self) -> None:
         """Updates the indexes after the oldest change was removed from the ring."""

@@ -145,6 +145,14 @@ class ObjectStore:
         """Returns the store's newest revision."""
         return (await read_with_retries(lambda: self.kv.get(self.prefix.encode()))).revision
 
+    async def is_compacted(self, revision: int) -> bool:
+        """Returns whether the store can no longer read at a past revision."""
+        try:
+            await read_with_retries(lambda: self.kv.get(self.prefix.encode(), revision=revision))
+        except CompactedError:
+            return True
+        return False
+
     async def list_all(self, step: int) -> tuple[list[Stored], int]:
         """Returns all objects at one revision, and that revision. Reads `step` keys at a time. Raises CompactedError."""
         range_start, end = self.key_prefix(), prefix_end(self.key_prefix())

@@ -13,7 +13,8 @@ The resourceVersion and resourceVersionMatch of a read determine which state it 
     ""              the newest: the cache, once it is as new as the store
     "0"             the cache as it is
     N               not older than N: the cache, once it has reached N; 504 after WAIT_S
-    N, exact        the cache if nothing has changed since N, else the store's history (410 if it is compacted)
+    N, exact        the cache if nothing has changed since N, else the store's history (410 if it is compacted);
+                    with an equality selector, the cache without its changes since N
     continue        exact, at the revision of the first page; -1 = the newest
 
 "Exact" means resourceVersionMatch=Exact, or N with a limit and no match. If the store cannot confirm that the cache is
@@ -25,9 +26,11 @@ Upstream: apiserver/pkg/storage/cacher.
 from __future__ import annotations
 
 import asyncio
+import heapq
 from collections import deque
 from collections.abc import Hashable, Iterator, Sequence
-from itertools import islice
+from itertools import filterfalse, islice
+from operator import attrgetter
 from typing import NamedTuple
 
 from sortedcontainers import SortedList
@@ -93,6 +96,7 @@ class PageRequest(NamedTuple):
 
 
 NEWEST = PageRequest()
+_key_of = attrgetter("key")
 
 
 class WatchCache:
@@ -287,11 +291,18 @@ class WatchCache:
             terms = [term for term in terms if term.indexer is not BY_NAMESPACE]
         if terms:
             await self.indexes.cover_objects(terms)
-        # The cache has only the newest state, which equals an older one if this resource has not changed since.
-        if await self._wait_until_fresh(revision) and (not is_exact or self.changed_revision <= at):
-            if accepts is None:
-                return self.page(namespace, revision=at, limit=limit, position=position)
-            return await self._select(namespace, accepts, terms, at or self.revision, limit, position)
+        if await self._wait_until_fresh(revision):
+            # The cache has only the newest state, which equals an older one if this resource has not changed since.
+            if not is_exact or self.changed_revision <= at:
+                if accepts is None:
+                    return self.page(namespace, revision=at, limit=limit, position=position)
+                return await self._select(namespace, accepts, terms, at or self.revision, limit, position)
+            # The store has no indexes, so undoing the changes in the ring costs less. But the store decides whether the
+            # revision has expired, because any of its clients may have compacted it.
+            if accepts is not None and terms:
+                is_compacted = await self.store.is_compacted(at)
+                if not is_compacted and self.is_listed and at >= self._oldest:
+                    return await self._select(namespace, accepts, terms, at, limit, position)
         return await self.store.list(
             namespace, revision=at, limit=limit, position=position, accepts=accepts, known=self.known
         )
@@ -364,14 +375,33 @@ class WatchCache:
         limit: int,
         position: ListPosition | None,
     ) -> Page:
-        """Returns a page of the cached objects that `accepts` selects, yielding to the event loop every STEP_BYTES."""
+        """Returns a page of the objects that `accepts` selects, yielding to the event loop every STEP_BYTES.
+
+        The ring must have all changes after `revision`.
+        """
         prefix = self.store.key_prefix(namespace)
         range_start = prefix if position is None else prefix + position.start.encode()
         end = prefix_end(prefix)
-        # As in the store, a full page has a continue token if any object follows, even one that is not selected.
-        last_key = next(self._keys.irange(prefix, end, (True, False), reverse=True), None) if limit else None
-        keys = self.indexes.find_keys(terms, range_start, end)
+
+        # An object that has changed since the revision is taken from its first change. None means that it did not exist.
+        former: dict[bytes, Stored | None] = {}
+        for change in self.indexes.find_changes((), revision):
+            if range_start <= change.key < end:
+                former.setdefault(change.key, change.before)
+        restored = sorted(filter(None, former.values()), key=_key_of)
+        keys = filterfalse(former.__contains__, self.indexes.find_keys(terms, range_start, end))
         candidates: Iterator[Stored] = filter(None, map(self._objects.get, keys))
+        if restored:
+            candidates = iter(heapq.merge(candidates, restored, key=_key_of))
+
+        # As in the store, a full page has a continue token if any object follows, even one that is not selected.
+        last_key = b""
+        if limit:
+            backwards = self._keys.irange(range_start, end, (True, False), reverse=True)
+            last_key = next(filterfalse(former.__contains__, backwards), b"")
+            if restored:
+                last_key = max(last_key, restored[-1].key)
+
         is_snapshot = False
         items: list[Stored] = []
         left_bytes = indexes.STEP_BYTES
@@ -544,8 +574,8 @@ class WatchCache:
         self.changed_revision = revision
         if self._pages:
             self._invalidate_pages()
-        change = CacheEvent(revision, now, before)
-        self.indexes.add_change(key, change)
+        change = CacheEvent(key, revision, now, before)
+        self.indexes.add_change(change)
         self.watches.publish(change)
         if now is None:
             # After `publish`, whose selectors and encoders need the decoded object. The ring keeps only bytes.

@@ -130,9 +130,10 @@ class WatchCacheLimits(NamedTuple):
 class CacheEvent:
     """A change of one object. `now` is None for a deletion, and `before` is None for a creation."""
 
-    __slots__ = ("revision", "now", "before", "size_bytes", "_deleted")
+    __slots__ = ("key", "revision", "now", "before", "size_bytes", "_deleted")
 
-    def __init__(self, revision: int, now: Stored | None, before: Stored | None) -> None:
+    def __init__(self, key: bytes, revision: int, now: Stored | None, before: Stored | None) -> None:
+        self.key = key
         self.revision = revision
         self.now = now
         self.before = before

@@ -89,12 +89,15 @@ async def write_randomly(store: ObjectStore, dice: random.Random) -> None:
     await store.kv.put(store.key(namespace, name), value)
 
 
-async def assert_pages_equal_those_of_the_store(cache: WatchCache, selection: SelectionPredicate, limit: int) -> None:
+async def assert_pages_equal_those_of_the_store(
+    cache: WatchCache, selection: SelectionPredicate, request: PageRequest
+) -> None:
     """The store has no indexes, and can read each page at the revision that the cache has used."""
     namespace, accepts = selection.key[0], selection.namespace_filter
-    position = None
+    limit, position = request.limit, None
     while True:
-        page = await cache.read_page(namespace, accepts, PageRequest(limit=limit, position=position), selection.terms)
+        page = await cache.read_page(namespace, accepts, request._replace(position=position), selection.terms)
+        assert request.revision in (None, page.revision)
         expected = await cache.store.list(
             namespace, revision=page.revision, limit=limit, position=position, accepts=accepts
         )
@@ -105,7 +108,7 @@ async def assert_pages_equal_those_of_the_store(cache: WatchCache, selection: Se
         position = decode_continue(page.token)
 
 
-@pytest.mark.parametrize("seed", integration_after(2, range(40)))
+@pytest.mark.parametrize("seed", integration_after(4, range(40)))
 async def test_reads_and_watches_have_the_same_results_with_and_without_indexes(
     kv, store, store_watch, monkeypatch, seed: int
 ):
@@ -134,9 +137,11 @@ async def test_reads_and_watches_have_the_same_results_with_and_without_indexes(
 
     await write(20)
     for _ in range(60):
+        past = dice.choice((None, None, max(cache.revision - dice.randrange(30), 1)))
+        request = PageRequest(past, is_exact=True, limit=dice.choice((0, 0, 1, 2)))
         await asyncio.gather(
             write(dice.choice((0, 1, 3))),
-            assert_pages_equal_those_of_the_store(cache, random_selection(dice), dice.choice((0, 0, 1, 2))),
+            assert_pages_equal_those_of_the_store(cache, random_selection(dice), request),
             watch_twice(random_selection(dice)),
         )
         assert len(cache.indexes) <= limits.indexes
@@ -219,6 +224,22 @@ async def test_a_read_or_a_resumed_watch_examines_only_what_it_returns(filled: W
             assert len(await read(filled, selecting(51), limit=500)) == 1
             assert len((await watch(filled, selecting(52), start)).lines) == 1
         assert count_examined(calls) == 3, title
+
+
+@pytest.mark.pure
+async def test_a_later_page_uses_the_index_after_a_change_and_expires_with_the_store(kv, store, filled: WatchCache):
+    selection = select(labels="instance in (i1,i98)")
+    first = await filled.read_page("", selection.accepts, PageRequest(limit=1), selection.terms)
+    deleted = await store.remove(filled.find("ns98", "p98"))
+    await filled.store_watch.catch_up()
+    request = PageRequest(limit=1, position=decode_continue(first.token))
+    with CountedCalls("apiserver.server") as calls:
+        second = await filled.read_page("", selection.accepts, request, selection.terms)
+    assert [stored.key for stored in second.items] == [deleted.key]
+    assert count_examined(calls) == 1
+    await kv.compact(deleted.revision)
+    with pytest.raises(StatusError, match="continue parameter is too old"):
+        await filled.read_page("", selection.accepts, request, selection.terms)
 
 
 @pytest.mark.pure

@@ -110,11 +110,14 @@ def _read_fields(record_type: type) -> dict[str, Any]:
     unknown: dict[str, Any] = {}
     while True:
         try:
-            return get_type_hints(record_type, vars(sys.modules[record_type.__module__]) | unknown)
+            hints = get_type_hints(record_type, vars(sys.modules[record_type.__module__]) | unknown)
         except NameError as error:  # the type is imported only for type checkers
             unknown[str(error.name)] = Any
         except TypeError:  # and it is generic
             return {}
+        else:
+            # In a compiled module, mypyc replaces a hint that it cannot keep, such as another NamedTuple, with `type`.
+            return {name: Any if hint is type else hint for name, hint in hints.items()}
 
 
 def find_mismatch(name: str, value: Any, hint: Any) -> str:

@@ -33,6 +33,7 @@ from kvcluster.cluster.processes.readiness import (
     PortInUseError,
     build_process_error,
     wait_for_known_leader,
+    wait_while_learner,
     wait_ready,
     wait_unless_exited,
 )
@@ -432,6 +433,8 @@ class ProcessCluster:
         self._planner.save_members(self.members)
         joining = wait_for_known_leader(started) if is_learner else promote(client, id)
         await wait_unless_exited([asyncio.ensure_future(joining)], [started], self.wait_exited)
+        if not is_learner:
+            await wait_while_learner(started)
 
     async def restart_member(self, name: MemberRef) -> bool:
         """Stops a member if it is running, and starts it again. A member that could not rejoin is not stopped.
@@ -588,6 +591,7 @@ class ProcessCluster:
                         f"member {name} is {'not a learner' if membership else 'no longer in the cluster'}"
                     )
                 await promote(client, membership.id)
+                await wait_while_learner(member)
         except TimeoutError:
             raise build_process_error(member, f"did not catch up within {self._ready_s:g} s") from None
 

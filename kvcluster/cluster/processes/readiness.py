@@ -125,6 +125,15 @@ async def wait_for_known_leader(member: MemberProcess) -> None:
         await asyncio.sleep(POLL_S)
 
 
+async def wait_while_learner(member: MemberProcess) -> None:
+    """Waits until a promoted member has applied its own promotion. Until then, it rejects writes as a learner does."""
+    while True:
+        (row,) = await query_members([member])
+        if row.state != "learner":
+            return
+        await asyncio.sleep(POLL_S)
+
+
 async def _until_serving(member: MemberProcess) -> None:
     """Waits until the member accepts connections. Polls quickly, whereas `connect` would back off."""
     path, address = find_socket_path(member.client_url), urlsplit(member.client_url)

@@ -33,9 +33,9 @@ from kvcluster.cluster.processes.readiness import (
     PortInUseError,
     build_process_error,
     wait_for_known_leader,
-    wait_while_learner,
     wait_ready,
     wait_unless_exited,
+    wait_while_learner,
 )
 from kvcluster.cluster.processes.signals import POLL_S, is_running, kill_processes, terminate_processes
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir, default_state_dir

@@ -94,19 +94,25 @@ class NodeValues:
 
     def _compute(self, missing: NodeSet, compute: Callable[[list[NodeInfo]], list[Any]]) -> None:
         index = self._index
-        if self._reads is Reads.RESOURCES and len(index.by_resources) < missing.bit_count():
-            # One node stands for all nodes with the same resources.
+        groups: list[NodeSet] = []
+        if self._reads is Reads.RESOURCES and 2 * len(index.by_resources) < missing.bit_count():
+            # One node stands for all nodes with the same resources. That is worth it if it saves half of the nodes.
             groups = [common for members in index.by_resources.values() if (common := members & missing)]
             slots = [group.bit_length() - 1 for group in groups]
         else:
             slots = slots_of(missing)
-            groups = [1 << slot for slot in slots]
         values = compute(index.nodes_at(slots))
 
         # The cache changes only at the end, because the plugin may fail, and a value may not be hashable.
         partition = restrict(self._partition, self._valid)
-        for value, group in zip(values, groups, strict=True):
-            partition[value] = partition.get(value, 0) | group
+        if values.count(values[0]) == len(values):  # for example, all nodes pass a filter
+            add_nodes(partition, values[0], missing)
+        elif groups:
+            for value, group in zip(values, groups, strict=True):
+                partition[value] = partition.get(value, 0) | group
+        else:
+            for value, slot in zip(values, slots, strict=True):
+                partition[value] = partition.get(value, 0) | 1 << slot
         self._partition = partition
         self._valid |= missing
 

@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 from apiserver.objects.placement import topology_labels
 from apiserver.scheduler.node_index import NodeIndex
 from apiserver.scheduler.node_info import NodeInfo, is_same_for_plugins
+from apiserver.scheduler.node_sets import NodeSet
 from apiserver.scheduler.pod_index import PodIndex
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 
@@ -50,6 +51,7 @@ class ChangeLog:
         self.position = 0
         self._changes: list[NodeChange] = []
         self._dropped = 0
+        self._last_changed: tuple[int, int, NodeSet] = (0, 0, 0)
 
     def retains(self, position: int) -> bool:
         """Returns whether the log still reaches back to this position."""
@@ -58,6 +60,20 @@ class ChangeLog:
     def since(self, position: int) -> list[NodeChange] | None:
         """Returns the changes after a position, or None if the log no longer reaches back to it."""
         return self._changes[position - self._dropped :] if self.retains(position) else None
+
+    def changed_nodes(self, position: int) -> NodeSet | None:
+        """Returns the nodes that have changed after a position, or None if the log no longer reaches back to it."""
+        start, end, changed = self._last_changed
+        if start == position and end == self.position:  # the filter and the scores of a pod ask for the same changes
+            return changed
+        changes = self.since(position)
+        if changes is None:
+            return None
+        changed = 0
+        for change in changes:
+            changed |= 1 << change.slot
+        self._last_changed = position, self.position, changed
+        return changed
 
     def record(self, change: NodeChange, node_count: int) -> None:
         self._changes.append(change)
@@ -71,6 +87,10 @@ class ChangeLog:
 class Cache:
     """The nodes with their pods, and logs of recent changes.
 
+    Args:
+        adds_topology_labels: Whether a binding copies the node's zone and region labels to the pod (the gate
+            PodTopologyLabelsAdmission). An assumed pod must equal the bound pod, or its node changes twice.
+
     Attributes:
         nodes: Immutable NodeInfos, by name.
         index: The same nodes, as sets.
@@ -82,7 +102,8 @@ class Cache:
         nominated: The nominated pods of each node.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, adds_topology_labels: bool = True) -> None:
+        self._adds_topology_labels = adds_topology_labels
         self.nodes: dict[str, NodeInfo] = {}
         self.index = NodeIndex()
         self.pods = PodIndex()
@@ -177,7 +198,8 @@ class Cache:
             raise ValueError(f"pod {pod.name} is on {self.node_of(pod.key)} already")
         self._assumed[pod.key] = node_name
         node = self.nodes.get(node_name)
-        self._place(pod.on_node(node_name, topology_labels(node.labels) if node is not None else {}))
+        labels = topology_labels(node.labels) if node is not None and self._adds_topology_labels else {}
+        self._place(pod.on_node(node_name, labels))
 
     def forget(self, key: PodKey) -> None:
         """Removes an assumed pod whose binding failed, unless the watch has confirmed it."""

@@ -82,15 +82,12 @@ class NodeValues:
         return restrict(self._partition, nodes)
 
     def _invalidate_changed(self) -> None:
-        changes = self._log.since(self._position)
+        changed = self._log.changed_nodes(self._position)
         self._position = self._log.position
-        if changes is None:
+        if changed is None:
             self._valid = 0
-            return
-        changed = 0
-        for change in changes:
-            changed |= 1 << change.slot
-        self._valid &= ~changed
+        else:
+            self._valid &= ~changed
 
     def _compute(self, missing: NodeSet, compute: Callable[[list[NodeInfo]], list[Any]]) -> None:
         index = self._index

@@ -97,7 +97,7 @@ class Simulation:
         others: Collection[Object],
         reschedule: bool,
     ) -> None:
-        self._cache = Cache()
+        self._cache = Cache(adds_topology_labels=self._features.enabled["PodTopologyLabelsAdmission"])
         rng = Random(config.seed)
         profiles = build_profiles(config, None)
         self._cycles = {

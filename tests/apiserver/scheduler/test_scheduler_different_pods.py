@@ -223,3 +223,11 @@ def test_the_percentage_of_a_profile_overrides_that_of_the_configuration():
     assert [profile.percentage_of_nodes_to_score for profile in config.profiles] == [30, 70, 0]
     with pytest.raises(PluginError, match="percentage_of_nodes_to_score 101 is not between 0 and 100"):
         check_config(SchedulerConfig((ProfileConfig(percentage_of_nodes_to_score=101),)))
+
+
+@pytest.mark.parametrize(("version", "labels"), [("1.34", {}), ("1.35", {ZONE: "z0"})])
+def test_an_assumed_pod_has_the_labels_that_a_binding_adds_in_its_version(version: str, labels: dict[str, str]):
+    """Otherwise the bound pod differs from the assumed one, and its node is scored twice."""
+    simulation = Simulation(make_nodes(1), [make_pod("p")], version=version)
+    simulation.run()
+    assert [pod.labels for pod in simulation.nodes[0].pods.values()] == [labels]

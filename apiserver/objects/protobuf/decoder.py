@@ -3,7 +3,7 @@
     pod = decode_message("core.v1.Pod", body)       # without apiVersion and kind, which are in the envelope
 
 The reader of a message is built from the message table (table.py) when it is first needed. It is one loop over the
-bytes, with a dict from tag to field. The loop itself reads scalars and single messages, which are nearly all fields;
+bytes, with a dict from tag to field. The loop itself reads scalars, messages and lists of messages, which are nearly all fields;
 each other field has a function that reads it.
 
 Zero values of fields that Go always writes are left out, as in Go's JSON (`?` in the table). Unknown fields are
@@ -19,7 +19,7 @@ import threading
 from base64 import b64encode
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Any
+from typing import Any, Final
 
 import orjson
 
@@ -51,7 +51,13 @@ MAX_ITEMS, MAX_SCALARS = 10_000, 20_000
 """Maximum number of messages, and of other values, in one list. The limits are the same as for JSON."""
 
 # The ways in which the loop reads a field. For _OTHER, it calls the field's FieldReader.
-_STRING, _MESSAGE, _INT, _BOOLEAN, _OTHER = range(5)
+_STRING: Final = 0
+_MESSAGE: Final = 1
+_INLINE: Final = 2
+_MESSAGES: Final = 3
+_INT: Final = 4
+_BOOLEAN: Final = 5
+_OTHER: Final = 6
 _Entries = dict[int, tuple[int, str, Any, bool]]
 """Tag → (how it is read, name, the function that reads or converts it, whether a zero value is left out)."""
 _MIN_SECONDS, _MAX_SECONDS = -62_135_596_800, 253_402_300_799  # the years 1 to 9999
@@ -108,7 +114,6 @@ def _fill(entries: _Entries, fields: tuple[WireField, ...]) -> None:
 
 def _reader(entries: _Entries, fields: tuple[WireField, ...]) -> Reader:
     names = {field.number: field.name for field in fields}
-    find = entries.get
 
     def read(data: bytes, at: int, end: int, obj: Object, depth: int) -> None:
         if depth > MAX_DEPTH:
@@ -118,38 +123,47 @@ def _reader(entries: _Entries, fields: tuple[WireField, ...]) -> Reader:
             at += 1
             if tag > 127:
                 tag, at = read_varint(data, at - 1)
-            entry = find(tag)
-            if entry is None:
+            try:
+                kind, name, function, drops = entries[tag]
+            except KeyError:
                 if tag >> 3 in names:
-                    raise wrong_wire_type(tag & 7, names[tag >> 3])
+                    raise wrong_wire_type(tag & 7, names[tag >> 3]) from None
                 at = skip(data, at, end, tag)
                 continue
-            kind, name, function, drops = entry
             if kind == _OTHER:
                 at = function(data, at, end, obj, depth)
                 continue
+
+            # The tag is followed by a varint: a number, or the length of a string or a message.
             value = data[at]
             at += 1
             if value > 127:
                 value, at = read_varint(data, at - 1)
-            if kind == _STRING:
-                stop = at + value
-                if stop > end:
-                    raise unexpected_end()
-                if value or not drops:
-                    obj[name] = data[at:stop].decode()
-                at = stop
-            elif kind == _MESSAGE:
-                stop = at + value
-                if stop > end:
-                    raise unexpected_end()
-                inner = obj.get(name)
-                if inner is None:
-                    inner = obj[name] = {}
-                function(data, at, stop, inner, depth + 1)
-                at = stop
-            elif value or not drops:
+            if drops and not value:
+                continue
+            if kind >= _INT:
                 obj[name] = value != 0 if kind == _BOOLEAN else function(value)
+                continue
+
+            stop = at + value
+            if stop > end:
+                raise unexpected_end()
+            if kind == _STRING:
+                obj[name] = data[at:stop].decode()
+            elif kind == _MESSAGES:
+                item: Object = {}
+                function(data, at, stop, item, depth + 1)
+                if name not in obj:
+                    obj[name] = [item]
+                elif len(obj[name]) < MAX_ITEMS:
+                    obj[name].append(item)
+                else:
+                    raise ProtobufError(f"{name} has more than {MAX_ITEMS} items")
+            elif kind == _MESSAGE:
+                function(data, at, stop, obj.setdefault(name, {}), depth + 1)
+            else:
+                function(data, at, stop, obj, depth + 1)
+            at = stop
         if at > end:
             raise unexpected_end()
 
@@ -161,7 +175,7 @@ def _entries(field: WireField) -> list[tuple[int, tuple[int, str, Any, bool]]]:
     kind = field.type
     length, number = field.number << 3 | BYTES, field.number << 3 | VARINT
     if field.inline:
-        return [(length, (_OTHER, field.name, _inline(kind), False))]
+        return [(length, (_INLINE, field.name, reader(kind), False))]
     if kind == "string":
         return [(length, (_STRING, field.name, None, field.drops_zero))]
     if kind == "boolean":
@@ -178,25 +192,16 @@ def _entries(field: WireField) -> list[tuple[int, tuple[int, str, Any, bool]]]:
             (number, (_OTHER, field.name, _numbers(field.name, convert, packed=False), False)),
             (length, (_OTHER, field.name, _numbers(field.name, convert, packed=True), False)),
         ]
+    if kind[0] == "[" and kind[1:-1] in _VALUE_READERS:
+        return [(length, (_OTHER, field.name, _list(field.name, _VALUE_READERS[kind[1:-1]]), False))]
     if kind[0] == "[":
-        return [(length, (_OTHER, field.name, _list(field.name, kind[1:-1]), False))]
+        return [(length, (_MESSAGES, field.name, reader(kind[1:-1]), False))]
     if kind in _VALUE_READERS:
         return [(length, (_OTHER, field.name, _single(field, _VALUE_READERS[kind]), False))]
     return [(length, (_MESSAGE, field.name, reader(kind), False))]
 
 
-# Fields that are neither a scalar nor a single message ----------------------------------------------------------------
-
-
-def _inline(name: str) -> FieldReader:
-    read = reader(name)
-
-    def step(data: bytes, at: int, end: int, obj: Object, depth: int) -> int:
-        at, stop = read_length(data, at, end)
-        read(data, at, stop, obj, depth + 1)
-        return stop
-
-    return step
+# Fields that the loop does not read itself ----------------------------------------------------------------------------
 
 
 def _single(field: WireField, read_value: ValueReader) -> FieldReader:
@@ -212,20 +217,17 @@ def _single(field: WireField, read_value: ValueReader) -> FieldReader:
     return step
 
 
-def _list(name: str, kind: str) -> FieldReader:
-    read_value = _value_reader(kind)
-    limit = MAX_SCALARS if kind in _VALUE_READERS else MAX_ITEMS
-
+def _list(name: str, read_value: ValueReader) -> FieldReader:
     def step(data: bytes, at: int, end: int, obj: Object, depth: int) -> int:
         at, stop = read_length(data, at, end)
         value = read_value(data, at, stop, depth + 1)
         items = obj.get(name)
         if items is None:
             obj[name] = [value]
-        elif len(items) < limit:
+        elif len(items) < MAX_SCALARS:
             items.append(value)
         else:
-            raise ProtobufError(f"{name} has more than {limit} items")
+            raise ProtobufError(f"{name} has more than {MAX_SCALARS} items")
         return stop
 
     return step

@@ -5,8 +5,8 @@
 Fields that the message does not have are left out. The fields are in the order of the object, not of their numbers; protobuf
 allows that. Objects come from the store and are valid, so a type mismatch is a bug and may raise any exception.
 
-Scalar fields mostly have one of a few values ("Always", 30, "TCP"). So each scalar field caches the encoded bytes of the first
-values that it wrote, including the tag, and most of an object is looked up instead of encoded.
+The encoder of a message is one loop over the object. The loop itself writes strings and single messages, which are most
+fields; each other field has a function that writes it.
 
 Upstream: the generated Marshal methods in k8s.io/api (generated.pb.go).
 """
@@ -17,6 +17,7 @@ import struct
 import threading
 from base64 import b64decode
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Any
 
 import orjson
@@ -39,14 +40,11 @@ def encode_message(name: str, obj: Object) -> bytes:
     return writer(name)(obj)
 
 
-_CACHE_LIMIT = 128
-"""The number of encoded values that a scalar field caches, and their maximum length in characters.
+_Entry = tuple[list[bytes] | None, bytes, Any]
+"""How a field is written: its `field_headers`, its tag and its Body.
 
-It is meant for fields with few values, such as a phase; a field of names fills it once. Other values are encoded each
-time.
+A number, a list or a map has None, b"" and its Put instead.
 """
-_Entry = tuple[dict[Any, bytes] | None, Put]
-"""A field's cache of encoded values (None unless it is a scalar), and the function that encodes it."""
 _writers: dict[str, dict[str, Body]] = {version: {} for version in RELEASES}
 """The cache of encoders, by Kubernetes version and message."""
 _building = threading.RLock()
@@ -79,18 +77,17 @@ def _writer(entries: dict[str, _Entry], inlines: list[tuple[int, Body]] | None) 
             entry = find(key)
             if entry is None or value is None:
                 continue
-            cache, put = entry
-            if cache is None:
-                put(value, chunks)
+            headers, tag, function = entry
+            if headers is None:
+                function(value, chunks)
                 continue
-            written = cache.get(value)
-            if written is not None:
-                chunks.append(written)
-                continue
-            begin = len(chunks)
-            put(value, chunks)
-            if len(cache) < _CACHE_LIMIT and (type(value) is not str or len(value) < _CACHE_LIMIT):
-                cache[value] = b"".join(chunks[begin:])
+            body = function(value)
+            size = len(body)
+            if size < 128:
+                chunks.append(headers[size])
+            else:
+                chunks.append(tag + encode_varint(size))
+            chunks.append(body)
         return b"".join(chunks)
 
     def write_with_inlines(obj: Object) -> bytes:
@@ -108,10 +105,14 @@ def _writer(entries: dict[str, _Entry], inlines: list[tuple[int, Body]] | None) 
 
 
 def _entry(field: WireField) -> _Entry:
-    return ({} if field.type in _SCALARS else None), _put(field)
+    kind, number = field.type, field.number
+    if kind in _NUMBERS or kind == "double" or kind[0] in "[{":
+        return None, b"", _put(field)
+    return field_headers(number), tag_of(number, BYTES), value_encoder(kind)
 
 
 def _put(field: WireField) -> Put:
+    """Returns the encoder of a number, a list or a map."""
     kind, number = field.type, field.number
     if kind in _NUMBERS:
         return _put_number(tag_of(number, VARINT), field.drops_zero)
@@ -122,15 +123,10 @@ def _put(field: WireField) -> Put:
         return _put_numbers(tag_of(number, VARINT))
     if kind[0] == "[":
         return _put_list(number, value_encoder(kind[1:-1]))
-    if kind == "{string}":
-        return _put_string_map(number)
-    if kind[0] == "{":
-        return _put_map(number, value_encoder(kind[1:-1]))
-    return put_body(number, value_encoder(kind))
+    return _put_map(number, value_encoder(kind[1:-1]))
 
 
 _NUMBERS = ("boolean", "int32", "int64")
-_SCALARS = (*_NUMBERS, "string", "quantity", "time", "int-or-string")
 
 
 def _put_number(tag: bytes, drops_zero: bool) -> Put:
@@ -174,35 +170,18 @@ def _put_list(number: int, make: Body) -> Put:
 
 
 def _put_map(number: int, make: Body) -> Put:
-    tag = tag_of(number, BYTES)
-    put_key, put_value = put_body(1, str.encode), put_body(2, make)
+    """Returns the encoder of a map, which is a list of messages with a key (1) and a value (2)."""
+    heads, key_heads, value_heads = field_headers(number), field_headers(1), field_headers(2)
 
     def put(values: Object, chunks: Chunks) -> None:
         for key, value in values.items():
-            entry: Chunks = []
-            put_key(key, entry)
-            put_value(value, entry)
-            chunks += (tag, encode_varint(sum(map(len, entry))), *entry)
-
-    return put
-
-
-def _put_string_map(number: int) -> Put:
-    """Returns the encoder of a map from strings to strings, such as labels."""
-    heads, tag = field_headers(number), tag_of(number, BYTES)
-    key_heads, value_heads = field_headers(1), field_headers(2)
-    slow = _put_map(number, str.encode)
-
-    def put(values: Object, chunks: Chunks) -> None:
-        for key, value in values.items():
-            left, right = key.encode(), value.encode()
-            size = len(left) + len(right) + 4
-            if size < 128:
-                chunks += (heads[size], key_heads[len(left)], left, value_heads[len(right)], right)
-            elif len(left) < 128 and len(right) < 128:
-                chunks += (tag, encode_varint(size), key_heads[len(left)], left, value_heads[len(right)], right)
+            key_body = key.encode()
+            value_body = make(value)
+            size = len(key_body) + len(value_body) + 4
+            if size < 128:  # hot path: each length is one byte
+                chunks += (heads[size], key_heads[len(key_body)], key_body, value_heads[len(value_body)], value_body)
             else:
-                slow({key: value}, chunks)
+                chunks.append(delimited(number, delimited(1, key_body) + delimited(2, value_body)))
 
     return put
 
@@ -220,6 +199,7 @@ def _quantity(value: str | int | float) -> bytes:
     return delimited(1, str(value).encode())
 
 
+@lru_cache(maxsize=64)  # parsing takes microseconds, and the writes of one second share their times
 def _time(text: str) -> bytes:
     return _timestamp(int(parse_time(text) // 1), 0)
 

@@ -8,6 +8,8 @@ Upstream: google.golang.org/protobuf/encoding/protowire.
 
 from __future__ import annotations
 
+from functools import cache
+
 from kvcluster.support.encoding.varints import encode_varint, read_varint
 
 VARINT = 0
@@ -85,12 +87,15 @@ def tag_of(number: int, wire_type: int) -> bytes:
     return encode_varint(number << 3 | wire_type)
 
 
+@cache
 def field_headers(number: int) -> list[bytes]:
-    """Returns the encoded tag and length for each length from 0 to 127."""
+    """Returns the encoded tag and length for each length from 0 to 127. The result is read-only."""
     tag = tag_of(number, BYTES)
     return [tag + encode_varint(length) for length in range(128)]
 
 
 def delimited(number: int, body: bytes) -> bytes:
     """Encodes a length-delimited field: tag, length, body."""
+    if len(body) < 128:
+        return field_headers(number)[len(body)] + body
     return b"".join((tag_of(number, BYTES), encode_varint(len(body)), body))

@@ -11,17 +11,18 @@ from __future__ import annotations
 from typing import Any
 
 from apiserver.objects.meta.codec import equal_json
-from apiserver.objects.meta.field_set import LEAF, SELF, Node, make_node, union
+from apiserver.objects.meta.field_set import LEAF, SELF, Node, make_node, sort_steps, union
 from apiserver.objects.meta.shape import LEAF as LEAF_SHAPE
 from apiserver.objects.meta.shape import LIST_MAP, SET, STRUCT, UNKNOWN, Shape, field_set_of
 
 
 def compare(shape: Shape, old: dict[str, Any], new: dict[str, Any]) -> tuple[Node, Node]:
-    """Returns two field sets: (added and changed fields, removed fields)."""
+    """Returns two field sets: (added and changed fields, removed fields). The first is in Kubernetes' order."""
     changed: Node = {}
     removed: Node = {}
     steps = shape.steps
-    for key, value in new.items():
+    for key in sorted(new):
+        value = new[key]
         if key in old:
             before = old[key]
             if before is value:
@@ -92,6 +93,8 @@ def _compare_lists(shape: Shape, old: list[Any], new: list[Any]) -> tuple[Node, 
     for label, values in before.items():
         if label not in after:
             removed[label] = _item_fields(shape, values)
+    if len(changed) > 1:
+        changed = sort_steps(changed)
     return changed, removed
 
 

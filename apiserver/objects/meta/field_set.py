@@ -55,7 +55,10 @@ def make_node(member: bool, steps: Node) -> Node | None:
 
 
 def union(left: Node, right: Node) -> Node:
-    """Returns the union of two sets. The result is `left` itself if `right` is a subset of it."""
+    """Returns the union of two sets. The result is `left` itself if `right` is a subset of it.
+
+    If both sets are in Kubernetes' order (`sort_field_set`), so is the result.
+    """
     if not left:
         return right
     joined = left
@@ -68,7 +71,7 @@ def union(left: Node, right: Node) -> Node:
             if joined is left:
                 joined = dict(left)
             joined[label] = both
-    return joined
+    return sort_steps(joined) if len(joined) > len(left) else joined
 
 
 def _union_nodes(left: Node, right: Node) -> Node:
@@ -176,18 +179,22 @@ _KINDS = {"f": 0, "k": 1, "v": 2, "i": 3}
 
 
 def sort_field_set(node: Node) -> Node:
-    """Sorts the steps of a set in Kubernetes' order. Returns `node` itself if it is already sorted."""
-    known = tuple(node)
-    labels = _sorted_cached(known) if len(known) <= MAX_CACHED_STEPS else _sorted(known)
-    made = node if labels == known else {label: node[label] for label in labels}
-    for label in labels:
-        inner = node[label]
+    """Sorts the steps of a set in Kubernetes' order, at all levels. Returns `node` itself if it is already sorted."""
+    made = sort_steps(node)
+    for label, inner in node.items():
         ordered = sort_field_set(inner) if inner else inner
         if ordered is not inner:
             if made is node:
                 made = dict(node)
             made[label] = ordered
     return made
+
+
+def sort_steps(node: Node) -> Node:
+    """Works like `sort_field_set`, but only on the first level."""
+    known = tuple(node)
+    labels = _sorted_cached(known) if len(known) <= MAX_CACHED_STEPS else _sorted(known)
+    return node if labels == known else {label: node[label] for label in labels}
 
 
 def _sorted(labels: tuple[str, ...]) -> tuple[str, ...]:

@@ -248,6 +248,7 @@ def _compare_others(
 
 # Update ---------------------------------------------------------------------------------------------------------------
 
+
 _specs: ResultCache[Node] = ResultCache()
 
 
@@ -261,7 +262,7 @@ def _fields_of_new(shape: Shape, obj: Object) -> Node:
 
 
 def _fields_of(shape: Shape, obj: Object) -> Node:
-    """Returns the sorted `_fields_of_new` without those of the server.
+    """Returns the `_fields_of_new` without those of the server.
 
     The fields are cached for each spec of a built-in kind. The shapes of custom resources can change.
     """
@@ -270,15 +271,15 @@ def _fields_of(shape: Shape, obj: Object) -> Node:
     rest.pop("kind", None)
     spec = rest.get("spec")
     if type(spec) is not dict or not spec or not shape.type.present:
-        return sort_field_set(_strip_server_fields(_fields_of_new(shape, rest)))
+        return _strip_server_fields(_fields_of_new(shape, rest))
     key = _specs.key_of(shape, rest.pop("spec"))
     known = _specs.find(key)
     if known is None:
-        known = _specs.put(key, sort_field_set(_fields_of_new(shape, {"spec": spec})))
+        known = _specs.put(key, _fields_of_new(shape, {"spec": spec}))
     metadata = {name: value for name, value in rest.pop("metadata", {}).items() if name not in _SERVER_METADATA}
-    fields = sort_field_set(_fields_of_new(shape, rest)) if rest else {}
+    fields = _fields_of_new(shape, rest) if rest else {}
     if metadata:
-        fields["f:metadata"] = sort_field_set(compare(shape.fields["metadata"], {}, metadata)[0])
+        fields["f:metadata"] = compare(shape.fields["metadata"], {}, metadata)[0]
     return dict(sorted({**fields, **known}.items())) if rest else fields | known
 
 
@@ -352,8 +353,6 @@ def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: Wr
         managed = _remove_ownership(managed, changed, writer.api_version, keep=manager)
         previous = managed.get(manager)
         fields = changed if previous is None else union(previous.fields, changed)
-        if previous is None or fields is not previous.fields:  # the manager has gained fields
-            fields = sort_field_set(fields)
         managed[manager] = Owned(fields, writer.now, writer.api_version)
     return managed
 
@@ -392,7 +391,7 @@ def _cap_update_entries(managed: Managed) -> Managed:
             left[bucket] = left.pop(first)
         if manager != bucket:
             del left[manager]
-        left[bucket] = Owned(sort_field_set(union(owned.fields, left[bucket].fields)), owned.time, version)
+        left[bucket] = Owned(union(owned.fields, left[bucket].fields), owned.time, version)
         count -= 1
     return left
 
@@ -419,7 +418,7 @@ def apply_configuration(
     known, others = _find_other_versions(shape, bare, stored, writer)
     managed = _adapt_to_schemas(shape, known, others)
     if not stored and live:
-        fields = sort_field_set(_strip_server_fields(writer.writable(_fields_of_new(shape, live))))
+        fields = _strip_server_fields(writer.writable(_fields_of_new(shape, live)))
         before = writer._replace(name=BEFORE_FIRST_APPLY).manager(UPDATE)
         managed = {before: Owned(fields, writer.now, writer.api_version)} if fields else {}
     try:

@@ -20,7 +20,7 @@ from typing import Any
 import orjson
 
 from apiserver.objects.meta.field_set import LEAF as LEAF_NODE
-from apiserver.objects.meta.field_set import SELF, Node, item_label
+from apiserver.objects.meta.field_set import SELF, Node, item_label, sort_steps
 from apiserver.objects.meta.result_cache import SizedCache
 from apiserver.objects.meta.schema import BOOLEAN, INT32, INT64, RAW, STRING, Field, Type
 from apiserver.objects.meta.schema import LIST as LIST_TYPE
@@ -36,6 +36,8 @@ Names of containers, ports and conditions recur; once the cache is full, further
 """
 MAX_LABEL_CHARS = 256
 """Maximum length of a value whose label is cached. It covers every DNS name, and bounds the memory of the cache."""
+MAX_LAYOUTS = 256
+"""Maximum number of cached layouts per struct. Objects use few combinations of its fields; further ones are built each time."""
 _USUAL_CLASSES: dict[str, type] = {
     STRUCT_TYPE: dict, MAP_TYPE: dict, LIST_TYPE: list, STRING: str, INT32: int, INT64: int, BOOLEAN: bool,
 }  # fmt: skip
@@ -51,14 +53,15 @@ class Shape:
         steps: The label and the shape of each field.
         has_optional_keys: Whether it has a LIST_MAP, at any depth, whose items may lack all keys.
         labels: A cache of the labels of items, such as `k:{"name":"c"}`.
+        layouts: A cache of `find_layout`.
         fitting: The JSON of the fields that `fits_shape` has accepted.
         usual_class: The Python class of most valid values, or None.
         scalar_class: The same class, unless it is dict or list. All of its values are valid.
     """
 
     __slots__ = (
-        "fields", "fitting", "has_optional_keys", "item", "keys", "key_defaults", "kind", "labels", "name",
-        "scalar_class", "steps", "type", "usual_class",
+        "fields", "fitting", "has_optional_keys", "item", "keys", "key_defaults", "kind", "labels", "layouts",
+        "name", "scalar_class", "steps", "type", "usual_class",
     )  # fmt: skip
 
     def __init__(self, kind: int, type_: Type) -> None:
@@ -75,6 +78,7 @@ class Shape:
         self.fitting: SizedCache[bool] = SizedCache()
         self.labels: dict[Any, str] = {}
         self.steps: dict[str, tuple[str, Shape]] = {}
+        self.layouts: dict[tuple[str, ...], tuple[Node, list[tuple[str, str, Shape]]]] = {}
 
     def __repr__(self) -> str:
         return f"Shape({self.kind}, {self.name})"
@@ -92,6 +96,23 @@ class Shape:
         if name in self.fields:
             self.steps[name] = step
         return step
+
+    def find_layout(self, names: tuple[str, ...]) -> tuple[Node, list[tuple[str, str, Shape]]]:
+        """Returns what all values of a STRUCT with these fields have in common, such as all variables with a name and a value.
+
+        That is their sorted field set, in which each field is a leaf; and the name, label and shape of each field that can
+        have fields below it. The result is cached in `layouts` if the schema names all fields.
+        """
+        node: Node = {SELF: LEAF_NODE}
+        nested = []
+        for name in sorted(names):
+            label, below = self.steps.get(name) or self.find_step(name)
+            node[label] = LEAF_NODE
+            if below.kind != LEAF:
+                nested.append((name, label, below))
+        if len(self.layouts) < MAX_LAYOUTS and self.fields.keys() >= set(names):
+            self.layouts[names] = node, nested
+        return node, nested
 
     def label_of(self, item: Any) -> str:
         """Returns the label of an item of a SET or a LIST_MAP."""
@@ -190,7 +211,7 @@ def _kind_of(type_: Type, list_type: str, is_custom: bool) -> int:
 
 
 def field_set_of(shape: Shape, value: Any) -> Node:
-    """Returns the field set of a new value."""
+    """Returns the field set of a new value, in Kubernetes' order. In that order, `.` is first and fields sort by name."""
     kind = shape.kind
     if kind == LEAF or not value:
         return LEAF_NODE
@@ -198,17 +219,19 @@ def field_set_of(shape: Shape, value: Any) -> Node:
         return _items_added(shape, value) if type(value) is list else LEAF_NODE
     if type(value) is not dict:
         return LEAF_NODE
-    node: Node = {SELF: LEAF_NODE}
     if kind == STRUCT:
-        steps = shape.steps
-        for key, inner in value.items():
-            label, below = steps.get(key) or shape.find_step(key)
-            node[label] = LEAF_NODE if below.kind == LEAF else field_set_of(below, inner)
-    else:
-        item = shape.item if kind == MAP else shape  # everything inside a DEDUCED value is DEDUCED too
-        is_leaf = item is None or item.kind == LEAF
-        for key, inner in value.items():
-            node[f"f:{key}"] = LEAF_NODE if is_leaf or item is None else field_set_of(item, inner)
+        names = tuple(value)
+        node, nested = shape.layouts.get(names) or shape.find_layout(names)
+        if nested:
+            node = node.copy()
+            for name, label, below in nested:
+                node[label] = field_set_of(below, value[name])
+        return node
+    node = {SELF: LEAF_NODE}
+    item = shape.item if kind == MAP else shape  # everything inside a DEDUCED value is DEDUCED too
+    is_leaf = item is None or item.kind == LEAF
+    for key in sorted(value):
+        node[f"f:{key}"] = LEAF_NODE if is_leaf or item is None else field_set_of(item, value[key])
     return node
 
 
@@ -218,4 +241,4 @@ def _items_added(shape: Shape, items: list[Any]) -> Node:
     for member in items:
         label = shape.label_of(member)  # duplicate items are owned as one value
         node[label] = LEAF_NODE if item is None or label in node else field_set_of(item, member)
-    return node
+    return sort_steps(node) if len(items) > 1 else node

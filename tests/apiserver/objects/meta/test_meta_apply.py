@@ -13,7 +13,7 @@ from apiserver.errors import StatusError
 from apiserver.objects.meta import Types
 from apiserver.objects.meta.apply_merge import find_schema_errors
 from apiserver.objects.meta.compare import compare
-from apiserver.objects.meta.field_set import set_of_path, union
+from apiserver.objects.meta.field_set import set_of_path, sort_field_set, union
 from apiserver.objects.meta.managed_fields import (
     WriteContext,
     apply_configuration,
@@ -532,3 +532,29 @@ def test_problems_below_long_keys_are_shortened():
     problems = find_schema_errors(SHAPE, config)
     assert len(problems) == 100
     assert max(map(len, problems)) < 1100
+
+
+NAMES = st.sampled_from(["b", "a", "B", "a-b", "a b", "ä"])
+STRING_MAPS = st.dictionaries(NAMES, NAMES, max_size=3)
+PORTS = st.fixed_dictionaries({"port": st.sampled_from([9, 80, 100])}, optional={"name": NAMES})
+ITEMS = st.fixed_dictionaries({"name": NAMES}, optional={"limits": STRING_MAPS, "image": NAMES})
+GROUPS = st.fixed_dictionaries({"name": NAMES, "members": st.lists(NAMES, max_size=3)})
+SPECS = st.fixed_dictionaries(
+    {},
+    optional={
+        "text": NAMES,
+        "ports": st.lists(PORTS, max_size=3),
+        "items": st.lists(ITEMS, max_size=3),
+        "groups": st.lists(GROUPS, max_size=2),
+    },
+)
+
+
+@given(SPECS, STRING_MAPS, SPECS, STRING_MAPS)
+def test_creates_and_updates_write_their_fields_in_the_order_of_kubernetes(spec, data, new_spec, new_data):
+    """They build their sets in that order, and never sort a whole set."""
+    created = thing(spec=spec, data=data)
+    created["metadata"]["managedFields"] = create_entries(SHAPE, created, writer())
+    for obj in (created, *(update(created, name, spec=new_spec, data=new_data) for name in ("one", "other"))):
+        for fields in owned(obj).values():
+            assert json.dumps(fields) == json.dumps(sort_field_set(fields))

@@ -184,12 +184,15 @@ def check_env_name(value: str) -> list[str]:
     return ["a valid environment variable name must consist only of printable ASCII characters other than '='"]
 
 
+_LOWERCASE_LETTER = re.compile("[a-z]")
+
+
 def check_port_name(value: str) -> list[str]:
     """Validates the name of a container port: an IANA service name (RFC 6335)."""
     problems = ["must be no more than 15 characters"] if len(value) > 15 else []
     if not _PORT_NAME.fullmatch(value):
         problems.append("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)")
-    if not any("a" <= char <= "z" for char in value):
+    if not _LOWERCASE_LETTER.search(value):
         problems.append("must contain at least one letter (a-z)")
     if "--" in value:
         problems.append("must not contain consecutive hyphens")

@@ -27,19 +27,24 @@ class _Plan(NamedTuple):
     Attributes:
         nested: For each field that contains such a struct: its plan, and whether the field is a STRUCT, LIST or MAP.
         collections: The lists and maps that are always present.
-        sufficient: The fields with which the struct is complete, or None if their values must be visited.
+        present: The fields that are always present.
+        visited: The names in `nested` and `collections`. A struct with all of `present` and none of these is complete.
     """
 
     type: Type
     nested: dict[str, tuple[_Plan, str]]
     collections: tuple[str, ...]
-    sufficient: frozenset[str] | None
+    present: frozenset[str]
+    visited: frozenset[str]
 
 
-def with_zero_values(obj: Object, type_: Type) -> Object:
-    """Returns the object with all fields that Go writes. A custom resource has no such fields."""
+def with_zero_values(obj: Object, type_: Type, known: Object | None = None) -> Object:
+    """Returns the object with all fields that Go writes. A custom resource has no such fields.
+
+    Top-level fields that it shares with `known`, a stored object, are skipped.
+    """
     plan = _find_plan(type_) if type_.present else None
-    return obj if plan is None else _complete(obj, plan, False, _NOTHING)
+    return obj if plan is None else _complete(obj, plan, False, known or _NOTHING)
 
 
 def after_protobuf(obj: Object, type_: Type, known: Object | None = None) -> Object:
@@ -52,19 +57,19 @@ def after_protobuf(obj: Object, type_: Type, known: Object | None = None) -> Obj
 
 
 def _complete(obj: Object, plan: _Plan, drops_empty: bool, known: Object) -> Object:
-    type_, nested, collections, _ = plan
+    type_, nested, collections, _, _ = plan
     result = obj
     for name in obj:
         if name in nested and (value := obj[name]) is not None and value is not known.get(name):
             inner, kind = nested[name]
             completed: Any = value
-            sufficient = inner.sufficient  # hot path: most structs need no call
+            _, _, _, present, visited = inner  # hot path: most structs need no call
             if kind is STRUCT:
-                if sufficient is None or not sufficient <= value.keys():
+                if not visited.isdisjoint(value) or (present and not present <= value.keys()):
                     completed = _complete(value, inner, drops_empty, _NOTHING)
             else:
                 for key, item in enumerate(value) if kind is LIST else value.items():
-                    if sufficient is not None and sufficient <= item.keys():
+                    if visited.isdisjoint(item) and (not present or present <= item.keys()):
                         continue
                     if (completed_item := _complete(item, inner, drops_empty, _NOTHING)) is not item:
                         completed = completed.copy() if completed is value else completed
@@ -91,5 +96,6 @@ def _find_plan(type_: Type) -> _Plan | None:
         if inner.kind is STRUCT and inner is not type_ and (plan := _find_plan(inner)) is not None:
             nested[name] = plan, field.type.kind
     collections = tuple(name for name in type_.present if type_.fields[name].type.kind in (LIST, MAP))
-    sufficient = None if nested or collections else frozenset(type_.present)
-    return _Plan(type_, nested, collections, sufficient) if nested or type_.present else None
+    if not nested and not type_.present:
+        return None
+    return _Plan(type_, nested, collections, frozenset(type_.present), frozenset((*nested, *collections)))

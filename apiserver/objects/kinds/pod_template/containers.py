@@ -323,10 +323,15 @@ def host_network_ports(spec: Object, path: str) -> list[Cause]:
 # Mounts and devices ---------------------------------------------------------------------------------------------------
 
 
+_PLAIN_MOUNT = frozenset(("name", "mountPath", "readOnly"))
+"""Most mounts have only these fields."""
+
+
 def _validate_mounts(container: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
     target_paths: set[str] = set()
-    devices = container.get("volumeDevices") or ()
-    device_names = {device.get("name", ""): device.get("devicePath", "") for device in devices}
+    device_names = {}
+    for device in container.get("volumeDevices") or ():
+        device_names[device.get("name", "")] = device.get("devicePath", "")
     device_paths = frozenset(device_names.values())
     for index, mount in enumerate(container["volumeMounts"]):
         name, target_path = mount.get("name", ""), mount.get("mountPath", "")
@@ -344,6 +349,8 @@ def _validate_mounts(container: Object, path: str, volumes: Mapping[str, Object]
         if target_path in device_paths:
             why = "must not already exist as a path in volumeDevices"
             yield invalid(f"{path}[{index}].mountPath", target_path, why)
+        if mount.keys() <= _PLAIN_MOUNT:
+            continue
         for field in ("subPath", "subPathExpr"):
             if mount.get(field):
                 yield from descending_path(mount[field], f"{path}.{field}")  # Kubernetes omits some indexes
@@ -429,7 +436,8 @@ def warnings_for_containers(spec: Object, path: str) -> list[str]:
             if resources:
                 for name in ("memory", "ephemeral-storage"):
                     for kind in ("limits", "requests"):
-                        warnings += warnings_for_fractions(resources.get(kind), f"{where}.resources.{kind}", name)
+                        if name in (resources.get(kind) or ()):
+                            warnings += warnings_for_fractions(resources[kind], f"{where}.resources.{kind}", name)
             if "env" in container:
                 warnings += warnings_for_environment(container["env"] or [], f"{where}.env")
             for position, port in enumerate(container.get("ports") or ()):

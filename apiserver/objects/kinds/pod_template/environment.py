@@ -31,7 +31,9 @@ _TWO_SOURCES = "may not have more than one field specified at a time"
 
 def default_environment(variables: list[Object]) -> None:
     for variable in variables:
-        source = variable.get("valueFrom") or {}
+        source = variable.get("valueFrom")
+        if not source:
+            continue
         default_field_ref(source)
         if source.get("fileKeyRef") is not None:
             source["fileKeyRef"].setdefault("optional", False)

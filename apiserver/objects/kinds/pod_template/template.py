@@ -333,20 +333,9 @@ def warnings_for_name(obj: Object, old: Object | None, used_in: str) -> list[str
     return [f"metadata.name: {message}: [{' '.join(check_dns1123_label(name))}]"]
 
 
-_warnings_cache: ResultCache[list[str]] = ResultCache()
-
-
 def warnings_for_pod_template(template: Object, path: str) -> list[str]:
     """Returns the warnings for a pod template at `path`, such as "spec.template"; "" for a pod itself."""
     spec, annotations = template.get("spec") or {}, (template.get("metadata") or {}).get("annotations") or {}
-    if annotations:
-        return _warnings_for_spec(spec, annotations, path)
-    key = _warnings_cache.key_of(path, spec)
-    cached = _warnings_cache.find(key)
-    return list(_warnings_cache.put(key, _warnings_for_spec(spec, {}, path)) if cached is None else cached)
-
-
-def _warnings_for_spec(spec: Object, annotations: Object, path: str) -> list[str]:
     inner = f"{path}.spec" if path else "spec"
     where = f"{path}.metadata.annotations" if path else "metadata.annotations"
     warnings = warnings_for_node_selection(spec, inner)

@@ -47,7 +47,7 @@ _SOURCE_DEFAULTS: dict[str, Object] = {
 
 def default_volume(volume: Object) -> None:
     """Sets the defaults of a volume. A volume without a source becomes an emptyDir."""
-    if all(key == "name" for key in volume):
+    if volume.keys() <= {"name"}:
         volume["emptyDir"] = {}
     for kind in ("secret", "configMap", "downwardAPI", "projected"):
         if kind in volume:
@@ -160,6 +160,9 @@ def warnings_for_volumes(volumes: list[Object], path: str) -> list[str]:
             where = f"{path}[{index}].ephemeral.volumeClaimTemplate.spec"
             warnings += warnings_for_claim_spec(claim.get("spec") or {}, where)
     for volume in volumes:
+        if "projected" not in volume:
+            warnings += _warnings_for_files(volume)
+            continue
         key = _warnings_cache.key_of("", volume)  # nearly every pod has the same service account volume
         cached = _warnings_cache.find(key)
         warnings += _warnings_cache.put(key, [*_warnings_for_files(volume)]) if cached is None else cached
@@ -168,11 +171,15 @@ def warnings_for_volumes(volumes: list[Object], path: str) -> list[str]:
 
 def _warnings_for_files(volume: Object) -> Iterator[str]:
     """Warns about files whose paths overlap, and about empty sources of a projected volume."""
+    listing_kinds = [
+        kind for kind in ("configMap", "secret", "downwardAPI") if kind in volume and volume[kind].get("items")
+    ]
+    if not listing_kinds and "projected" not in volume:
+        return
     name = f"volume {shown(volume.get('name', ''))}"
-    for kind in ("configMap", "secret", "downwardAPI"):
-        if kind in volume:
-            for overlap in _find_overlaps([(path, "") for path in projected_paths(volume[kind])]):
-                yield f"{name} ({_describe(kind, volume[kind])}): overlapping paths: {overlap}"
+    for kind in listing_kinds:
+        for overlap in _find_overlaps([(path, "") for path in projected_paths(volume[kind])]):
+            yield f"{name} ({_describe(kind, volume[kind])}): overlapping paths: {overlap}"
     files: list[tuple[str, str]] = []
     for entry in (volume.get("projected") or {}).get("sources") or ():
         if not entry:

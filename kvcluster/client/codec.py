@@ -69,19 +69,28 @@ def build_txn(compare: Sequence[Compare], success: Sequence[Op], failure: Sequen
 
 def build_put_if(key: bytes, value: bytes, mod_revision: int, lease: int) -> pb.TxnRequest:
     """Builds the compare-and-swap that Kubernetes' storage uses: put if mod_revision matches, else read the key."""
-    return _build_if(key, mod_revision, pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease)))
+    request = _build_if(key, mod_revision)
+    put = request.success.add().request_put
+    put.key = key
+    put.value = value
+    put.lease = lease
+    return request
 
 
 def build_delete_if(key: bytes, mod_revision: int) -> pb.TxnRequest:
-    return _build_if(key, mod_revision, pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key)))
+    request = _build_if(key, mod_revision)
+    request.success.add().request_delete_range.key = key
+    return request
 
 
-def _build_if(key: bytes, mod_revision: int, op: pb.RequestOp) -> pb.TxnRequest:
+def _build_if(key: bytes, mod_revision: int) -> pb.TxnRequest:
+    """Builds a transaction without its `success`. It is filled in place, because a constructor copies each nested message."""
     if mod_revision is None:  # protobuf rejects every other wrong type, but would take this for 0
         raise TypeError("mod_revision None: expected a whole number")
-    compare = pb.Compare(key=key, target=pb.Compare.MOD, result=pb.Compare.EQUAL, mod_revision=mod_revision)
-    read = pb.RequestOp(request_range=pb.RangeRequest(key=key))
-    return pb.TxnRequest(compare=[compare], success=[op], failure=[read])
+    request = pb.TxnRequest()
+    request.compare.add(key=key, target=pb.Compare.MOD, result=pb.Compare.EQUAL, mod_revision=mod_revision)
+    request.failure.add().request_range.key = key
+    return request
 
 
 def _build_compare(compare: Compare) -> pb.Compare:

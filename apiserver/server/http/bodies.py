@@ -33,6 +33,7 @@ from apiserver.objects.meta import (
     decode_patch,
     decode_yaml,
     encode,
+    equal_json,
     forbidden,
     go_format,
     json_patch,
@@ -171,7 +172,9 @@ async def read_object(
     if media == PROTOBUF:
         obj = await offload(len(request.body), _decode, request.body, resource.schema_name, resource.kind)
         check_type_meta(obj, resource.group, resource.version, resource.kind)
-        obj = with_zero_values(obj, resource.schema)
+        if known is not None:
+            _share_equal_fields(obj, known)
+        obj = with_zero_values(obj, resource.schema, known)
     else:
         decode = partial(
             decode_body, resource, request.body, yaml=media == YAML, field_validation=field_validation, known=known
@@ -182,6 +185,19 @@ async def read_object(
     if "ownerReferences" in obj["metadata"]:
         drop_duplicate_owners(obj, request.warnings.append)
     return obj
+
+
+def _share_equal_fields(obj: Object, known: Object) -> None:
+    """Replaces the spec, the status and the managedFields of a decoded protobuf message with equal ones of `known`.
+
+    Later steps recognize them by identity, and neither copy, default, compare nor encode them again.
+    """
+    for name in ("spec", "status"):
+        if name in obj and name in known and equal_json(obj[name], known[name]):
+            obj[name] = known[name]
+    entries = known["metadata"].get("managedFields")
+    if entries and "metadata" in obj and obj["metadata"].get("managedFields") == entries:
+        obj["metadata"]["managedFields"] = entries
 
 
 async def read_subresource_body(

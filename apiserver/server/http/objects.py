@@ -135,8 +135,8 @@ async def update(registry: Registry, request: Request, target: RequestTarget) ->
 
     def change(old: Object) -> Object:
         # Copy the new fields: the registry mutates them, and may call this again on a conflict.
-        updated: Object = {name: value if value is old.get(name) else deep_copy(value) for name, value in obj.items()}
-        updated["metadata"] = dict(updated["metadata"])
+        updated = _copy_new_fields({**obj, "metadata": None}, old)
+        updated["metadata"] = _copy_new_fields(obj["metadata"], old.get("metadata") or {})
         return updated
 
     write = Write(resource, target.namespace, target.name, change, target.subresource, options.write, is_replaced=True)
@@ -144,6 +144,15 @@ async def update(registry: Registry, request: Request, target: RequestTarget) ->
         return responder.object(await registry.update(write))
     stored, is_created = await registry.update_or_create(write)
     return responder.object(stored, 201 if is_created else 200)
+
+
+def _copy_new_fields(obj: Object, old: Object) -> Object:
+    """Copies an object or its metadata. The values that it shares with `old` stay shared."""
+    copy = obj.copy()
+    for name, value in obj.items():
+        if isinstance(value, dict | list) and value is not old.get(name):
+            copy[name] = deep_copy(value)
+    return copy
 
 
 async def patch(registry: Registry, request: Request, target: RequestTarget) -> Response:

@@ -447,11 +447,22 @@ def _list_tail(resource: Resource, items: Sequence[Stored]) -> bytes:
 
 
 def protobuf_message(resource: Resource, stored: Stored) -> bytes:
-    """Returns the object's protobuf message, without an envelope."""
-    message = stored.message
-    if message is None:
-        message = stored.message = encode_message(resource.schema_name, stored.obj)
-    return message
+    """Returns the object's protobuf message, without an envelope.
+
+    A message is the concatenation of its fields. The spec is encoded separately, because it is most of a pod, and few
+    writes change it: the next version of the object usually takes over its bytes.
+    """
+    name = resource.schema_name
+    # Local variables, because this may run in a thread while the watch cache drops the encoded forms.
+    around_spec, spec = stored.message, stored.spec_message
+    if around_spec is None or spec is None:
+        others = stored.obj.copy()
+        metadata = encode_message(name, {"metadata": others.pop("metadata")})
+        spec_value = others.pop("spec", None)
+        if spec is None:
+            spec = stored.spec_message = encode_message(name, {"spec": spec_value})
+        around_spec = stored.message = metadata, encode_message(name, others)
+    return b"".join((around_spec[0], spec, around_spec[1]))
 
 
 async def encode_messages(resource: Resource, items: Sequence[Stored]) -> None:

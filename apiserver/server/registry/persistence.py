@@ -241,7 +241,11 @@ class Persistence(ServedResources):
                 cache.cancel_expected(key)
         if stored is None:
             return None
-        return stored if cache is None else cache.add(stored, obj)
+        if cache is not None:
+            stored = cache.add(stored, obj)
+        if old is not None and old.spec_message is not None:
+            stored.share_spec_message_with(old)
+        return stored
 
 
 def _unstored(key: bytes, obj: Object, sent_version: str) -> Stored:

@@ -388,7 +388,7 @@ class Registry(Persistence):
         resource = served if served.is_custom else served.stored
         marked: Stored | None = None
         for _ in range(MAX_CONFLICTS):
-            old = self.find_newest(resource, namespace, name) or await self.store(resource).find(namespace, name)
+            old = await self.read_newest(resource, namespace, name)
             if old is None and marked is not None:
                 return marked, True  # another client finished the deletion
             if old is None:

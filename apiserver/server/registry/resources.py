@@ -181,10 +181,12 @@ class ServedResources:
             raise not_found((named_as or resource).group, resource.plural, name)
         return stored if resource.hub is None else await self.view(resource, stored, is_fresh=revision is None)
 
-    def find_newest(self, resource: Resource, namespace: str, name: str) -> Stored | None:
-        """Returns the newest state of an object from the cache, or None if it is missing or `get` would have to wait."""
+    async def read_newest(self, resource: Resource, namespace: str, name: str) -> Stored | None:
+        """Returns the newest state of an object in the storage version, or None. Unlike `get`, it starts no watch cache."""
         cache = None if resource.hub is not None else self._caches.get(resource.storage_prefix)
-        return None if cache is None else cache.find_newest(namespace, name)
+        if cache is None or not cache.is_listed:
+            return await self.store(resource).find(namespace, name)
+        return await cache.read(namespace, name)
 
     def peek(self, resource: Resource, namespace: str, name: str) -> Object | None:
         """Returns an object if it is in memory in this version, perhaps in an older state. It is read-only."""

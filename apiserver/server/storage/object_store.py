@@ -134,8 +134,10 @@ class ObjectStore:
 
     async def remove(self, old: Stored) -> Stored | None:
         """Deletes an object. Returns its last state at the deletion's revision, or None if it has changed since `old`."""
+        # The event of the deletion may arrive before the response. The watch cache then drops the decoded forms of `old`.
+        last = old.at(old.revision)
         result = await delete_if_unchanged(self.kv, old.key, mod_revision=old.revision)
-        return old.at(self._written(result)) if result.succeeded else None
+        return last.at(self._written(result)) if result.succeeded else None
 
     def _written(self, result: PutIfResult) -> int:
         self._on_write(result.revision)

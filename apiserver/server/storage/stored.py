@@ -110,20 +110,22 @@ class Stored:
         key: The key in the store.
         revision: The resourceVersion, or 0 if the object was not stored (dry run).
         origin: For an object in another version, the object in the storage version.
-        message: The object in protobuf, set by the first caller that encodes it.
+        message: The fields before and after the spec in protobuf, set by the first caller that encodes the object.
+        spec_message: The field `spec` in protobuf. Versions of the object share it while the spec does not change.
         is_checked: Whether this server has defaulted and validated the object, so that unchanged fields need neither.
     """
 
     __slots__ = (
-        "key", "revision", "origin", "message", "_value", "is_checked", "_encoded", "_obj", "_shared", "_labels", "_views",
-        "__weakref__",
+        "key", "revision", "origin", "message", "spec_message", "_value", "is_checked", "_encoded", "_obj", "_shared",
+        "_labels", "_views", "__weakref__",
     )  # fmt: skip
 
     def __init__(self, key: bytes, value: bytes, revision: int, origin: Stored | None = None) -> None:
         self.key = key
         self.revision = revision
         self.origin = origin
-        self.message: bytes | None = None
+        self.message: tuple[bytes, bytes] | None = None
+        self.spec_message: bytes | None = None
         self._value: bytes | Packed = value
         self.is_checked = False
         self._encoded: bytes | None = None
@@ -214,9 +216,19 @@ class Stored:
         return shared
 
     def share_subtrees_with(self, former: Stored) -> None:
-        """Computes `shared` now if informers used it in the previous version, `former`, and reuses its subtrees."""
+        """Computes `shared` now if informers used it in the previous version, `former`, and reuses its subtrees.
+
+        The protobuf of an unchanged spec is reused, too.
+        """
+        if former.spec_message is not None:
+            self.share_spec_message_with(former)
         if former._shared is not None:
             self._share(former)
+
+    def share_spec_message_with(self, former: Stored) -> None:
+        """Takes `spec_message` from the previous version, `former`, if the write has kept its spec."""
+        if self._obj is not None and former._obj is not None and self._obj.get("spec") is former._obj.get("spec"):
+            self.spec_message = former.spec_message
 
     @property
     def content(self) -> Object:
@@ -241,7 +253,7 @@ class Stored:
         """Drops everything but the stored bytes, for objects that are rarely read again."""
         self._encoded = self._obj = self._shared = None
         self._views = None
-        self.message = None
+        self.message = self.spec_message = None
 
     def view(
         self, key: Hashable, convert: Callable[[Object], Object], is_same: Callable[[Object], bool] | None = None
@@ -277,6 +289,11 @@ class Stored:
     def at(self, revision: int) -> Stored:
         """Returns the same object with another revision, such as that of its deletion."""
         stored = Stored(self.key, self.value, revision)
+        stored.spec_message = self.spec_message
+        if self.spec_message is not None and self._obj is not None:  # the other fields will be encoded again
+            metadata = {**self._obj["metadata"], "resourceVersion": str(revision)}
+            stored._obj = {**self._obj, "metadata": metadata}
+            _recent.add(stored, MAX_RECENT, MAX_RECENT_BYTES)
         if self._shared is not None:
             metadata = {**self._shared["metadata"], "resourceVersion": str(revision)}
             stored._shared = {**self._shared, "metadata": metadata}

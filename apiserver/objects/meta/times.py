@@ -63,6 +63,11 @@ def parse_time(text: str, layout: str = "2006-01-02T15:04:05Z07:00") -> float:
         if valid is not None:
             raise ValueError(f'parsing time "{text}": extra text: "{text[valid.end() :]}"')
         raise ValueError(f'parsing time "{text}" as "{layout}": cannot parse "{text}" as "2006"')
+    if len(text) == 20 and text[-1] == "Z":  # hot path: the canonical form, whose age each row of a table shows
+        try:
+            return datetime.fromisoformat(text).timestamp()
+        except ValueError:
+            pass  # raised again below, with Go's message
     clock, fraction, _, sign, hours, minutes = match.groups()
     offset = timedelta(hours=int(hours), minutes=int(minutes)) if sign else timedelta()
     try:

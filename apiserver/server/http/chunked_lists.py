@@ -11,6 +11,7 @@ Upstream: the feature gates StreamingCollectionEncodingToJSON and StreamingColle
 
 from __future__ import annotations
 
+import asyncio
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
 from typing import NamedTuple, Protocol
@@ -22,6 +23,11 @@ CHUNKED_LIST_BYTES = 1024 * 1024
 """The size of the stored objects above which a list is sent in chunks.
 
 A smaller list is cheaper as one write; a larger one would be copied whole for each reader, while other requests wait.
+"""
+THREAD_BYTES = 512 * 1024
+"""The minimum size of a body or a chunk for compressing in a thread.
+
+Below it, compression takes a few milliseconds, which is not worth the handover.
 """
 
 Encode = Callable[[Sequence[Stored]], Awaitable[bytes]]
@@ -91,7 +97,12 @@ class CompressedList(ChunkedList):
     async def initial(self) -> AsyncIterator[EncodedLines]:
         compressor = zlib.compressobj(1, zlib.DEFLATED, zlib.MAX_WBITS | 16)
         async for chunk in self._chunks():
-            compressed = await offload(len(chunk), compressor.compress, chunk)
+            if len(chunk) < THREAD_BYTES:
+                compressed = compressor.compress(chunk)
+            else:
+                compressed = await offload(len(chunk), compressor.compress, chunk)
             if compressed:
                 yield EncodedLines(0, compressed, 1)
+            else:
+                await asyncio.sleep(0)  # as the writing of a chunk does, so that other requests are served
         yield EncodedLines(0, compressor.flush(), 1)

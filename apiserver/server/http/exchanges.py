@@ -27,6 +27,7 @@ from multidict import CIMultiDict
 
 from apiserver.errors import StatusError, bad_request
 from apiserver.objects.meta import deadline_exceeded
+from apiserver.server.http.chunked_lists import THREAD_BYTES
 from apiserver.server.http.parsing import BodyReader, ParsedUrl, RequestConnection, read_headers, read_url
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request, request_timeout_s
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, BodyStream, Response, status_response, warning_values
@@ -54,11 +55,6 @@ The transport copies what the socket does not take, so this bounds the copy for 
 """
 GZIP_BYTES = 128 * 1024
 """Upstream's defaultGzipThresholdBytes. A smaller response is never compressed."""
-THREAD_BYTES = 512 * 1024
-"""The minimum body size for compressing in a thread.
-
-Below it, compression takes a few milliseconds, which is not worth the handover.
-"""
 MAX_AUDIT_ID = 64
 """Upstream's maxAuditIDLength. A longer Audit-ID of a client is replaced by a generated one."""
 SERVER = "kvcluster"

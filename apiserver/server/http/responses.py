@@ -87,6 +87,12 @@ YAML_FACTOR = 8
 
 It is an estimate, and only decides from which size on a response is encoded in a thread.
 """
+ROW_DIVISOR = 2
+"""Building a table row or the metadata of an object costs at most this fraction of decoding and validating the object.
+
+It is an estimate. With it, a chunk of SLOW_CHUNK_BYTES is encoded on the event loop: starting a thread for each chunk
+cost more than the chunk itself.
+"""
 ENCODE_BATCH_SIZE = 200
 """The number of objects of a list that are encoded in protobuf before other requests are served.
 
@@ -305,7 +311,11 @@ class Responder:
         form, media, _ = self.format
         if form == OBJECT and media != YAML:
             return 0
-        return size_of(items) * (YAML_FACTOR if media == YAML else 1)
+        if media == YAML:
+            return size_of(items) * YAML_FACTOR
+        if form == TABLE and self._resource.is_custom:
+            return size_of(items)  # each column evaluates a JSONPath
+        return size_of(items) // ROW_DIVISOR
 
     async def page(self, page: Page) -> Response:
         """Responds with a list, or one page of it. The joined JSON items are cached until the list changes."""
@@ -363,7 +373,8 @@ class Responder:
         async def encode_batch(items: Sequence[Stored]) -> bytes:
             if form == OBJECT and media == JSON and not is_indented:
                 return b",".join(_encode_items(self._resource, items))
-            body = await offload(size_of(items), write, items)
+            cost = self.encoding_cost(items) + (size_of(items) if is_indented else 0)
+            body = await offload(cost, write, items)
             return body[len(head) : len(body) - len(tail)]
 
         empty = write(())

@@ -10,6 +10,7 @@ import socket
 import pytest
 
 from apiserver.server.http import connections as connections_module
+from apiserver.server.http.chunked_lists import CHUNKED_LIST_BYTES
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, TABLE, Http, Wire, open_wire, serve, until
 from tests.call_counter import CountedCalls
 from tests.clocks import ManualTimerClock
@@ -121,3 +122,19 @@ async def test_all_unread_responses_together_are_limited(many: Http, monkeypatch
     assert any(unread_bytes(many)), "more connections were closed than necessary"
     for wire in wires:
         wire.close()
+
+
+@pytest.mark.pure
+async def test_a_long_table_of_usual_objects_needs_no_thread(http: Http) -> None:
+    """A thread for each chunk would cost more than the chunk."""
+    objects = CHUNKED_LIST_BYTES // 30_000 + 1
+    for number in range(objects):
+        await http.create(f"a{number}", text="x" * 30_000)
+    with CountedCalls("apiserver.objects.meta.offloading") as calls:
+        _, table, headers = await http.call("GET", f"{CONFIGMAPS}?includeObject=Object", Accept=TABLE)
+    assert (len(table["rows"]), headers["Content-Encoding"], headers["Transfer-Encoding"]) == (
+        objects,
+        "gzip",
+        "chunked",
+    )
+    assert "_call_in_thread" not in calls.names

@@ -10,6 +10,7 @@ import (
 	"log"
 	"os"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -123,6 +124,7 @@ func selectors(client *kubernetes.Clientset) {
 	const count, watches = 4000, 2000
 	pods := client.CoreV1().Pods(namespace)
 	allPods := client.CoreV1().Pods(meta.NamespaceAll)
+	// kube-apiserver keeps changes for 75 s. If the pods take longer on a busy host, the resumes fail with 410.
 	versionWithoutPods := must(allPods.List(ctx, meta.ListOptions{})).ResourceVersion
 	// The nodes are scattered, because a resume ends at its first event, which must not always be an early one.
 	onNode := func(i int) string { return fmt.Sprintf("spec.nodeName=n%d", i*997%count) }
@@ -155,9 +157,12 @@ func selectors(client *kubernetes.Clientset) {
 	})
 
 	var modified atomic.Int64
+	newestVersion := sync.OnceValue(func() string {
+		return must(pods.List(ctx, meta.ListOptions{Limit: 1})).ResourceVersion
+	})
 	phase("open-watch", watches, 16, func(i int) {
-		events := must(pods.Watch(ctx, meta.ListOptions{LabelSelector: fmt.Sprintf("app=a%d", i), ResourceVersion: "0"}))
-		expectEvent(events, watch.Added)
+		options := meta.ListOptions{LabelSelector: fmt.Sprintf("app=a%d", i), ResourceVersion: newestVersion()}
+		events := must(pods.Watch(ctx, options))
 		go func() {
 			for event := range events.ResultChan() {
 				if event.Type == watch.Modified {

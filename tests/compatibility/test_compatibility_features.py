@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from apiserver.client import Client
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
@@ -37,6 +39,7 @@ SPEC = {
 }
 
 
+@pytest.mark.integration  # some of the tests belong to real nodes
 def test_the_named_tests_exist():
     page = (ROOT / "docs" / "compatibility.md").read_text()
     rows = page.partition("| feature | simulated nodes")[2].partition("\n\n")[0].splitlines()[2:]

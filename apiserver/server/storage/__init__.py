@@ -3,6 +3,7 @@
 object_store     reads and writes the objects of one resource in the store, without a cache
 store_watch      one watch of the store for all resources
 watch_cache      the objects of one resource and their recent changes, in memory
+changes          one change of an object, and its event for a selector
 indexes          finds the objects and the recent changes that an equality selector may select
 initial_lists    the objects at the start, from which a watch cache is built on first use
 watches          dispatches events to the watches of clients
@@ -14,6 +15,7 @@ compaction       compacts the store's history
 Upstream: apiserver/pkg/storage.
 """
 
+from apiserver.server.storage.changes import ADDED, BOOKMARK, DELETED, MODIFIED
 from apiserver.server.storage.compaction import compact_periodically
 from apiserver.server.storage.indexes import BY_LABELS, BY_NAME, BY_NAMESPACE, Indexer, Term
 from apiserver.server.storage.initial_lists import InitialLists, find_prefix
@@ -39,12 +41,8 @@ from apiserver.server.storage.store_watch import StoreWatch
 from apiserver.server.storage.stored import MAX_REVISION, Stored, encode_value, parse_revision
 from apiserver.server.storage.watch_cache import NEWEST, PageRequest, WatchCache
 from apiserver.server.storage.watches import (
-    ADDED,
-    BOOKMARK,
     CHUNK_BYTES,
     CHUNK_EVENTS,
-    DELETED,
-    MODIFIED,
     EncodedLines,
     JsonRender,
     Render,

@@ -26,14 +26,12 @@ from collections import deque
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from itertools import takewhile
 from operator import attrgetter
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from sortedcontainers import SortedList
 
+from apiserver.server.storage.changes import CacheEvent
 from apiserver.server.storage.stored import Stored
-
-if TYPE_CHECKING:
-    from apiserver.server.storage.watches import CacheEvent
 
 MAX_VALUES = 64
 """The maximum number of labels under which an object is indexed.

@@ -38,14 +38,13 @@ from sortedcontainers import SortedList
 from apiserver.errors import expired, service_unavailable, too_large_resource_version
 from apiserver.objects.meta import Object
 from apiserver.server.storage import indexes
+from apiserver.server.storage.changes import Accepts, CacheEvent
 from apiserver.server.storage.indexes import BY_NAMESPACE, Indexes, Term
 from apiserver.server.storage.object_store import ObjectStore
 from apiserver.server.storage.pagination import ListPosition, Page, SharedChunks, encode_continue
 from apiserver.server.storage.store_watch import StoreWatch
 from apiserver.server.storage.stored import Stored
 from apiserver.server.storage.watches import (
-    Accepts,
-    CacheEvent,
     NullRenderer,
     Render,
     SharedRender,

@@ -1,11 +1,5 @@
 """Watch fan-out: dispatches the events of one resource to its watchers.
 
-The event that a watch with a selector gets depends on whether the object matched before the change and matches after it:
-
-                            matches after    does not match after
-    matched before          MODIFIED         DELETED (the old object, with the new revision)
-    did not match before    ADDED            none
-
 Watches with the same selector and media type form a group. The group selects and encodes each change once, and joins the lines of
 all changes that arrive in one iteration of the event loop. So each watch costs one call per iteration, and no encoding. A large
 group also has a batching delay after each delivery (BATCH_DELAY_S): sending a change to 100 clients takes 100 socket
@@ -32,15 +26,11 @@ from typing import Any, NamedTuple, Protocol
 
 from apiserver.errors import StatusError, internal_error
 from apiserver.objects.meta import Object, deep_copy, partial_object
+from apiserver.server.storage.changes import DELETED, Accepts, CacheEvent
 from apiserver.server.storage.indexes import UNKNOWN, Indexer, Term
 from apiserver.server.storage.stored import Stored
 
 log = logging.getLogger(__name__)
-
-ADDED = "ADDED"
-MODIFIED = "MODIFIED"
-DELETED = "DELETED"
-BOOKMARK = "BOOKMARK"
 
 BATCH_DELAY_S, MIN_BATCH_DELAY_S, MAX_BATCH_DELAY_S = 0.0005, 0.01, 0.05
 """A group's batching delay per watch, and its limits.
@@ -54,9 +44,6 @@ CHUNK_EVENTS, CHUNK_BYTES = 100, 1024 * 1024
 
 They bound how long other requests wait while a chunk is encoded; smaller chunks need more writes.
 """
-
-Accepts = Callable[[Stored], bool]
-"""A predicate that selects objects."""
 
 
 class SharedEvent(NamedTuple):
@@ -125,41 +112,6 @@ class WatchCacheLimits(NamedTuple):
     queue: int = 10_000
     queue_bytes: int = 16 * 1024 * 1024
     indexes: int = 16
-
-
-class CacheEvent:
-    """A change of one object. `now` is None for a deletion, and `before` is None for a creation."""
-
-    __slots__ = ("key", "revision", "now", "before", "size_bytes", "_deleted")
-
-    def __init__(self, key: bytes, revision: int, now: Stored | None, before: Stored | None) -> None:
-        self.key = key
-        self.revision = revision
-        self.now = now
-        self.before = before
-        self.size_bytes = 200 + (0 if before is None else before.size_bytes)  # `now` is in the cache anyway
-        self._deleted: Stored | None = None
-
-    @property
-    def read_bytes(self) -> int:
-        """The size of both versions of the object, which a selector may have to decode."""
-        return self.size_bytes + (0 if self.now is None else self.now.size_bytes)
-
-    def filter(self, accepts: Accepts | None) -> tuple[str, Stored] | None:
-        """Returns the event type and object for a watch with this predicate, or None if there is no event."""
-        now, before = self.now, self.before
-        if now is not None and (accepts is None or accepts(now)):
-            return (MODIFIED if before is not None and (accepts is None or accepts(before)) else ADDED), now
-        if before is not None and (accepts is None or accepts(before)):
-            if self._deleted is None:  # shared by all groups, so that it is encoded once
-                self._deleted = before.at(self.revision)
-            return DELETED, self._deleted
-        return None
-
-    def drop_decoded(self) -> None:
-        """Frees the decoded forms of a deleted object, which few watches replay. Called after publishing and on eviction."""
-        if self._deleted is not None:
-            self._deleted.drop_decoded()
 
 
 class EncodedLines:

@@ -37,7 +37,10 @@ class Line(NamedTuple):
 
 
 class Log:
+    """The log of a running kube-scheduler. `has_error` tells whether a line so far has reported an error for a pod."""
+
     def __init__(self, stream: asyncio.StreamReader) -> None:
+        self.has_error = False
         self._stream = stream
         self._tail: deque[str] = deque(maxlen=20)  # for the error message
 
@@ -53,6 +56,8 @@ class Log:
                         continue
                     line = Line(found[1], {key: quoted or plain for key, quoted, plain in _VALUE.findall(found[2])})
                     lines.append(line)
+                    if line.message == "Error scheduling pod; retrying":
+                        self.has_error = True
                     if line.message in messages and values.items() <= line.values.items():
                         return lines
         raise RuntimeError(f"kube-scheduler did not log one of {messages} with {values}:\n{''.join(self._tail)}")

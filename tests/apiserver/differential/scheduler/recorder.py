@@ -27,6 +27,12 @@ from tests.apiserver.differential.scheduler.kube_scheduler import LINE_TIMEOUT_S
 from tests.apiserver.differential.scheduler.pods import LABELS, NAMESPACES
 from tests.apiserver.differential.scheduler.scenarios import Scenario
 
+MAX_ATTEMPTS = 5
+"""How often a scenario is played if kube-scheduler reports an error.
+
+If two pods in a row share an unbound PVC, the second binding may fail with a conflict. kube-scheduler then removes the
+assumed pod from its node at an unknown time, so the recording is useless.
+"""
 _API_FLAGS = (
     # These plugins would need other objects or controllers, or would reject a priority or an overhead in a pod.
     "--disable-admission-plugins=ServiceAccount,TaintNodesByCondition,Priority,RuntimeClass,"
@@ -57,7 +63,13 @@ async def record(scenarios: Iterable[Scenario]) -> AsyncIterator[list[Any]]:
                 namespaces.append(_trimmed(namespace))
             await client.create("pods", _BARRIER, "default")
             for scenario in scenarios:
-                objects, events = await Recorder(client, scenario).play(plane.kubeconfig)
+                for _ in range(MAX_ATTEMPTS):
+                    recorder = Recorder(client, scenario)
+                    objects, events = await recorder.play(plane.kubeconfig)
+                    if not recorder.has_error:
+                        break
+                else:
+                    raise RuntimeError(f"kube-scheduler reports an error for a pod in scenario {scenario.name}")
                 yield [scenario.name, scenario.configuration, namespaces + objects, events]
 
 
@@ -89,6 +101,10 @@ class Recorder:
         self._pods: dict[str, Object] = {}  # those that are bound or nominated, by "namespace/name"
         self._is_barrier_needed = False
         self._log: Log
+
+    @property
+    def has_error(self) -> bool:
+        return self._log.has_error
 
     async def play(self, kubeconfig: Path) -> tuple[list[Object], list[list[Any]]]:
         """Returns the objects at the start, and the events."""

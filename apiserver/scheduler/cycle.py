@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 import sys
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from typing import NamedTuple
 
 from apiserver.objects.placement import affinity_node_names
@@ -35,7 +35,7 @@ from apiserver.scheduler.node_sets import (
 from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
 from apiserver.scheduler.plugin_calls import PluginFailure, call_plugin, rejection_of
 from apiserver.scheduler.plugin_results import PluginResults
-from apiserver.scheduler.plugin_table import CachedPlugin, PluginTable
+from apiserver.scheduler.plugin_table import CachedPlugin, FilterSources, PluginTable
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import SchedulingProfile
 from apiserver.scheduler.uncached_plugins import UncachedFilter, run_pre_filters, run_scores
@@ -59,6 +59,9 @@ MIN_SAMPLE = 100
 RUNNERS_UP = 3
 """The number of other nodes whose scores `explain` returns, so that they fit into a table beside the chosen node."""
 
+NOT_SAMPLED = Status(Code.UNRESOLVABLE)
+"""The status of a node outside the sample. As upstream, it adds no reason to the message, and excludes preemption."""
+
 Filters = list[tuple[str, PluginResults]]
 
 
@@ -76,10 +79,6 @@ class ScheduleResult(NamedTuple):
     equivalence_key: Hashable = None
     # The cluster events that requeue the pod, if a plugin specified any.
     queueing_hints: tuple[str, ...] = ()
-
-
-def _required_node_names(pod: PodInfo) -> list[str] | None:
-    return affinity_node_names(pod.spec) if "affinity" in pod.spec else None
 
 
 def _count_rules(pod: PodInfo) -> int:
@@ -161,6 +160,7 @@ class SchedulingCycle:
         self._cache = cache
         self._pick = pick
         self._plugins = PluginTable(profile, cache)
+        self._has_node_affinity = any(name == "NodeAffinity" for name, _ in profile.points["pre_filter"])
         # The position in `in_zone_order` at which the next sample starts, and at which the last one started.
         self._sample_start = 0
         self._last_sample_start = 0
@@ -174,7 +174,7 @@ class SchedulingCycle:
         rules = _count_rules(pod) + sum(call_plugin(name, rules, pod) for name, rules in self._profile.points["rules"])
         if rules * len(self._cache.nodes) < MANY_COMPARISONS:
             return
-        names = _required_node_names(pod)
+        names = self._required_node_names(pod)
         if names is not None and len(names) <= MAX_NAMED:
             return
         step = max(1, COMPARISONS_PER_STEP // rules)
@@ -254,13 +254,23 @@ class SchedulingCycle:
             scores_by_node[index.node_at(slot).name] = scores
         return dict(sorted(scores_by_node.items(), key=lambda item: -sum(item[1].values())))
 
-    def feasible(self, pod: PodInfo) -> list[NodeInfo]:
-        """Returns the nodes that are feasible before the `prepare` methods of plugins run. Raises PluginFailure."""
+    def feasible(self, pod: PodInfo, prepared: Collection[str] = ()) -> list[NodeInfo]:
+        """Returns the nodes for the next `prepare` method. Raises PluginFailure.
+
+        Of the plugins with `prepare`, only those in `prepared` filter. The others still have the data of an earlier attempt.
+        """
         if not self._cache.nodes:
             return []
-        return self._cache.index.nodes_of(self._search(pod, self._sample_start).feasible)
+        unprepared = [name for name, _ in self._profile.points["prepare"] if name not in prepared]
+        return self._cache.index.nodes_of(self._search(pod, self._sample_start, unprepared).feasible)
 
     # ---- filtering and scoring ----
+
+    def _required_node_names(self, pod: PodInfo) -> list[str] | None:
+        """Returns the nodes to which NodeAffinity limits the pod by name, or None if there is no such limit."""
+        if self._has_node_affinity and "affinity" in pod.spec:
+            return affinity_node_names(pod.spec)
+        return None
 
     def _find_results(self, attempt: Attempt, pod: PodInfo) -> None:
         """Looks up the cached results of each plugin for the pod."""
@@ -279,14 +289,16 @@ class SchedulingCycle:
             signature = call_plugin(plugin.name, plugin.sign, pod)
             if plugin.reads_cluster:
                 signature = signature, identity
+            elif not plugin.is_built_in:
+                signature = signature, pod.key.namespace
             attempt.signatures.append(signature)
             attempt.results[plugin] = plugin.results.get(signature, pod)
 
-    def _search(self, pod: PodInfo, sample_start: int) -> Attempt:
-        """Runs PreFilter and Filter."""
+    def _search(self, pod: PodInfo, sample_start: int, ignored: Collection[str] = ()) -> Attempt:
+        """Runs PreFilter and Filter, without the `ignored` plugins."""
         index = self._cache.index
         attempt = Attempt()
-        skipped, rejection = run_pre_filters(self._profile, attempt.state, pod, self._cache.nodes)
+        skipped, rejection = run_pre_filters(self._profile, attempt.state, pod, self._cache.nodes, ignored)
         if rejection is not None:
             attempt.pre_filter_status = rejection
             attempt.rejected[rejection] = index.all
@@ -298,15 +310,10 @@ class SchedulingCycle:
             if plugin.reads_cluster:
                 for _ in results.catch_up(sys.maxsize):
                     pass
-        for name, source in self._plugins.filters:
-            if isinstance(source, CachedPlugin):
-                attempt.filters.append((name, attempt.results[source]))
-            elif name not in skipped:
-                attempt.filters.append((name, UncachedFilter(name, source, attempt.state, index)))
-                attempt.has_uncached_filters = True
+        self._add_filters(attempt, self._plugins.filters, skipped)
 
         # Filter the nodes that the pod names, or a sample, or all nodes.
-        names = _required_node_names(pod)
+        names = self._required_node_names(pod)
         sample_size = self._sample_size()
         if names is not None:
             named = union(map(index.set_of, names))
@@ -317,14 +324,38 @@ class SchedulingCycle:
         else:
             attempt.feasible = self._filter(attempt, pod, index.all)
 
-        # Extenders come after the sampling, because they have responded only for the nodes of the sample.
-        for name, method in self._plugins.extender_filters:
-            if name not in skipped:
-                extender: Filters = [(name, UncachedFilter(name, method, attempt.state, index))]
-                attempt.feasible = _filter_nodes(extender, pod, attempt.feasible, attempt.rejected)
-                attempt.filters += extender
-                attempt.has_uncached_filters = True
+        # Plugins with `prepare`, such as extenders, come after the sampling, because they have seen only the sample.
+        if self._plugins.late_filters:
+            sources = [(name, source) for name, source in self._plugins.late_filters if name not in ignored]
+            self._filter_late(attempt, pod, self._add_filters(attempt, sources, skipped))
         return attempt
+
+    def _add_filters(self, attempt: Attempt, sources: FilterSources, skipped: Collection[str]) -> Filters:
+        """Adds filters to the attempt, and returns them. Only a filter without a cache can be skipped."""
+        filters: Filters = []
+        for name, source in sources:
+            if isinstance(source, CachedPlugin):
+                filters.append((name, attempt.results[source]))
+            elif name not in skipped:
+                filters.append((name, UncachedFilter(name, source, attempt.state, self._cache.index)))
+                attempt.has_uncached_filters = True
+        attempt.filters += filters
+        return filters
+
+    def _filter_late(self, attempt: Attempt, pod: PodInfo, filters: Filters) -> None:
+        """Removes the feasible nodes that these filters reject, with or without their nominated pods."""
+        if not filters:
+            return
+        attempt.feasible = _filter_nodes(filters, pod, attempt.feasible, attempt.rejected)
+        for node_name in self._cache.nominated:
+            bit = attempt.feasible & self._cache.index.set_of(node_name)
+            nominated_pods = self._other_nominated_pods(pod, node_name)
+            if not bit or not nominated_pods:
+                continue
+            status = _check_node(filters, pod, _with_pods(self._cache.nodes[node_name], nominated_pods))
+            if status is not None:
+                add_nodes(attempt.rejected, status, bit)
+                attempt.feasible ^= bit
 
     def _status_of_unnamed_nodes(self, attempt: Attempt, pod: PodInfo) -> Status:
         """Returns the status of the other nodes, for a pod whose node affinity lists its nodes by name."""
@@ -432,6 +463,8 @@ class SchedulingCycle:
         """Runs PostFilter and builds the result for a pod that fits on no node."""
         cache = self._cache
         pre_filter_status = attempt.pre_filter_status
+        # PostFilter needs a status for every node, also if a late filter has rejected a whole sample.
+        add_nodes(attempt.rejected, NOT_SAMPLED, cache.index.all & ~union(attempt.rejected.values()))
 
         def find(node_name: str) -> Status | None:
             slot = cache.index.slots.get(node_name)
@@ -462,7 +495,8 @@ class SchedulingCycle:
             pre_filter_status is not None
             or attempt.has_uncached_filters
             or bool(nomination.node_name)
-            or _required_node_names(pod) is not None
+            or self._required_node_names(pod) is not None
+            or NOT_SAMPLED in attempt.rejected
         )
         plugins = [status.plugin for status in rejections.counts]
         return ScheduleResult(

@@ -79,7 +79,8 @@ class PreparePlugin(NamedPlugin, Protocol):
 
         Args:
             pod: The next pod to be scheduled.
-            nodes: The nodes that pass all filters so far. The method is not called if there are none.
+            nodes: The nodes that pass all filters, except those of this plugin and of later plugins with `prepare`. The
+                method is not called if there are none.
 
         Returns:
             `SUCCESS` starts the scheduling cycle. Any other status fails the attempt.
@@ -396,7 +397,7 @@ class SignPlugin(NamedPlugin, Protocol):
             pod: The pod that is being scheduled.
 
         Returns:
-            Everything that the results depend on, besides the node and its pods.
+            Everything that the results depend on, besides the pod's namespace, the node and its pods.
         """
 
 
@@ -415,7 +416,7 @@ class StaleNodesPlugin(SignPlugin, Protocol):
 class RuleCountPlugin(SignPlugin, Protocol):
     """Declares the cost of an expensive `filter`, so that the scheduler yields to other tasks between nodes.
 
-    Built-in plugins use this.
+    Built-in plugins use this. The scheduler yields only in a profile without third-party plugins.
     """
 
     @abstractmethod

@@ -35,6 +35,12 @@ MAX_SIGNATURES = 128
 With 5,000 nodes and 100 distinct scores, an entry has about 70 KB. A pod with a dropped signature needs one pass of that
 plugin over the nodes.
 """
+MAX_PARTITION_ENTRIES = 30_000
+"""The number of distinct statuses and scores that are kept for each plugin, summed over all signatures but the current one.
+
+That is enough for MAX_SIGNATURES with every score from 0 to 100. It limits a plugin whose raw score differs on each node:
+with 5,000 nodes, one such signature has 5,000 entries and 2 MB, so the limit is 12 MB.
+"""
 
 
 def remember(known: OrderedDict[Hashable, T], key: Hashable, value: T) -> None:
@@ -66,6 +72,11 @@ class NodeValues:
         # The partition may also have old values of the nodes that are not in `_valid`.
         self._partition: dict[Any, NodeSet] = {}
         self._valid: NodeSet = 0
+
+    @property
+    def entries(self) -> int:
+        """The number of distinct values that are stored."""
+        return len(self._partition)
 
     @property
     def is_outdated(self) -> bool:
@@ -125,6 +136,11 @@ class PluginResults:
         self.is_local = True
 
     @property
+    def entries(self) -> int:
+        """The number of partition entries that count towards MAX_PARTITION_ENTRIES."""
+        return 0
+
+    @property
     def is_outdated(self) -> bool:
         """Whether the cluster has changed so much that nothing can be reused."""
         return False
@@ -175,6 +191,10 @@ class SignedResults(PluginResults):
         reads = call_plugin(self._name, plugin.reads, pod) if is_built_in else Reads.PODS
         self._statuses = NodeValues(cache, reads)
         self._scores = NodeValues(cache, reads)
+
+    @property
+    def entries(self) -> int:
+        return self._statuses.entries + self._scores.entries
 
     @property
     def is_outdated(self) -> bool:
@@ -236,6 +256,10 @@ class TrackedResults(PluginResults):
         self._has_failed = False
         for node in cache.nodes.values():
             call_plugin(name, tracker.add_node, node)
+
+    @property
+    def entries(self) -> int:
+        return self._groups.entries
 
     @property
     def is_outdated(self) -> bool:
@@ -303,6 +327,10 @@ class ResultCache:
     def __init__(self, create: Callable[[PodInfo], PluginResults | None]) -> None:
         self._create = create
         self._known: OrderedDict[Hashable, PluginResults] = OrderedDict()
+        # The results that `get` has returned last. Only they can grow, so they are counted when others take their place.
+        self._current: PluginResults | None = None
+        self._entries: dict[PluginResults, int] = {}
+        self._total_entries = 0
 
     def __len__(self) -> int:
         return len(self._known)
@@ -311,11 +339,30 @@ class ResultCache:
         known = self._known
         results = known.get(signature)
         if results is not None and not results.is_outdated:
-            known.move_to_end(signature)
+            if results is not self._current:
+                known.move_to_end(signature)
+                self._make_current(results)
             return results
-        known.pop(signature, None)
+        if results is not None:
+            self._drop(signature)
         while known and next(iter(known.values())).is_outdated:
-            known.popitem(last=False)
-        results = self._create(pod) or PluginResults()
-        remember(known, signature, results)
+            self._drop(next(iter(known)))
+        results = known[signature] = self._create(pod) or PluginResults()
+        self._make_current(results)
         return results
+
+    def _make_current(self, results: PluginResults) -> None:
+        """Counts the previous results in place of these, and drops the least recently used ones beyond the limits."""
+        if self._current is not None:
+            entries = self._entries[self._current] = self._current.entries
+            self._total_entries += entries
+        self._current = results
+        self._total_entries -= self._entries.pop(results, 0)
+        while len(self._known) > MAX_SIGNATURES or self._total_entries > MAX_PARTITION_ENTRIES:
+            self._drop(next(iter(self._known)))
+
+    def _drop(self, signature: Hashable) -> None:
+        results = self._known.pop(signature)
+        self._total_entries -= self._entries.pop(results, 0)
+        if results is self._current:
+            self._current = None

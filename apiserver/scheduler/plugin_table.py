@@ -20,6 +20,7 @@ class CachedPlugin:
     Attributes:
         name: The plugin's name.
         sign: The plugin's method.
+        is_built_in: Whether it is a built-in plugin. Any other plugin may read the namespace of the pod without signing it.
         reads_cluster: Whether the results for a node depend on other nodes. Such a plugin may also read the namespace of the
             pod, and the labels by which other pods select it.
         results: Its results, by signature.
@@ -30,8 +31,12 @@ class CachedPlugin:
     ) -> None:
         self.name: str = plugin.name
         self.sign = plugin.sign
+        self.is_built_in = is_built_in(plugin)
         self.reads_cluster = create is not _create_signed
         self.results = ResultCache(partial(create, plugin, cache))
+
+
+FilterSources = list[tuple[str, CachedPlugin | Callable[..., Status]]]
 
 
 def _create_signed(plugin: Any, cache: Cache, pod: PodInfo) -> PluginResults | None:
@@ -55,14 +60,14 @@ class PluginTable:
         cached: The plugins with `sign`.
         scorers: Those of them that score nodes.
         filters: The filters in the order in which they run, each with its cache, or with its method if it has no cache.
-        extender_filters: The filters of extenders, which run after all others.
+        late_filters: The filters of extenders and of other plugins with `prepare`, which run after all others.
     """
 
     def __init__(self, profile: SchedulingProfile, cache: Cache) -> None:
         self.cached: list[CachedPlugin] = []
         self.scorers: list[CachedPlugin] = []
-        self.filters: list[tuple[str, CachedPlugin | Callable[..., Status]]] = []
-        self.extender_filters: list[tuple[str, Callable[..., Status]]] = []
+        self.filters: FilterSources = []
+        self.late_filters: FilterSources = []
 
         plugins: dict[str, Any] = {plugin.name: plugin for plugin, _ in profile.plugins}
         for name, _ in profile.points["sign"]:
@@ -73,22 +78,26 @@ class PluginTable:
                 self._add(CachedPlugin(plugin, cache, _create_signed), per_node)
             if points and callable(getattr(plugin, "track", None)):
                 self._add(CachedPlugin(plugin, cache, _create_tracked), points)
-            if points and isinstance(plugin, ClusterPlugin):
+            elif points and isinstance(plugin, ClusterPlugin):  # a subclass's `track` replaces the built-in results
                 self._add(CachedPlugin(plugin, cache, _create_built_in), points)
 
         # The first filter that rejects a node provides its reason, so the filters run in the order of the profile. But a
         # third-party filter without a cache is called in every cycle, so it gets only the nodes that all others accept.
         third_party = []
         for name, method in profile.uncached["filter"]:
-            if name in profile.first:
-                self.extender_filters.append((name, method))
-            elif is_built_in(plugins[name]):
+            if is_built_in(plugins[name]):
                 self.filters.append((name, method))
             else:
                 third_party.append((name, method))
         order = profile.order.get("filter", list(plugins))
         self.filters.sort(key=lambda entry: order.index(entry[0]))
         self.filters.extend(third_party)
+
+        # The late filters run in the order of the `prepare` calls, so that each gets only nodes that its plugin has seen.
+        late = [name for name, _ in profile.points["prepare"]]
+        for name in late:
+            self.late_filters += [entry for entry in self.filters if entry[0] == name]
+        self.filters = [entry for entry in self.filters if entry[0] not in late]
 
     def _add(self, plugin: CachedPlugin, points: list[str]) -> None:
         self.cached.append(plugin)

@@ -62,7 +62,6 @@ class SchedulingProfile:
     Attributes:
         points: For each extension point, (plugin name, method) in plugin order.
         uncached: The same for the plugins without `sign`, whose results are not cached.
-        first: The names of the plugins in the argument `first`.
         order: The names of the plugins at the extension points for which an order is given.
         is_built_in: Whether there are no third-party plugins.
     """
@@ -79,7 +78,6 @@ class SchedulingProfile:
         self.order = {point: [*(plugin.name for plugin, _ in first), *names] for point, names in order.items()}
         self.name = name
         self.plugins = [*first, *plugins]
-        self.first = [plugin.name for plugin, _ in first]
         self.percentage_of_nodes_to_score = percentage_of_nodes_to_score
         self.uncached: Points = {point: [] for point in METHODS}
         self.points: Points = {point: [] for point in METHODS}

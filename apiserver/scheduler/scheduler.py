@@ -208,9 +208,10 @@ class Scheduler:
             with suppress(PluginFailure):  # the scheduling cycle will report the error
                 for _ in self._cycles[profile.name].prepare(info):
                     await asyncio.sleep(0)
+        prepared: list[str] = []
         for name, method in profile.points["prepare"]:
             try:
-                nodes = self._call(info, self._cycles[profile.name].feasible, info)
+                nodes = self._call(info, self._cycles[profile.name].feasible, info, prepared)
             except (PluginFailure, TypeError):  # TypeError: a result that is not hashable
                 break  # the scheduling cycle will report the error
             if not nodes:
@@ -219,6 +220,7 @@ class Scheduler:
             if not status.ok:
                 self._handle_unschedulable(queued, profile, ScheduleResult(None, {}, status.reason, failed=True))
                 return False
+            prepared.append(name)
         return info.key in self.queue  # another client may have bound or deleted it meanwhile
 
     async def _next_pod(self) -> QueuedPod:

@@ -5,7 +5,7 @@ Upstream: RunFilterPlugins and RunScorePlugins in pkg/scheduler/framework/runtim
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 from apiserver.scheduler.framework import Code, CycleState, Status
 from apiserver.scheduler.node_index import NodeIndex
@@ -49,11 +49,13 @@ class UncachedFilter(PluginResults):
 
 
 def run_pre_filters(
-    profile: SchedulingProfile, state: CycleState, pod: PodInfo, nodes: Mapping[str, NodeInfo]
+    profile: SchedulingProfile, state: CycleState, pod: PodInfo, nodes: Mapping[str, NodeInfo], ignored: Collection[str]
 ) -> tuple[list[str], Status | None]:
     """Runs PreFilter. Returns the plugins whose filter is skipped, and the status if a plugin rejects all nodes."""
     skipped = []
     for name, method in profile.points["pre_filter"]:
+        if name in ignored:
+            continue
         status = call_for_status(name, method, state, pod, nodes.values())
         if status.code is Code.SKIP:
             skipped.append(name)

@@ -64,6 +64,8 @@ class ImageLocality(ClusterPlugin):
     events = ()
 
     def sign(self, pod: PodInfo) -> Hashable:
+        if type(self) is not ImageLocality:
+            return _images(pod)  # a subclass may add `filter`, `score` or `track`, whose results are cached
         return None  # nothing is cached for a pod's images, and they do not change where it fits
 
     def create_results(self, pod: PodInfo, cache: Cache) -> ImageScores:

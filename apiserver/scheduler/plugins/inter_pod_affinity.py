@@ -179,7 +179,8 @@ class InterPodAffinity(ClusterPlugin):
 
     def set_namespace(self, namespace: dict[str, Any]) -> None:
         name, labels = namespace["metadata"]["name"], namespace["metadata"].get("labels") or {}
-        self._relabeled += self._namespaces.get(name, labels) != labels
+        # The pods of a namespace may arrive before it. They were then counted as if it had no labels.
+        self._relabeled += self._namespaces.get(name, {}) != labels
         self._namespaces[name] = labels
 
     def sign(self, pod: PodInfo) -> Hashable:

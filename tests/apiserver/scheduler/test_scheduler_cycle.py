@@ -277,3 +277,21 @@ def test_a_pod_whose_affinity_names_a_node_is_tried_only_there():
     )
     decision = schedule(default_profile(), pod_for("gone"), cache)
     assert decision.reason.startswith("0/3 nodes are available: 3 node(s) didn't satisfy plugin(s) [NodeAffinity].")
+
+
+def test_affinity_is_counted_anew_when_a_namespace_arrives_after_its_pods():
+    cache, profile = Cache(), default_profile()
+    cache.set_node(builders.node("a", metadata={"labels": {"host": "a"}}, status={"allocatable": {"pods": "10"}}))
+    other = PodInfo(builders.pod("other", namespace="new", nodeName="a"))
+    cache.set_pod(other)
+    term = {"topologyKey": "host", "labelSelector": {}, "namespaceSelector": {"matchLabels": {"team": "a"}}}
+    affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    pod = PodInfo(builders.pod("p", affinity=affinity))
+    cycle = SchedulingCycle(profile, cache, lambda count: 0)
+    assert cycle.schedule_pod(pod).node_name == "a"
+
+    (plugin,) = [plugin for plugin, _ in profile.plugins if plugin.name == "InterPodAffinity"]
+    plugin.set_namespace({"metadata": {"name": "new", "labels": {"team": "a"}}})
+    assert cycle.schedule_pod(pod).node_name is None
+    cache.remove_pod(other.key)
+    assert cycle.schedule_pod(pod).node_name == "a"

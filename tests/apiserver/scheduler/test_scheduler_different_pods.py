@@ -19,9 +19,10 @@ from apiserver.scheduler import (
     simulate,
     unschedulable,
 )
+from apiserver.scheduler.plugins import ImageLocality
 from tests import builders
 from tests.apiserver.scheduler.configurations import HEADER
-from tests.apiserver.scheduler.reference import HOSTNAME, PREFERRED, ZONE
+from tests.apiserver.scheduler.reference import HOSTNAME, PREFERRED, REQUIRED, ZONE
 from tests.call_counter import CountedCalls
 
 Object = dict[str, Any]
@@ -231,3 +232,42 @@ def test_an_assumed_pod_has_the_labels_that_a_binding_adds_in_its_version(versio
     simulation = Simulation(make_nodes(1), [make_pod("p")], version=version)
     simulation.run()
     assert [pod.labels for pod in simulation.nodes[0].pods.values()] == [labels]
+
+
+def test_pods_of_different_namespaces_do_not_share_the_results_of_a_third_party_plugin():
+    class OwnNode(Recording):
+        def filter(self, state, pod, node):
+            return SUCCESS if node.name == pod.key.namespace else unschedulable("node(s) had another tenant")
+
+    pods = [builders.pod("p", namespace=name) for name in ("n0", "n1")]
+    placements = simulate(make_nodes(2), pods, SchedulerConfig(plugins=[OwnNode()]))
+    assert [placement.node for placement in placements] == ["n0", "n1"]
+
+
+def test_a_subclass_of_image_locality_has_results_for_each_image():
+    class NamedLikeImage(ImageLocality):
+        def score(self, state, pod, node):
+            return 100 if node.name == pod.spec["containers"][0]["image"] else 0
+
+    pods = [builders.pod(image, containers=[{"image": image}]) for image in ("n0", "n1", "n2")]
+    placements = simulate(make_nodes(3), pods, SchedulerConfig(plugins=[NamedLikeImage()]))
+    assert [placement.node for placement in placements] == ["n0", "n1", "n2"]
+
+
+def test_the_tracker_of_a_subclass_replaces_the_built_in_results():
+    class ByZone(ImageLocality):
+        def track(self, pod, topology_keys):
+            return ZoneTracker()
+
+    nodes = make_nodes(1)
+    nodes[0]["status"]["images"] = [{"names": ["large:1"], "sizeBytes": 2**31}]
+    pod = builders.pod("p", containers=[{"image": "large:1"}])
+    (placement,) = simulate(nodes, [pod], SchedulerConfig(plugins=[ByZone()]))
+    assert placement.scores["n0"]["ImageLocality"] == 100
+
+
+def test_node_names_are_not_enforced_without_node_affinity():
+    term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["other"]}]}
+    pod = make_pod("p", affinity={"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": [term]}}})
+    (placement,) = simulate(make_nodes(1), [pod], SchedulerConfig((ProfileConfig(disabled=("NodeAffinity",)),)))
+    assert placement.node == "n0"

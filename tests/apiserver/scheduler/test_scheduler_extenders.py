@@ -125,3 +125,14 @@ async def test_an_invalid_url_fails_only_the_requests(client, api, run, eventual
     run(config=config("example.com", filterVerb="filter"))
     await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: "unsupported protocol scheme" in str(api.one("pods", "p").get("status")))
+
+
+async def test_an_extender_that_has_rejected_all_nodes_is_asked_again(api, client, run, extender, eventually):
+    await add_node(client, "a")
+    extender.responses["filter"] = {"nodenames": [], "failedNodes": {"a": "no gpu"}}
+    run(config=config(extender.url, filterVerb="filter", nodeCacheCapable=True))
+    await client.create("pods", pod_with_cpu("p"))
+    await eventually(lambda: "1 no gpu" in unscheduled_because(api, "p"))
+    extender.responses["filter"] = {"nodenames": ["a"]}
+    await client.patch("nodes", "a", {"metadata": {"labels": {"gpu": "free"}}})
+    await eventually(lambda: node_of(api, "p") == "a", step_s=0.1)

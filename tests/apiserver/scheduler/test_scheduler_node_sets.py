@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.scheduler.node_sets import NodeSet, add_nodes, add_up, find_best, nth_slot, slots_of, split, union
+from apiserver.scheduler.plugin_results import PluginResults, ResultCache
 
 
 def set_of(slots: list[int]) -> NodeSet:
@@ -35,3 +37,16 @@ def test_the_best_nodes_have_the_highest_sum(scores: list[tuple[int, ...]]):
     assert add_up(add_up(partitions[0], partitions[1]), partitions[2]) == partition_of(sums)
     slots = list(range(1, len(scores)))  # the node in slot 0 has scores too, but is not a candidate
     assert slots_of(find_best(set_of(slots), partitions)) == [slot for slot in slots if sums[slot] == max(sums[1:])]
+
+
+@pytest.mark.parametrize(("entries", "kept"), [(101, 128), (5_000, 7), (50_000, 1)])
+def test_the_cache_of_a_plugin_keeps_fewer_signatures_if_their_partitions_are_large(entries: int, kept: int):
+    class Results(PluginResults):
+        entries = 0
+
+    cache = ResultCache(lambda pod: Results())
+    for signature in range(200):
+        results = cache.get(signature, None)
+        results.entries = entries  # results grow after the lookup
+        assert cache.get(signature, None) is results
+    assert len(cache) == kept

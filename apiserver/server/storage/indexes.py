@@ -72,6 +72,10 @@ class Indexer(NamedTuple):
             pass
         return {UNKNOWN: None}
 
+    def peek_values(self, stored: Stored | None) -> dict[Hashable, None]:
+        """Returns `values`, without leaving the object decoded: a build visits many objects that no client reads."""
+        return {} if stored is None else stored.peek(self.values)
+
 
 class Term(NamedTuple):
     """A condition that each selected object meets: it has exactly one of these values."""
@@ -163,7 +167,7 @@ class _Index:
 
     def add_older_change(self, change: CacheEvent) -> None:
         """Records the change that precedes the covered ones."""
-        values = self.indexer.values(change.before) | self.indexer.values(change.now)
+        values = self.indexer.peek_values(change.before) | self.indexer.peek_values(change.now)
         buckets = tuple([self.bucket(value) for value in values])
         self.recorded.appendleft(buckets)
         for bucket in buckets:
@@ -241,7 +245,7 @@ class Indexes:
                 index.next_key = key
                 return
             stored = self._objects[key]
-            for value in index.indexer.values(stored):
+            for value in index.indexer.peek_values(stored):
                 index.bucket(value).keys.append(key)
             left_bytes -= stored.size_bytes
         index.next_key = None

@@ -243,6 +243,17 @@ class Stored:
             labels = self._labels = self.content["metadata"].get("labels") or _NO_LABELS
         return labels
 
+    def peek(self, read: Callable[[Stored], dict[Hashable, None]]) -> dict[Hashable, None]:
+        """Returns `read(self)`, and drops the decoded object and the views again if only `read` has needed them."""
+        was_decoded = self._obj is not None
+        views = self._views
+        try:
+            return read(self)
+        finally:
+            self._views = views
+            if not was_decoded:
+                self._obj = None
+
     def set_decoded(self, obj: Object) -> None:
         """Sets the decoded object. The caller must not mutate it afterwards."""
         if obj is not self._obj:

@@ -277,3 +277,25 @@ async def test_an_index_does_not_keep_replaced_objects_beyond_the_ring(store, st
         references.append(weakref.ref((await read(cache, select(labels="app=x")))[0]))
     assert [reference() is not None for reference in references] == [False] * 6 + [True] * 4
     await cache.stop()
+
+
+@pytest.mark.parametrize("keeps_decoded", [False, True])
+@pytest.mark.parametrize("selector", [{"labels": "app=other"}, {"fields": "spec.nodeName=other"}], ids=str)
+async def test_building_an_index_leaves_no_object_decoded(store, store_watch, monkeypatch, keeps_decoded, selector):
+    cache = WatchCache(store, store_watch, keeps_decoded=keeps_decoded)
+    await cache.start()
+    start = cache.revision
+    for node in ("n1", "n2"):
+        await store.kv.put(store.key("a", "p"), pod("a", "p", {"app": "web"}, node))
+    await cache.read("a", "p")
+    selection = select(**selector)
+    await cache.read_page("", selection.namespace_filter, PageRequest(), selection.terms)
+    await watch(cache, selection, start)
+
+    decoded = []
+    decode = Stored.decode
+    monkeypatch.setattr(Stored, "decode", lambda stored: decoded.append(stored) or decode(stored))
+    versions = [change.now for change in cache.changes_after(start)]
+    assert [stored.obj["spec"]["nodeName"] for stored in versions] == ["n1", "n2"]
+    assert decoded == versions
+    await cache.stop()

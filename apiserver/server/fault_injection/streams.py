@@ -137,7 +137,11 @@ class DelayingSink:
             self._sink.finish()
             return
         self._bytes -= len(lines.data)
-        if not self._sink.deliver(lines):  # the client resumes after the last event that it has received
+        if self._sink.deliver(lines):
+            return
+        if lines.is_fragment:  # the client may have received only a part of an event
+            self.abort()
+        else:  # the client resumes after the last event that it has received
             self.drop()
             self._sink.finish()
 

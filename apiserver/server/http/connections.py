@@ -231,7 +231,7 @@ class HttpServer:
                     from apiserver.server.http.messages import send_messages  # noqa: PLC0415 - WebSockets are slow to load
 
                     offered = without_websocket_token(headers).get("sec-websocket-protocol", "")
-                    return await send_messages(incoming, response, offered)
+                    return await send_messages(incoming, response, offered, exchange.count_written)
                 except StatusError as error:
                     response = status_response(error)
             if response.tunnel is not None:

@@ -7,7 +7,7 @@ A large response is written in chunks, with backpressure, and yields to other re
 written straight to the transport, in chunks that all watchers of the same objects share. Its request's task only waits
 for the stream to close.
 
-A live stream has no deadline, but its client is disconnected if it stops reading (STALLED_S).
+A live stream has no deadline, but its client is disconnected if it stops reading (STALLED_CHECKS).
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ from apiserver.server.http.responses import WATCH_BUFFER_BYTES, BodyStream, Resp
 from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.timeouts import RequestTimeout
 from apiserver.server.storage import EncodedLines
+from kvcluster.support.process.listening import acknowledged_bytes
 
 LINGER_S = 10.0
 LINGER_BYTES = 4 * 1024 * 1024
@@ -43,10 +44,12 @@ They let a client finish a body that is somewhat above the limit of 3 MiB, and s
 connection is closed.
 """
 STALLED_S = REQUEST_TIMEOUT_S
-"""The interval at which the write buffer of a live stream is checked.
+"""The interval at which the server checks that the client of a live stream is reading."""
+STALLED_CHECKS = 5
+"""The number of checks in a row without progress, and with data in the write buffer, at which a connection is aborted.
 
-If two checks in a row find the same number of unread bytes, the client has stopped reading, and its connection is aborted. So
-such a client gets at least the time in which any other response must be read.
+One check is not enough, because the server sees progress only in steps: the client's kernel accepts more data only when a
+good part of its buffer is free. With five checks, a client may take five minutes for one such step.
 """
 CHUNK_BYTES = 1024 * 1024
 """The chunk size for writing a large body.
@@ -117,7 +120,9 @@ class Exchange:
         "_limit",
         "_has_responded",
         "_is_long_running",
-        "_unread_bytes",
+        "_written_bytes",
+        "_progress",
+        "_stalled_checks",
     )
 
     def __init__(
@@ -131,17 +136,23 @@ class Exchange:
         self._limit: RequestTimeout | None = None
         self._has_responded = False
         self._is_long_running = False  # a watch, or another request that may take hours
-        self._unread_bytes: int | None = None  # at the last check; None while the request's deadline applies
+        self._written_bytes = 0  # since the deadline was lifted
+        self._progress: int | None = None  # at the last check; None while the request's deadline applies
+        self._stalled_checks = 0
 
     def expire(self) -> None:
         """Times out the request, or checks that the client of a live stream is still reading."""
         transport = self._connection.transport
-        if self._unread_bytes is not None and transport is not None:
-            unread_bytes = transport.get_write_buffer_size()
-            if unread_bytes and unread_bytes == self._unread_bytes:
+        if self._progress is not None and transport is not None:
+            progress = self._measure_progress(transport)
+            if progress > self._progress or not transport.get_write_buffer_size():
+                self._stalled_checks = 0
+            else:
+                self._stalled_checks += 1
+            if self._stalled_checks >= STALLED_CHECKS:
                 transport.abort()
             else:
-                self._check_reading_later(unread_bytes)
+                self._check_reading_later(progress)
         elif not self._has_responded and self._limit is not None:
             self._limit.expire()
         elif transport is not None:  # too late for another response
@@ -149,10 +160,23 @@ class Exchange:
 
     def lift_deadline(self) -> None:
         """Lets the response take any time, as long as its client keeps reading."""
-        self._check_reading_later(0)
+        transport = self._connection.transport
+        self._check_reading_later(0 if transport is None else self._measure_progress(transport))
 
-    def _check_reading_later(self, unread_bytes: int) -> None:
-        self._unread_bytes = unread_bytes
+    def count_written(self, size_bytes: int) -> None:
+        """Records a write to the transport. Each write after `lift_deadline` must be recorded."""
+        self._written_bytes += size_bytes
+
+    def _measure_progress(self, transport: asyncio.Transport) -> int:
+        """Returns a count that grows only while the client consumes bytes. Further writes do not increase it.
+
+        The bytes that have left the write buffer are known on every system, but the kernel takes them in large steps.
+        The acknowledged bytes also show the progress between those steps.
+        """
+        return self._written_bytes - transport.get_write_buffer_size() + acknowledged_bytes(transport)
+
+    def _check_reading_later(self, progress: int) -> None:
+        self._progress = progress
         self._connection.expires_s = asyncio.get_running_loop().time() + STALLED_S
 
     # ---- the request ----
@@ -298,11 +322,12 @@ class Exchange:
             transport = connection.transport
             if transport is not None:
                 self.lift_deadline()
-                live = _LiveWatch(connection, transport, is_chunked)
+                live = _LiveWatch(self, connection, transport, is_chunked)
                 stream.attach(live)
                 await live.closed.wait()
                 stream.close()  # now, because a slow client may take long to read the rest
             if is_chunked:
+                self.count_written(len(LAST_CHUNK))
                 await self._write(LAST_CHUNK)
             return keep_alive and self._content.is_eof()
         finally:
@@ -312,10 +337,13 @@ class Exchange:
 class _LiveWatch:
     """The StreamSink of a live stream: writes to the transport directly."""
 
-    __slots__ = ("closed", "_connection", "_transport", "_is_chunked")
+    __slots__ = ("closed", "_exchange", "_connection", "_transport", "_is_chunked")
 
-    def __init__(self, connection: RequestConnection, transport: asyncio.Transport, is_chunked: bool) -> None:
+    def __init__(
+        self, exchange: Exchange, connection: RequestConnection, transport: asyncio.Transport, is_chunked: bool
+    ) -> None:
         self.closed = asyncio.Event()
+        self._exchange = exchange
         self._connection = connection
         self._transport = transport
         self._is_chunked = is_chunked
@@ -324,7 +352,9 @@ class _LiveWatch:
         transport = self._transport
         if transport.get_write_buffer_size() > WATCH_BUFFER_BYTES or transport.is_closing() or self.closed.is_set():
             return False
-        transport.write(lines.framed(chunk) if self._is_chunked else lines.data)
+        data = lines.framed(chunk) if self._is_chunked else lines.data
+        self._exchange.count_written(len(data))
+        transport.write(data)
         return True
 
     async def drain(self) -> None:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from aiohttp import web
@@ -29,11 +29,14 @@ CHUNK_BYTES = 32 * 1024
 """The size of a WebSocket message: the buffer of Go's io.Copy, with which upstream sends. Longer data is split."""
 
 
-async def send_messages(incoming: web.BaseRequest, response: Response, offered: str) -> web.StreamResponse:
+async def send_messages(
+    incoming: web.BaseRequest, response: Response, offered: str, count_written: Callable[[int], None]
+) -> web.StreamResponse:
     """Sends a response over a WebSocket, until it is complete or the client disconnects.
 
     `offered` lists the client's subprotocols, separated by commas. For a log, raises Forbidden if none of them is
-    supported. For other responses, the first offered subprotocol is accepted.
+    supported. For other responses, the first offered subprotocol is accepted. `count_written` is called with the size of
+    each message, in bytes.
     """
     is_log = response.headers["Content-Type"] == LOG_TYPE
     names = [name.strip() for name in offered.split(",")]
@@ -43,7 +46,8 @@ async def send_messages(incoming: web.BaseRequest, response: Response, offered: 
             message = f"the server does not support the requested protocols: {offered}"
             raise StatusError(403, "Forbidden", message, {})
         socket = await upgrade_to_websocket(incoming, protocol)
-        messages = _MessageSink(socket, response.headers["Content-Type"], is_base64=protocol == LOG_PROTOCOLS[-1])
+        is_base64 = protocol == LOG_PROTOCOLS[-1]
+        messages = _MessageSink(socket, response.headers["Content-Type"], count_written, is_base64=is_base64)
         tasks = asyncio.ensure_future(messages.send(response)), asyncio.ensure_future(_ignore_messages(socket))
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -69,7 +73,10 @@ async def _ignore_messages(socket: WebSocket) -> None:
 class _MessageSink:
     """Splits the body of a response into messages. It is the StreamSink of a live stream."""
 
-    def __init__(self, socket: WebSocket, content_type: str, *, is_base64: bool) -> None:
+    def __init__(
+        self, socket: WebSocket, content_type: str, count_written: Callable[[int], None], *, is_base64: bool
+    ) -> None:
+        self._count_written = count_written
         self._socket = socket
         self._type = content_type
         self._is_base64 = is_base64
@@ -88,6 +95,7 @@ class _MessageSink:
 
     async def _write(self, data: bytes) -> None:
         for message in self._split(data):
+            self._count_written(len(message))
             await self._socket.write(message, is_text=self._is_text)
 
     def _split(self, data: bytes) -> Iterator[bytes]:
@@ -108,6 +116,7 @@ class _MessageSink:
         if self._socket.buffered_bytes > WATCH_BUFFER_BYTES or self._closed.is_set():
             return False
         for message in self._split(lines.data):
+            self._count_written(len(message))
             self._socket.write_nowait(message, is_text=self._is_text)
         return True
 

@@ -73,7 +73,7 @@ class ProxiedBody:
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
         while chunk := await self._read(QUIET_S):
-            yield EncodedLines(0, chunk, 1)
+            yield EncodedLines(0, chunk, 1, is_fragment=True)
 
     def attach(self, sink: StreamSink) -> None:
         self._sink = sink
@@ -83,7 +83,7 @@ class ProxiedBody:
     async def _push(self) -> None:
         assert self._sink is not None
         while chunk := await self._read():
-            if not self._sink.deliver(EncodedLines(0, chunk, 1)):
+            if not self._sink.deliver(EncodedLines(0, chunk, 1, is_fragment=True)):
                 self._sink.abort()  # a chunk may end in the middle of an event
                 return
             await self._sink.drain()

@@ -118,15 +118,19 @@ class EncodedLines:
     """The lines of one or more changes, shared by the watches of a group.
 
     `revision` is that of the last change. For in-process clients, `shared` has the events instead of `data`.
+    `is_fragment` is true for a chunk of another server's response, which may start or end in the middle of an event.
     """
 
-    __slots__ = ("revision", "data", "count", "shared", "_frame", "_framed")
+    __slots__ = ("revision", "data", "count", "shared", "is_fragment", "_frame", "_framed")
 
-    def __init__(self, revision: int, data: bytes, count: int, shared: Sequence[SharedEvent] = ()) -> None:
+    def __init__(
+        self, revision: int, data: bytes, count: int, shared: Sequence[SharedEvent] = (), *, is_fragment: bool = False
+    ) -> None:
         self.revision = revision
         self.data = data
         self.count = count
         self.shared = shared
+        self.is_fragment = is_fragment
         self._frame: Callable[[bytes], bytes] | None = None
         self._framed = b""
 

@@ -36,6 +36,8 @@ _KEEPALIVE_OPTIONS = {"TCP_KEEPIDLE": 30, "TCP_KEEPALIVE": 30, "TCP_KEEPINTVL": 
 
 So the connection of a host that has vanished closes after 165 s. TCP_KEEPALIVE is the name of TCP_KEEPIDLE on macOS.
 """
+_BYTES_ACKED = struct.Struct("=120xQ")
+"""The field tcpi_bytes_acked in `struct tcp_info` of Linux 4.1 and later (linux/tcp.h)."""
 
 
 def listen_tcp(host: str, port: int, *, reuse_port: bool = False) -> socket.socket:
@@ -90,6 +92,19 @@ async def serve_tcp(
     return await loop.create_server(
         partial(PacedTls, build), sock=listening, backlog=BACKLOG, ssl=tls, ssl_handshake_timeout=handshake_s
     )
+
+
+def acknowledged_bytes(transport: asyncio.BaseTransport) -> int:
+    """Returns how many bytes the peer's kernel has acknowledged on a TCP connection, including the overhead of TLS.
+
+    The result is 0 if the system does not report it. Only Linux does.
+    """
+    connection = transport.get_extra_info("socket")
+    if sys.platform == "linux" and connection is not None:
+        with suppress(OSError, struct.error):  # the socket is closed or is not TCP, or the kernel lacks the field
+            info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_ACKED.size)
+            return int(_BYTES_ACKED.unpack(info)[0])
+    return 0
 
 
 def is_loopback(host: str) -> bool:

@@ -8,14 +8,17 @@ from __future__ import annotations
 import asyncio
 import json
 import socket
+import sys
 from collections.abc import AsyncIterator
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from apiserver.client import Client
 from apiserver.server.fault_injection import ApiFaultInjector
-from apiserver.server.http import exchanges, messages, watching
+from apiserver.server.fault_injection.streams import DelayingSink
+from apiserver.server.http import ProxiedBody, StreamSink, exchanges, messages, watching
 from apiserver.server.storage import watches
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, TABLE, Http, Wire, until
 from tests.clocks import ManualTimerClock
@@ -118,7 +121,13 @@ async def test_a_watcher_that_falls_behind_gets_whole_events_and_a_proper_end(ht
 
 
 @pytest.mark.parametrize("headers", ["", WEBSOCKET], ids=["chunked", "websocket"])
-async def test_a_watcher_is_disconnected_only_if_it_reads_nothing(http, start, open_paused, headers: str):
+@pytest.mark.parametrize("counts_acknowledged", [True, False], ids=["this system", "without acknowledged bytes"])
+async def test_a_watcher_is_disconnected_only_if_it_reads_nothing(
+    http, start, open_paused, monkeypatch, headers: str, counts_acknowledged: bool
+):
+    monkeypatch.setattr(exchanges, "STALLED_CHECKS", 1)  # so each check must see the progress
+    if not counts_acknowledged:
+        monkeypatch.setattr(exchanges, "acknowledged_bytes", lambda transport: 0)
     slow = await open_paused(f"resourceVersion={start}", headers)
     await change(http, 15)
     for _ in range(2):
@@ -133,11 +142,53 @@ async def test_a_watcher_is_disconnected_only_if_it_reads_nothing(http, start, o
             await asyncio.sleep(0)
 
 
+@pytest.mark.parametrize("headers", ["", WEBSOCKET], ids=["chunked", "websocket"])
+async def test_a_watcher_that_reads_nothing_is_disconnected_while_events_trickle_in(
+    http, start, open_paused, headers: str
+):
+    stalled = await open_paused(f"resourceVersion={start}", headers)
+    await http.create("small")
+    for number in range(CHANGES):
+        await change(http, 1, first=number)
+        if stalled.transport.get_write_buffer_size() > OBJECT_BYTES:
+            break
+    for number in range(100):  # the kernel may take a little more at first
+        await http.merge(f"{CONFIGMAPS}/small", {"data": {"n": str(number)}})
+        let_a_minute_pass(http)
+        if stalled.transport.is_closing():
+            break
+    assert stalled.transport.is_closing()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports the acknowledged bytes")
+async def test_a_watcher_that_reads_only_from_the_buffer_of_the_kernel_stays_connected(
+    http, start, open_paused, monkeypatch
+):
+    """The event loop does not run while the client reads, so the write buffer is the same at each check."""
+    monkeypatch.setattr(exchanges, "WATCH_BUFFER_BYTES", 100 * BUFFER_BYTES)
+    slow = await open_paused(f"resourceVersion={start}")
+    slow.wire.writer.transport.pause_reading()
+    server = slow.transport.get_extra_info("socket")
+    server.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 200_000)
+    server.setsockopt(socket.IPPROTO_TCP, getattr(socket, "TCP_NOTSENT_LOWAT", 25), 400_000)
+    await change(http)
+    assert slow.transport.get_write_buffer_size()
+    with slow.wire.writer.get_extra_info("socket").dup() as client:
+        client.settimeout(WAIT_S)
+        for _ in range(12):
+            remaining = 20_000
+            while remaining:
+                remaining -= len(client.recv(remaining))
+            let_a_minute_pass(http)
+            assert not slow.transport.is_closing()
+        client.setblocking(False)
+
+
 async def test_an_idle_watcher_stays_connected(http, start, open_paused):
     idle = await open_paused(f"resourceVersion={start}")
     await change(http, 1)
     await idle.read(1)
-    for _ in range(3):
+    for _ in range(2 * exchanges.STALLED_CHECKS):
         let_a_minute_pass(http)
     assert not idle.transport.is_closing()
 
@@ -201,6 +252,21 @@ async def test_a_watch_whose_held_events_exceed_its_buffer_ends_properly(http, s
     assert 0 < len(events) < 20
     assert numbers(events) == list(range(len(events)))
     injector.detach()
+
+
+async def test_a_proxied_watch_whose_held_chunks_exceed_its_buffer_is_aborted(http, start):
+    """A proper end would present half an event as a complete response."""
+    backend = await http.watch(f"resourceVersion={start}")
+    body = ProxiedBody(http.session, backend.response)
+    full = Mock(spec=StreamSink, **{"deliver.return_value": False})
+    delaying = DelayingSink(full, ManualTimerClock(), None, lambda count: None)
+    body.attach(delaying)
+    await change(http, 1)
+    await until(lambda: delaying.has_events)
+    delaying.release()
+    body.close()
+    await until(lambda: http.session.closed)
+    assert (full.abort.call_count, full.finish.call_count) == (1, 0)
 
 
 @pytest.mark.integration

@@ -177,4 +177,6 @@ if __name__ == "__main__":
     if len(sys.argv) > 1:
         _run_module()
     else:
-        sys.exit(main())
+        # A guard can get two SIGTERMs: from its parent, and from `exit_with_stdin`. During a normal exit, Python removes
+        # its signal handlers, so the second signal would replace the exit code.
+        os._exit(main())

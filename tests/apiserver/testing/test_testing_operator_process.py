@@ -74,6 +74,15 @@ def test_a_daemon_does_not_outlive_the_operator(start: Start, tmp_path: Path, en
     assert not daemon.exists()
 
 
+def test_further_signals_do_not_change_the_exit_code(start: Start, tmp_path: Path):
+    os.mkfifo(started := tmp_path / "started")
+    process = start("sh", "-c", f"echo >{started}; exec sleep 600")
+    started.read_text()
+    while process._process.poll() is None:
+        process._process.terminate()
+    assert process.exit_code == 137
+
+
 def test_a_lost_port_is_recognized_by_its_holder_and_not_by_the_log(start: Start, tmp_path: Path):
     process = start("echo", "{port}", "failed to bind: address already in use")
     wait_for_exit(process)

@@ -244,6 +244,7 @@ def test_pods_of_different_namespaces_do_not_share_the_results_of_a_third_party_
     assert [placement.node for placement in placements] == ["n0", "n1"]
 
 
+@pytest.mark.pure  # a compiled class cannot have subclasses
 def test_a_subclass_of_image_locality_has_results_for_each_image():
     class NamedLikeImage(ImageLocality):
         def score(self, state, pod, node):
@@ -254,6 +255,7 @@ def test_a_subclass_of_image_locality_has_results_for_each_image():
     assert [placement.node for placement in placements] == ["n0", "n1", "n2"]
 
 
+@pytest.mark.pure  # a compiled class cannot have subclasses
 def test_the_tracker_of_a_subclass_replaces_the_built_in_results():
     class ByZone(ImageLocality):
         def track(self, pod, topology_keys):

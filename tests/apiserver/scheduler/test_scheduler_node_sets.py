@@ -39,6 +39,7 @@ def test_the_best_nodes_have_the_highest_sum(scores: list[tuple[int, ...]]):
     assert slots_of(find_best(set_of(slots), partitions)) == [slot for slot in slots if sums[slot] == max(sums[1:])]
 
 
+@pytest.mark.pure  # compiled code checks the type of the pod
 @pytest.mark.parametrize(("entries", "kept"), [(101, 128), (5_000, 7), (50_000, 1)])
 def test_the_cache_of_a_plugin_keeps_fewer_signatures_if_their_partitions_are_large(entries: int, kept: int):
     class Results(PluginResults):

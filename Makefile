@@ -72,7 +72,7 @@ test: $(TEST_STAMP)  ## Test the core, and each application once, on all cores (
 integration: $(INTEGRATION_STAMP)  ## Run the tests that `make test` leaves out, except the slow ones (ARGS='tests/docs' for a part)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m 'integration and not slow' -n auto --dist worksteal $(ARGS)
 
-APPLICATIONS := kvcluster/bench apiserver/dashboard apiserver/explore apiserver/manifest_check apiserver/real_nodes
+APPLICATIONS := kvcluster/bench apiserver/dashboard apiserver/explore apiserver/load apiserver/manifest_check apiserver/real_nodes
 
 # The copy installs an environment of its own, so that no import can find an application in this checkout.
 test-core:  ## Run `make test` in a copy of the checkout from which the applications and their tests are deleted

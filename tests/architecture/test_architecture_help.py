@@ -28,6 +28,7 @@ APPLICATIONS = (
     "kvcluster.bench",
     "apiserver.dashboard",
     "apiserver.explore",
+    "apiserver.load",
     "apiserver.manifest_check",
     "apiserver.real_nodes",
 )

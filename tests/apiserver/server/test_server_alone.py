@@ -19,7 +19,7 @@ CLIENTS = [
     "scheduler",
     "testing",
 ]
-APPLICATIONS = ["dashboard", "explore", "manifest_check", "real_nodes"]
+APPLICATIONS = ["dashboard", "explore", "load", "manifest_check", "real_nodes"]
 
 SCRIPT = """
 import asyncio, json, urllib.request

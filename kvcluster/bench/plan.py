@@ -9,8 +9,8 @@ import math
 from dataclasses import asdict, dataclass, field
 from typing import Any, Literal, get_args
 
+from kvcluster.bench.model import PlanError as PlanError  # noqa: PLC0414 - it is part of this module's interface
 from kvcluster.client import TlsConfig
-from kvcluster.errors import ConfigError
 
 DEFAULT_DURATION_S = 10.0
 """Ten rows of the timeline: enough to show a trend, and short enough to wait for."""
@@ -34,10 +34,6 @@ CHOICES = {
     "watched": Watched,
     "clock": ClockName,
 }
-
-
-class PlanError(ConfigError, ValueError):
-    """An invalid setting of a load test."""
 
 
 @dataclass(frozen=True, kw_only=True)

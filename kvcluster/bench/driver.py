@@ -1,0 +1,138 @@
+"""The interface between the engine of watch tests and a protocol. The etcd driver is in etcd/.
+
+The engine decides what is written and when, runs the incidents, and checks every delivery. A driver only translates: it
+sends the requests that the engine asks for, and reports what the server has sent. Each worker process has its own driver.
+
+Every value carries the id of the run and a *stamp*: the time at which its write was due, in nanoseconds of the run's clock.
+No two writes of a run have the same stamp, so a stamp identifies a write.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple, Protocol
+
+from kvcluster.bench.engine.deliveries import Batch, Deliveries, Watcher
+from kvcluster.bench.engine.events import CREATE, DAMAGED, DELETE, FOREIGN, PUT, UPDATE, Event
+from kvcluster.bench.model import Model, Readers, Watchers, Writers
+from kvcluster.bench.plan import Plan
+
+__all__ = [
+    "CREATE",
+    "DAMAGED",
+    "DELETE",
+    "FOREIGN",
+    "PUT",
+    "UPDATE",
+    "Batch",
+    "Deliveries",
+    "Driver",
+    "DriverContext",
+    "Event",
+    "Failure",
+    "Read",
+    "ReadDone",
+    "WatchGroup",
+    "Watcher",
+    "Write",
+    "WriteDone",
+]
+
+
+class Failure(NamedTuple):
+    """Why a write has failed.
+
+    Attributes:
+        may_be_applied: False only if the write certainly had no effect. After a timeout or a lost connection, it is True.
+        current_revision: Set for a conflict, in which the key was not in the expected state: 0 if the key does not exist,
+            otherwise its revision (any positive number, if the driver's writes do not need it). The engine then retries.
+    """
+
+    message: str
+    may_be_applied: bool = True
+    current_revision: int | None = None
+
+
+Write = Callable[[int, int, int, int, int], object]
+"""Starts a write: (ticket, verb, key, stamp, the key's revision as far as it is known). It must not block."""
+WriteDone = Callable[[int, int, Failure | None], object]
+"""Completes a write, exactly once: (ticket, revision, failure). The revision is 0 if the response does not contain it."""
+Read = Callable[[int, int], object]
+"""Starts a read: (ticket, key). A list ignores the key, and is complete after its last page."""
+ReadDone = Callable[[int, str | None], object]
+"""Completes a read, exactly once: (ticket, error message or None)."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class DriverContext:
+    """What a driver is made from.
+
+    Attributes:
+        run_id: 16 hexadecimal digits that are the same in all workers, and differ from run to run.
+        fail: Counts an error with this message. The run continues.
+        interrupt: Ends the run early, for this reason.
+        count: Adds 1 to the counter with this name, such as "relists". The result has the sum of all workers.
+        member_failed: Reports that a server has failed, and that the driver moves to another: (endpoint's index, reason).
+    """
+
+    plan: Plan
+    model: Model
+    run_id: str
+    fail: Callable[[str], object]
+    interrupt: Callable[[str], object]
+    count: Callable[[str], object]
+    member_failed: Callable[[int, str], object]
+
+
+class WatchGroup(Protocol):
+    """The watchers of one group in one worker. They report what they receive to their `Watcher` objects."""
+
+    async def connect(self) -> None:
+        """Starts all watchers, and returns when each was confirmed. Raises LoadError.
+
+        A watcher whose `revision` is 0 starts at the current state. Any other watcher resumes after its `revision`.
+        """
+
+    def disconnect(self, *, relist: bool = False) -> None:
+        """Closes the connections. With `relist`, the next `connect` lists again, and calls `Watcher.skip_to`."""
+
+    def throttle(self, read_rate: float | None) -> None:
+        """Limits each watcher to this many events per second, with backpressure. 0: no events. None: no limit."""
+
+
+class Driver(Protocol):
+    """One protocol. A coroutine raises LoadError if it fails.
+
+    Attributes:
+        keeps_stamps: Whether a change by another client may keep our stamp, as a controller's update of a status does.
+    """
+
+    keeps_stamps: bool
+
+    async def set_up(self) -> None:
+        """Checks that the test is possible and harmless, and prepares the server. One worker calls it, before all else."""
+
+    async def open_writer(self, writers: Writers, done: WriteDone) -> Write:
+        """Connects. `writers` has this worker's share of the clients and connections. The preload has its own writer."""
+
+    async def open_reader(self, readers: Readers, done: ReadDone) -> Read:
+        """Connects. With `connections_of`, it is called after that group has connected, in the same worker."""
+
+    def open_watchers(self, group: Watchers, watchers: Sequence[Watcher], deliveries: Deliveries) -> WatchGroup:
+        """Returns this worker's share of a group, not yet connected."""
+
+    async def revision(self) -> int:
+        """Returns the current revision, from a consistent read."""
+
+    async def compact(self) -> int:
+        """Discards the history up to the current revision, and returns that revision."""
+
+    async def change_leader(self) -> None:
+        """Transfers the leadership to another member."""
+
+    async def clean_up(self) -> None:
+        """Removes what the run has created. The worker that called `set_up` calls it, also after a failure or a signal."""
+
+    async def close(self) -> None:
+        """Closes all connections."""

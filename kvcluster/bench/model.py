@@ -1,0 +1,296 @@
+"""The model of a watch test, for etcd and for Kubernetes: a data set, writers, readers, watchers and incidents.
+
+The flags of `watch`, `watch-latency` and `kube-watch` describe simple models (plan.py), and a YAML file describes any model
+(model_file.py). The engine runs a model, and a driver translates it into one protocol (driver.py).
+
+The model numbers its keys from 0. For Kubernetes, a key is an object, and a revision is a resourceVersion.
+A field that only one protocol has is marked in its metadata, and the other protocol rejects it.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field, fields
+from itertools import combinations, pairwise
+from typing import Any, Literal
+
+from kvcluster.errors import ConfigError
+
+ProtocolName = Literal["etcd", "kubernetes"]
+Watched = Literal["prefix", "key", "overlapping", "label", "field"]
+Action = Literal["disconnect", "slow", "catch-up", "drop", "relist", "compaction", "leader-change"]
+Encoding = Literal["json", "protobuf"]
+
+SERVER_ACTIONS = ("compaction", "leader-change")
+"""The incidents that happen to the server. All others happen to watchers."""
+ETCD_ONLY = {"protocol": "etcd"}
+KUBERNETES_ONLY = {"protocol": "kubernetes"}
+_VALUES_OF_ONE_PROTOCOL = {
+    ("watched", "overlapping"): "etcd",
+    ("watched", "label"): "kubernetes",
+    ("watched", "field"): "kubernetes",
+    ("action", "leader-change"): "etcd",
+    ("action", "relist"): "kubernetes",
+}
+
+
+class PlanError(ConfigError, ValueError):
+    """An invalid setting of a load test."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class DataSet:
+    """The keys of a test, and what is written before the watchers start.
+
+    Attributes:
+        keys: The number of different keys.
+        preloaded: How many of the keys, from key 0, are written before the test.
+        history: The number of further updates of the preloaded keys before the test.
+        shards: The number of values of the label and of the field that selectors use. Key k has the value k % shards.
+        resource: The kind of the objects, such as "configmaps", if there is no manifest.
+        manifest: The object from which all objects are made. In a file, it may also be the path of a YAML file.
+        field_path: The field that `watched: field` selects by.
+    """
+
+    keys: int = 1000
+    preloaded: int = 0
+    history: int = 0
+    shards: int = field(default=1, metadata=KUBERNETES_ONLY)
+    resource: str = field(default="configmaps", metadata=KUBERNETES_ONLY)
+    manifest: dict[str, Any] | None = field(default=None, metadata=KUBERNETES_ONLY)
+    field_path: str = field(default="spec.nodeName", metadata=KUBERNETES_ONLY)
+
+    def __post_init__(self) -> None:
+        _require_positive(self, "keys", "shards")
+        if self.preloaded > self.keys:
+            raise PlanError(f"preloaded must be at most keys ({self.keys}), not {self.preloaded}")
+        if self.history and not self.preloaded:
+            raise PlanError("history needs preloaded keys, because it consists of their updates")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Writers:
+    """Clients that write a range of the keys, one key after the other.
+
+    Attributes:
+        rate: Writes per second, in an open loop. 0: a closed loop of `clients` callers.
+        conns: The number of connections. 0: the driver's default.
+        first_key: The first key of the range.
+        keys: The number of keys in the range. 0: up to the last key.
+        transactions: Whether to send the transactions of a Kubernetes API server instead of puts.
+        delete_after: A key is deleted after this many updates, and created again by its next write. None: never.
+            For example, 2 gives a mix of 25 % creates, 50 % updates and 25 % deletes.
+    """
+
+    rate: float = 0.0
+    clients: int = 1
+    conns: int = 0
+    first_key: int = 0
+    keys: int = 0
+    transactions: bool = field(default=False, metadata=ETCD_ONLY)
+    delete_after: int | None = None
+
+    def __post_init__(self) -> None:
+        _require_positive(self, "clients")
+
+    def key_range(self, data: DataSet) -> range:
+        """Returns the keys that these writers write."""
+        if self.keys:
+            return range(self.first_key, self.first_key + self.keys)
+        return range(self.first_key, data.keys)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Readers:
+    """Clients that read while the writers write.
+
+    Attributes:
+        rate: Reads per second, in an open loop. 0: a closed loop of `clients` callers.
+        request: "get" reads one key after the other. "list" reads all keys, as one range or one list.
+        page_size: A list is read in pages of this many keys. 0: in one response.
+        consistent: False permits a stale response: a serializable range, or resourceVersion=0.
+        connections_of: The name of a group of watchers, whose connections these readers use instead of their own.
+    """
+
+    rate: float = 0.0
+    clients: int = 1
+    conns: int = 1
+    request: Literal["get", "list"] = "get"
+    page_size: int = 0
+    consistent: bool = True
+    connections_of: str = field(default="", metadata=ETCD_ONLY)
+    encoding: Encoding = field(default="json", metadata=KUBERNETES_ONLY)
+
+    def __post_init__(self) -> None:
+        _require_positive(self, "clients", "conns")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Watchers:
+    """A group of watchers that behave alike. Each group has its own processes, connections and latencies.
+
+    Attributes:
+        name: The name of the group in incidents and in the report.
+        watched: What watcher i selects: all keys ("prefix"), key i % keys ("key"), half of the keys from that key
+            ("overlapping"), or the objects of shard i % shards, with a "label" selector or a "field" selector.
+        connected: False: the watchers connect only at the incident "catch-up".
+        since: The first event that the watchers ask for: the next one when they connect ("now"), the first one of the
+            measurement ("start"), or the first one of the preloaded data ("history").
+        read_rate: The events per second that each watcher reads during the whole test. 0: none. None: no limit.
+        per_stream: The number of watchers on each gRPC stream.
+        progress_notify: Whether the watchers ask for progress notifications. Kubernetes watchers always ask for bookmarks.
+        progress_request_s: Each stream requests a progress notification at this interval. 0: never.
+        sync: How a watcher reads the initial state: with a "list" in pages of `page_size` (0: one page), or "watch-list".
+    """
+
+    name: str = "watchers"
+    count: int = 1
+    watched: Watched = "prefix"
+    connected: bool = True
+    since: Literal["now", "start", "history"] = "now"
+    read_rate: float | None = None
+    per_stream: int = field(default=1, metadata=ETCD_ONLY)
+    conns: int = field(default=1, metadata=ETCD_ONLY)
+    prev_kv: bool = field(default=False, metadata=ETCD_ONLY)
+    progress_notify: bool = field(default=False, metadata=ETCD_ONLY)
+    progress_request_s: float = field(default=0.0, metadata=ETCD_ONLY)
+    sync: Literal["list", "watch-list"] = field(default="list", metadata=KUBERNETES_ONLY)
+    page_size: int = field(default=500, metadata=KUBERNETES_ONLY)
+    encoding: Encoding = field(default="json", metadata=KUBERNETES_ONLY)
+
+    def __post_init__(self) -> None:
+        _require_positive(self, "count", "per_stream", "conns")
+        if self.count % self.per_stream:
+            raise PlanError(f"count ({self.count}) must be a multiple of per_stream ({self.per_stream})")
+        if self.since == "start" and self.connected:
+            raise PlanError("since: start needs connected: false, because connected watchers also get the warm-up")
+
+    @property
+    def streams(self) -> int:
+        """The number of gRPC streams, or of HTTP requests."""
+        return self.count // self.per_stream
+
+    def key_range(self, watcher: int, data: DataSet) -> range:
+        """Returns the keys that the watcher with this number selects."""
+        first = watcher % data.keys
+        if self.watched == "prefix":
+            return range(data.keys)
+        if self.watched == "key":
+            return range(first, first + 1)
+        if self.watched == "overlapping":
+            return range(first, min(first + max(data.keys // 2, 1), data.keys))
+        return range(watcher % data.shards, data.keys, data.shards)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Incident:
+    """Something that happens during the measurement. An incident begins when the one before it is complete.
+
+    Attributes:
+        at: The time in seconds, or a share of the measurement such as "50%".
+        action: "disconnect" closes the watchers' connections, and "slow" limits them to `read_rate`. "catch-up" ends both,
+            and measures how long the watchers need for their backlog. "drop" is a disconnect with an immediate catch-up.
+            "relist" is a drop after which the watchers list again, as after a 410. "compaction" discards the history of
+            the whole store, and "leader-change" transfers the leadership.
+        watchers: The name of the affected group. "": all groups.
+        read_rate: For "slow": the events per second that each watcher reads. 0: none.
+    """
+
+    at: float | str
+    action: Action
+    watchers: str = ""
+    read_rate: float = 10.0
+
+    def __post_init__(self) -> None:
+        if isinstance(self.at, str) and not (re.fullmatch(r"\d+(\.\d+)?%", self.at) and float(self.at[:-1]) <= 100):
+            raise PlanError(f'at must be a number of seconds, or a share up to "100%", not {self.at!r}')
+
+    @property
+    def share(self) -> float | None:
+        """The time as a fraction of the measurement, or None if `at` is in seconds."""
+        if isinstance(self.at, str):
+            return float(self.at[:-1]) / 100
+        return None
+
+    def affects(self, group: Watchers) -> bool:
+        """Returns whether the incident happens to this group of watchers."""
+        return self.action not in SERVER_ACTIONS and self.watchers in ("", group.name)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Model:
+    """What a watch test does. The `Plan` that contains it says against which server, and for how long.
+
+    Raises:
+        PlanError: The settings contradict each other, or the protocol does not have one of them.
+    """
+
+    protocol: ProtocolName = "etcd"
+    data: DataSet = DataSet()
+    writers: tuple[Writers, ...] = ()
+    readers: tuple[Readers, ...] = ()
+    watchers: tuple[Watchers, ...] = ()
+    incidents: tuple[Incident, ...] = ()
+
+    def __post_init__(self) -> None:
+        if not (self.writers or self.readers or self.watchers):
+            raise PlanError("a test needs writers, readers or watchers")
+        for part in (self.data, *self.writers, *self.readers, *self.watchers, *self.incidents):
+            self._check_protocol(part)
+        self._check_keys()
+        self._check_groups()
+        for earlier, later in pairwise(self.incidents):
+            is_comparable = (earlier.share is None) == (later.share is None)
+            if is_comparable and float(str(later.at).rstrip("%")) < float(str(earlier.at).rstrip("%")):
+                raise PlanError(f"incidents must be in the order of their times, but {later.at} follows {earlier.at}")
+
+    def is_conditional(self, writers: Writers) -> bool:
+        """Returns whether the writers create, update and delete, which depends on a key's state. Otherwise they put."""
+        return self.protocol == "kubernetes" or writers.transactions
+
+    def _check_protocol(self, part: Any) -> None:
+        for setting in fields(part):
+            value = getattr(part, setting.name)
+            owner = setting.metadata.get("protocol", self.protocol)
+            if owner != self.protocol and value != setting.default:
+                raise PlanError(f"{setting.name} is a setting for {owner}, but this test is for {self.protocol}")
+            if isinstance(value, str):
+                owner = _VALUES_OF_ONE_PROTOCOL.get((setting.name, value), self.protocol)
+                if owner != self.protocol:
+                    raise PlanError(f"{setting.name}: {value} needs {owner}, but this test is for {self.protocol}")
+
+    def _check_keys(self) -> None:
+        for writers in self.writers:
+            keys = writers.key_range(self.data)
+            if not keys or keys.stop > self.data.keys:
+                raise PlanError(f"first_key and keys of writers must be within the data set's {self.data.keys} keys")
+            if writers.delete_after is not None and not self.is_conditional(writers):
+                raise PlanError("delete_after needs transactions: true")
+        for one, other in combinations(self.writers, 2):
+            ours, theirs = one.key_range(self.data), other.key_range(self.data)
+            is_overlapping = ours.start < theirs.stop and theirs.start < ours.stop
+            if is_overlapping and (self.is_conditional(one) or self.is_conditional(other)):
+                raise PlanError("writers that create and update need keys of their own: set first_key and keys")
+
+    def _check_groups(self) -> None:
+        names = [group.name for group in self.watchers]
+        if len(set(names)) < len(names):
+            raise PlanError("each group of watchers needs a name of its own")
+        references = [incident.watchers for incident in self.incidents]
+        references += [readers.connections_of for readers in self.readers]
+        for name in references:
+            if name and name not in names:
+                raise PlanError(f"no group of watchers has the name {name!r}")
+        for group in self.watchers:
+            actions = [incident.action for incident in self.incidents if incident.affects(group)]
+            if not group.connected and "catch-up" not in actions:
+                raise PlanError(f"the watchers {group.name!r} never connect: add an incident catch-up")
+            is_shared = any(readers.connections_of == group.name for readers in self.readers)
+            if is_shared and (not group.connected or {"disconnect", "drop"}.intersection(actions)):
+                raise PlanError(f"readers use the connections of {group.name!r}, so these watchers must stay connected")
+
+
+def _require_positive(part: object, *names: str) -> None:
+    for name in names:
+        if getattr(part, name) < 1:
+            raise PlanError(f"{name} must be at least 1, not {getattr(part, name)}")

@@ -1,7 +1,8 @@
 """The interface between the engine of watch tests and a protocol. The etcd driver is in etcd/.
 
 The engine decides what is written and when, runs the incidents, and checks every delivery. A driver only translates: it
-sends the requests that the engine asks for, and reports what the server has sent. Each worker process has its own driver.
+sends the requests that the engine asks for, and reports what the server has sent. The coordinator and each worker have
+their own driver.
 
 Every value carries the id of the run and a *stamp*: the time at which its write was due, in nanoseconds of the run's clock.
 No two writes of a run have the same stamp, so a stamp identifies a write.
@@ -111,7 +112,7 @@ class Driver(Protocol):
     keeps_stamps: bool
 
     async def set_up(self) -> None:
-        """Checks that the test is possible and harmless, and prepares the server. One worker calls it, before all else."""
+        """Checks that the test is possible and harmless, and prepares the server. It runs in the coordinator, first."""
 
     async def open_writer(self, writers: Writers, done: WriteDone) -> Write:
         """Connects. `writers` has this worker's share of the clients and connections. The preload has its own writer."""
@@ -132,7 +133,7 @@ class Driver(Protocol):
         """Transfers the leadership to another member."""
 
     async def clean_up(self) -> None:
-        """Removes what the run has created. The worker that called `set_up` calls it, also after a failure or a signal."""
+        """Removes what the run has created. It runs in the coordinator, last, also after a failure or a signal."""
 
     async def close(self) -> None:
         """Closes all connections."""

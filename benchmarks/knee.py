@@ -13,7 +13,7 @@ from benchmarks import workloads
 from benchmarks.pairs import measure_on
 from benchmarks.servers import Server, etcd_server, kvcluster_server
 from kvcluster.bench import Curve, Sweep, run_sweep
-from kvcluster.bench.report import build_sweep_text, draw_knee_png
+from kvcluster.bench.report import SweepReport, build_sweep_text, draw_knee_png
 
 PICTURE = Path(__file__).resolve().parents[1] / "docs/knee.png"
 PLAN = replace(workloads.WATCH, streams=4, watch_per_stream=1, workers=1, duration_s=10, warm_up_s=0.5)
@@ -36,8 +36,8 @@ async def find_knee(server: Server) -> Curve:
 
 def draw(curves: Sequence[Curve]) -> None:
     """Prints the knees, and draws the picture."""
-    named = [{"name": curve.steps[0].result.server_version, **curve.to_json()} for curve in curves]
-    report = {"workload": PLAN.workload, "vary": "rate", "slo": [SLO], "curves": named}
+    named = [(curve.steps[0].result.server_version, curve) for curve in curves]
+    report = SweepReport(workload=PLAN.workload, vary="rate", slo=[SLO], curves=named)
     print(build_sweep_text(report), end="")
     draw_knee_png(report, PICTURE)
 

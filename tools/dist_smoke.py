@@ -92,7 +92,8 @@ SCRIPTS = {
         kvcluster bench lease --total 20 --warm-up 0
         kvcluster bench watch --put-total 20 --warm-up 0
         kvcluster bench watch-latency --put-total 20 --warm-up 0
-        kvcluster bench compare put.json put.json
+        kvcluster bench put --total 20 --warm-up 0 --json put-again.json
+        kvcluster bench compare put.json put-again.json
         kvcluster down
     """,
     "sweeps": """

@@ -9,6 +9,7 @@ watching/     watch verification      kube/             Kubernetes watches      
 tokens        auth tokens             permissions       a check before the run
 backlog       the growth of latency   usage             who uses the CPUs       doubts      what distorts a result
 sweep/        the search for the knee leader            --target-leader         cleanup     deletes the keys
+measurements  the result's components records           results as JSON
 
 Servers are accessed only through kvcluster.client and kvcluster.wire; no server code is imported.
 
@@ -18,8 +19,26 @@ Upstream: etcd's tools/benchmark.
 from kvcluster.bench.cleanup import delete_keys
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.dask import run_on_dask
+from kvcluster.bench.histogram import Histogram
+from kvcluster.bench.measurements import (
+    GeneratorUsage,
+    GroupResult,
+    Host,
+    Latency,
+    Percentiles,
+    ScenarioResult,
+    ScenarioStep,
+    Series,
+    ServerMetrics,
+    ServerProcess,
+    ServerSample,
+    TimelineRow,
+    Violation,
+    WatchResult,
+)
 from kvcluster.bench.plan import Plan, PlanError
 from kvcluster.bench.progress import progress_display
+from kvcluster.bench.records import Record
 from kvcluster.bench.result import Result, build_result
 from kvcluster.bench.sweep import Curve, Step, Sweep, run_sweep
 from kvcluster.bench.workers import BenchProgress, run_plan
@@ -27,12 +46,28 @@ from kvcluster.bench.workers import BenchProgress, run_plan
 __all__ = [
     "BenchProgress",
     "Curve",
+    "GeneratorUsage",
+    "GroupResult",
+    "Histogram",
+    "Host",
+    "Latency",
     "LoadError",
+    "Percentiles",
     "Plan",
     "PlanError",
+    "Record",
     "Result",
+    "ScenarioResult",
+    "ScenarioStep",
+    "Series",
+    "ServerMetrics",
+    "ServerProcess",
+    "ServerSample",
     "Step",
     "Sweep",
+    "TimelineRow",
+    "Violation",
+    "WatchResult",
     "delete_keys",
     "run_on_dask",
     "run_plan",

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from kvcluster.bench.result import Result
 
 BUSY_HOST = "the host is busy"
 SATURATED_GENERATOR = "the generator is saturated"
@@ -22,27 +25,28 @@ MAX_STALL_MS = 500
 """Far above the time slices of a scheduler: the generator was suspended, or its host was swapping."""
 
 
-def find_doubts(result: Mapping[str, Any]) -> list[str]:
-    """Returns the reasons to doubt the throughput and the latencies of a result (as JSON)."""
-    generator = result.get("generator") or {}
-    scenario = (result.get("watch") or {}).get("scenario") or {}
-    applies = {
-        BUSY_HOST: _is_host_busy(result),
-        SATURATED_GENERATOR: generator.get("saturated") or scenario.get("generator_saturated"),
-        STALLED_GENERATOR: min(generator.get("longest_delay_ms", 0), result["latency_ms"]["max"]) > MAX_STALL_MS,
-    }
-    return [doubt for doubt, is_true in applies.items() if is_true]
+def find_doubts(result: Result) -> list[str]:
+    """Returns the reasons to doubt the throughput and the latencies of a result."""
+    doubts = []
+    scenario = result.watch.scenario if result.watch else None
+    if _is_host_busy(result):
+        doubts.append(BUSY_HOST)
+    if result.generator.saturated or (scenario is not None and scenario.generator_saturated):
+        doubts.append(SATURATED_GENERATOR)
+    if min(result.generator.longest_delay_ms, result.latency_ms.max) > MAX_STALL_MS:
+        doubts.append(STALLED_GENERATOR)
+    return doubts + result.stated_doubts
 
 
-def collect_doubts(results: Iterable[Mapping[str, Any]]) -> list[str]:
+def collect_doubts(results: Iterable[Result]) -> list[str]:
     """Returns the doubts about any of the results, each once."""
     return list(dict.fromkeys(doubt for result in results for doubt in find_doubts(result)))
 
 
-def explain_doubts(result: Mapping[str, Any]) -> list[str]:
+def explain_doubts(result: Result) -> list[str]:
     """Returns a warning with a remedy for each doubt."""
     doubts = find_doubts(result)
-    other_cores = (result.get("host") or {}).get("other_cores")
+    other_cores = result.host.other_cores if result.host else None
     cause = f"other processes used {other_cores:.1f} cores" if other_cores else "the generator often waited for a CPU"
     # More workers need free cores, and a worker that waits for a CPU shows that there are none.
     remedy = "an idle host" if BUSY_HOST in doubts else "more cores" if _has_waited(result) else "more --workers"
@@ -51,17 +55,17 @@ def explain_doubts(result: Mapping[str, Any]) -> list[str]:
         SATURATED_GENERATOR: f"The generator is saturated: the server may be faster than this. Use {remedy}.",
         STALLED_GENERATOR: "The generator stalled: the highest latencies may be its own. Repeat the run.",
     }
-    return [warnings[doubt] for doubt in doubts]
+    return [warnings.get(doubt, f"Doubtful: {doubt}.") for doubt in doubts]
 
 
-def _is_host_busy(result: Mapping[str, Any]) -> bool:
+def _is_host_busy(result: Result) -> bool:
     """Whether processes other than the server and the generator used much CPU time, while it was scarce."""
-    host = result.get("host") or {}
-    if "other_cores" not in host:
+    host = result.host
+    if host is None or host.other_cores is None or host.idle_cores is None or host.usable_cpus is None:
         return _has_waited(result)  # there is no better evidence in old files and with Dask
-    is_scarce = _has_waited(result) or host["idle_cores"] < MIN_IDLE_CORES
-    return bool(is_scarce and host["other_cores"] > MAX_OTHER_SHARE * host["usable_cpus"])
+    is_scarce = _has_waited(result) or host.idle_cores < MIN_IDLE_CORES
+    return is_scarce and host.other_cores > MAX_OTHER_SHARE * host.usable_cpus
 
 
-def _has_waited(result: Mapping[str, Any]) -> bool:
-    return bool((result.get("generator") or {}).get("waited_share", 0.0) > MAX_WAITED_SHARE)
+def _has_waited(result: Result) -> bool:
+    return result.generator.waited_share > MAX_WAITED_SHARE

@@ -8,10 +8,10 @@ from __future__ import annotations
 import asyncio
 import os
 import platform
-from typing import Any
 
 from kvcluster import pb
 from kvcluster.bench.connections import open_channels
+from kvcluster.bench.measurements import Host
 from kvcluster.bench.plan import Plan
 from kvcluster.errors import KvClusterError
 from kvcluster.status_marker import STATUS_MARKER
@@ -21,14 +21,14 @@ VERSION_TIMEOUT_S = 5.0
 """As the timeout for connecting. The version is only for the report, so it must not hold up the run."""
 
 
-def describe_host() -> dict[str, Any]:
-    """Describes this host. `load` is the one-minute load average, or None on systems without one."""
-    return {
-        "system": f"{platform.system()} {platform.release()} {platform.machine()}",
-        "cpus": os.cpu_count() or 1,
-        "python": platform.python_version(),
-        "load": round(os.getloadavg()[0], 2) if hasattr(os, "getloadavg") else None,
-    }
+def describe_host() -> Host:
+    """Describes this host. `load` has the current one-minute load average, which is None on systems without one."""
+    return Host(
+        system=f"{platform.system()} {platform.release()} {platform.machine()}",
+        cpus=os.cpu_count() or 1,
+        python=platform.python_version(),
+        load=[round(os.getloadavg()[0], 2) if hasattr(os, "getloadavg") else None],
+    )
 
 
 async def find_server_version(plan: Plan) -> str:

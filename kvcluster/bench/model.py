@@ -226,7 +226,7 @@ class Model:
     """
 
     protocol: ProtocolName = "etcd"
-    data: DataSet = DataSet()
+    data: DataSet = field(default_factory=DataSet)
     writers: tuple[Writers, ...] = ()
     readers: tuple[Readers, ...] = ()
     watchers: tuple[Watchers, ...] = ()

@@ -1,11 +1,11 @@
 """Records one worker's latencies and errors in a histogram and a per-second timeline.
 
-    begin (after the warm-up) ─▶ count, count, …  ─▶ tick (about once a second) ─▶ …  ─▶ partial_result
+    begin (after the warm-up) ─▶ count, count, …  ─▶ tick (about once a second) ─▶ …  ─▶ recording
 
 Each tick records its real time, because a worker on a busy host ticks late. `merge` assigns the operations to whole seconds.
 
 Adding a value to the histogram costs far more than counting it in a dict, so equal values of one second are added together.
-Partial results are plain JSON; `merge` adds them.
+Percentiles cannot be added or averaged, so a Recording has only histograms: one for the run, and a coarser one for each row.
 
 Upstream: etcd's pkg/report.
 """
@@ -13,13 +13,16 @@ Upstream: etcd's pkg/report.
 from __future__ import annotations
 
 import time
+from array import array
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from kvcluster.bench.backlog import LatencyTrend
 from kvcluster.bench.histogram import Histogram
+from kvcluster.bench.measurements import HEALTHY_EVENTS, SLOW_EVENTS, Latency, Percentiles, Series, TimelineRow
 
 HIGHEST_US = 60_000_000
 """Twice the default timeout of a run. Longer latencies are recorded as this value."""
@@ -28,6 +31,8 @@ PRECISION_BITS = 11
 
 Otherwise a second could have as many different values as operations, and its tick would stall the worker.
 """
+ROW_PRECISION_BITS = 8
+"""The leading bits that distinguish the buckets of a row: a bucket is at most 0.8 % wide, and a row needs about 10 KB."""
 MAX_ERROR_MESSAGES = 100
 """Messages may contain keys or IDs, so their number is unbounded. Further ones are counted together."""
 EARLY_S = 0.02
@@ -38,21 +43,45 @@ MIN_ROW_S = 0.5
 Half of a usual row; a shorter remainder joins the row before it.
 """
 MIN_OVERLAP_S = 0.1
-"""If a worker's row overlaps the next second by less than this, its maximum latency is not counted in that second.
+"""If a worker's row overlaps the next second by less than this, only its median latency is counted in that second.
 
 It is well above the jitter of ticks (EARLY_S), so that one spike does not show in two seconds.
 """
 OTHER_ERRORS = "(other errors)"
-PERCENTILES = (("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("p99.99", 99.99))
+EVENT_SERIES = (HEALTHY_EVENTS, SLOW_EVENTS)
+"""The series that also count in their parent, because the operations of a watch test are its events."""
 
-PartialResult = Mapping[str, Any]
+
+class Row(NamedTuple):
+    """What one worker recorded between two ticks. `counts[i]` operations had a latency of at most `latencies_us[i]`."""
+
+    s: float
+    span_s: float
+    ops: int
+    errors: int
+    latencies_us: Sequence[int]
+    counts: Sequence[int]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Recording:
+    """What one worker has recorded, for `merge`. `histogram` is encoded (histogram.py)."""
+
+    operations: int
+    errors: int
+    error_messages: dict[str, int]
+    moved_bytes: int
+    latency_growth: float
+    histogram: str
+    rows: list[Row]
+    series: dict[str, Recording] = field(default_factory=dict)
 
 
 class Recorder:
     """Counts the operations of one worker. `now` returns seconds. For speed, callers update attributes directly.
 
     Attributes:
-        counts: The operations of the current second, by latency in µs.
+        counts: The operations of the current second, by latency in µs. Each tick replaces the object.
         moved_bytes: The bytes transferred by all operations.
         trend: The latencies over time of an open loop, which sends for `sending_s`. None for a closed loop.
     """
@@ -60,6 +89,8 @@ class Recorder:
     def __init__(self, now: Callable[[], float] = time.perf_counter, *, sending_s: float = 0.0) -> None:
         self._now = now
         self._sending_s = sending_s
+        self._parent: Recorder | None = None
+        self._series: dict[str, Recorder] = {}
         self.begin()
 
     def begin(self) -> None:
@@ -71,14 +102,36 @@ class Recorder:
         """Operations in completed seconds."""
         self.errors = 0
         self.error_messages: Counter[str] = Counter()
-        self.timeline: list[dict[str, Any]] = []
-        """A row for each tick, with its start (`s`) and its duration (`span_s`) in seconds."""
+        self.timeline: list[Row] = []
         self._begun_s = self._ticked_s = self._now()
         self._histogram = Histogram()
         self._second_errors = 0
+        for series in self._series.values():
+            series.begin()
+
+    def series(self, name: str) -> Recorder:
+        """Returns the recorder for one kind of operation, such as WRITES. It begins and ticks with this recorder.
+
+        Its failures also count in this recorder. Its latencies do so only if it is one of EVENT_SERIES.
+        """
+        if name not in self._series:
+            series = self._series[name] = Recorder(self._now)
+            series._parent = self
+            series._begun_s = self._begun_s
+            series._ticked_s = self._ticked_s
+        return self._series[name]
+
+    def record(self, latency_s: float, count: int = 1) -> None:
+        """Counts `count` operations that had this latency."""
+        latency_us = int(latency_s * 1e6)
+        if latency_us >> PRECISION_BITS > 0:
+            latency_us &= -1 << (latency_us.bit_length() - PRECISION_BITS)
+        self.counts[latency_us] += count
 
     def fail(self, message: str) -> None:
         """Counts a failed operation. At most MAX_ERROR_MESSAGES different messages are counted separately."""
+        if self._parent is not None:
+            self._parent.fail(message)
         self.errors += 1
         self._second_errors += 1
         if message not in self.error_messages and len(self.error_messages) >= MAX_ERROR_MESSAGES:
@@ -91,131 +144,145 @@ class Recorder:
 
     def tick(self) -> None:
         """Flushes the counts since the last call to the histogram and the timeline. Call it once a second."""
+        for name, series in self._series.items():
+            if name in EVENT_SERIES:
+                self.counts.update(series.counts)
+            series.tick()
+
         counts, self.counts = self.counts, Counter()
+        latencies_us = array("I")
+        bucket_counts = array("Q")
+        bucket_end_us = 0
+        for latency_us, count in sorted(counts.items()):
+            latency_us = min(max(latency_us, 1), HIGHEST_US)
+            self._histogram.add(latency_us, count)
+            # A bucket of the row is represented by its highest latency, so the maximum of the row is exact.
+            if latency_us <= bucket_end_us:
+                latencies_us[-1] = latency_us
+                bucket_counts[-1] += count
+            else:
+                latencies_us.append(latency_us)
+                bucket_counts.append(count)
+                low_bits = max(latency_us.bit_length() - ROW_PRECISION_BITS, 0)
+                bucket_end_us = latency_us | ((1 << low_bits) - 1)
+
         since_s, self._ticked_s = self._ticked_s, self._now()
-        second = {
-            "s": round(since_s - self._begun_s, 3),
-            "span_s": round(self._ticked_s - since_s, 3),
-            "ops": 0,
-            "errors": self._second_errors,
-        }
+        row = Row(
+            s=round(since_s - self._begun_s, 3),
+            span_s=round(self._ticked_s - since_s, 3),
+            ops=sum(bucket_counts),
+            errors=self._second_errors,
+            latencies_us=latencies_us,
+            counts=bucket_counts,
+        )
+        self.timeline.append(row)
+        self.operations += row.ops
         self._second_errors = 0
-        record = self._histogram.add
-        for latency_us, frequency in counts.items():
-            record(min(max(latency_us, 1), HIGHEST_US), frequency)
-        second["ops"] = operations = sum(counts.values())
-        self.operations += operations
-        spread = {f"{name}_ms": latency_us / 1e3 for name, latency_us in percentiles_of(counts).items()}
-        self.timeline.append({**second, **spread})
 
-    def partial_result(self) -> dict[str, Any]:
-        """Flushes the current second and returns the recorded data, for `merge`."""
-        if self.counts or self._second_errors:
+    def recording(self) -> Recording:
+        """Flushes the current second, and returns the recorded data."""
+        if self.counts or self._second_errors or any(series.counts for series in self._series.values()):
             self.tick()
-        return {
-            "operations": self.operations,
-            "errors": self.errors,
-            "error_messages": dict(self.error_messages),
-            "moved_bytes": self.moved_bytes,
-            "timeline": self.timeline,
-            "latency_growth": self.trend.growth() if self.trend else 0.0,
-            "histogram": self._histogram.encode(),
-        }
+        return Recording(
+            operations=self.operations,
+            errors=self.errors,
+            error_messages=dict(self.error_messages),
+            moved_bytes=self.moved_bytes,
+            latency_growth=self.trend.growth() if self.trend else 0.0,
+            histogram=self._histogram.encode(),
+            rows=self.timeline,
+            series={name: series.recording() for name, series in self._series.items()},
+        )
 
 
-def percentiles_of(counts: Mapping[Any, int]) -> dict[str, float]:
-    """Returns p50 and p99 (nearest rank) and max. `counts` maps each value to its frequency."""
-    total, seen = sum(counts.values()), 0
-    percentiles = {"p50": 0.0, "p99": 0.0, "max": max(counts, default=0.0)}
-    wanted = [("p50", 0.5 * total), ("p99", 0.99 * total)]
-    for value in sorted(counts):
-        seen += counts[value]
-        while wanted and seen >= wanted[0][1]:
-            percentiles[wanted.pop(0)[0]] = value
-    return percentiles
+def merge(recordings: Sequence[Recording]) -> Series:
+    """Merges the recordings of workers that ran at the same time, without their series."""
+    return Series(
+        operations=sum(recording.operations for recording in recordings),
+        errors=sum(recording.errors for recording in recordings),
+        latency_ms=Latency.of(merge_histograms(recordings)),
+        timeline=_merge_rows([row for recording in recordings for row in recording.rows]),
+    )
 
 
-def merge(partial_results: Sequence[PartialResult]) -> dict[str, Any]:
-    """Merges the partial results of workers that ran at the same time into one, and adds `latency_ms`."""
+def merge_histograms(recordings: Sequence[Recording]) -> Histogram:
     histogram = Histogram()
-    messages: Counter[str] = Counter()
-    for partial_result in partial_results:
-        histogram.merge(Histogram.decode(partial_result["histogram"]))
-        messages.update(partial_result["error_messages"])
-    return {
-        "operations": sum(partial_result["operations"] for partial_result in partial_results),
-        "errors": sum(partial_result["errors"] for partial_result in partial_results),
-        "error_messages": dict(messages),
-        "moved_bytes": sum(partial_result["moved_bytes"] for partial_result in partial_results),
-        "timeline": _merge_timelines([partial_result["timeline"] for partial_result in partial_results]),
-        "histogram": histogram.encode(),
-        "latency_ms": latencies_ms(histogram),
-    }
+    for recording in recordings:
+        histogram.merge(Histogram.decode(recording.histogram))
+    return histogram
 
 
-def _merge_timelines(timelines: Sequence[Sequence[Mapping[str, Any]]]) -> list[dict[str, Any]]:
+def merge_series(recordings: Sequence[Recording]) -> dict[str, Series]:
+    """Merges the series of the same name. A series in which nothing happened is left out."""
+    by_name: dict[str, list[Recording]] = {}
+    for recording in recordings:
+        for name, series in recording.series.items():
+            by_name.setdefault(name, []).append(series)
+    merged = {name: merge(series) for name, series in by_name.items()}
+    return {name: series for name, series in merged.items() if series.operations or series.errors}
+
+
+class _Second:
+    """A row of the merged timeline, while the rows of the workers are added to it."""
+
+    def __init__(self, start_s: float, end_s: float) -> None:
+        self.start_s = start_s
+        self.end_s = end_s
+        self._ops = 0
+        self._errors = 0
+        self._counts: dict[int, float] = {}
+
+    def add(self, row: Row, ops: int, errors: int) -> None:
+        """Adds a portion of a worker's row: `ops` of its operations, with the latencies of the whole row."""
+        self._ops += ops
+        self._errors += errors
+        if not ops:
+            return
+        counts: dict[int, float] = dict(zip(row.latencies_us, row.counts, strict=True))
+        share = ops / row.ops
+        # A tick that is a little late must not repeat a spike in the next second.
+        if row.s < self.start_s - EARLY_S and row.s + row.span_s - self.start_s < MIN_OVERLAP_S:
+            counts = {int(Percentiles.of(counts).p50): row.ops}
+        for latency_us, count in counts.items():
+            self._counts[latency_us] = self._counts.get(latency_us, 0.0) + count * share
+
+    def summarize(self) -> TimelineRow:
+        latency_us = Percentiles.of(self._counts)
+        return TimelineRow(
+            s=self.start_s,
+            span_s=round(self.end_s - self.start_s, 3),
+            ops=self._ops,
+            errors=self._errors,
+            p50_ms=latency_us.p50 / 1e3,
+            p99_ms=latency_us.p99 / 1e3,
+            max_ms=latency_us.max / 1e3,
+        )
+
+
+def _merge_rows(rows: Sequence[Row]) -> list[TimelineRow]:
     """Adds up the rows of all workers, in rows that begin at whole seconds.
 
     The operations of a worker's row are spread evenly over its time. If no worker ticked in a second, that second has no row of
     its own: the one before it is longer (span_s). So is the last row, if only a remainder of less than MIN_ROW_S follows it.
-    Percentiles are averaged, weighted by operations; the histogram has exact ones.
     """
-    rows = [row for timeline in timelines for row in timeline]
-    starts = sorted({int(row["s"] + EARLY_S) for row in rows})
-    end_s = max((row["s"] + row["span_s"] for row in rows), default=0.0)
+    if not rows:
+        return []
+    starts = sorted({int(row.s + EARLY_S) for row in rows})
+    end_s = max(row.s + row.span_s for row in rows)
     if len(starts) > 1 and end_s - starts[-1] < MIN_ROW_S:
         starts.pop()
-    ends = [*starts[1:], max(end_s, starts[-1])] if starts else []
-    merged = [
-        {
-            "s": start,
-            "span_s": round(end - start, 3),
-            "ops": 0,
-            "errors": 0,
-            "p50_ms": 0.0,
-            "p99_ms": 0.0,
-            "max_ms": 0.0,
-        }
-        for start, end in zip(starts, ends, strict=True)
-    ]
+    ends = [*starts[1:], max(end_s, starts[-1])]
+    seconds = [_Second(start, end) for start, end in zip(starts, ends, strict=True)]
+
     for row in rows:
-        index = bisect_right(starts, row["s"] + EARLY_S) - 1
-        assigned = dict.fromkeys(("ops", "errors"), 0)
-        row_end_s = row["s"] + row["span_s"]
-        while True:
-            is_last = index == len(starts) - 1 or ends[index] >= row_end_s
-            fraction = 1.0 if is_last else (ends[index] - row["s"]) / row["span_s"]
-            now = {name: round(row[name] * fraction) - assigned[name] for name in assigned}
-            # A tick that is a little late must not repeat a spike in the next second.
-            is_short_overlap = row["s"] < starts[index] - EARLY_S and row_end_s - starts[index] < MIN_OVERLAP_S
-            _add(merged[index], {**row, "max_ms": row["p50_ms"]} if is_short_overlap else row, **now)
-            assigned = {name: assigned[name] + now[name] for name in assigned}
-            if is_last:
-                break
+        index = bisect_right(starts, row.s + EARLY_S) - 1
+        ops = errors = 0  # what the earlier seconds have received
+        while seconds[index] is not seconds[-1] and seconds[index].end_s < row.s + row.span_s:
+            fraction = (seconds[index].end_s - row.s) / row.span_s
+            ops_so_far = round(row.ops * fraction)
+            errors_so_far = round(row.errors * fraction)
+            seconds[index].add(row, ops_so_far - ops, errors_so_far - errors)
+            ops, errors = ops_so_far, errors_so_far
             index += 1
-    return [{**row, **{name: round(row[name], 3) for name in ("p50_ms", "p99_ms", "max_ms")}} for row in merged]
-
-
-def _add(total: dict[str, Any], row: Mapping[str, Any], ops: int, errors: int) -> None:
-    """Adds a portion of a worker's row to a merged row."""
-    both = total["ops"] + ops
-    if ops:
-        for name in ("p50_ms", "p99_ms"):
-            total[name] = (total[name] * total["ops"] + row[name] * ops) / both
-        total["max_ms"] = max(total["max_ms"], row["max_ms"])
-    total["ops"] = both
-    total["errors"] += errors
-
-
-def latencies_ms(histogram: Histogram) -> dict[str, float]:
-    """Returns the mean, min, stddev, percentiles and max of a histogram in ms, or zeros if it is empty."""
-    if not histogram.count:
-        return dict.fromkeys(("mean", "min", "stddev", *(name for name, _ in PERCENTILES), "max"), 0.0)
-    buckets = list(histogram.buckets())
-    mean = sum(latency_us * count for latency_us, count in buckets) / histogram.count
-    variance = sum((latency_us - mean) ** 2 * count for latency_us, count in buckets) / histogram.count
-    latencies_us = {"mean": mean, "min": histogram.percentile_us(0), "stddev": variance**0.5}
-    for name, percent in PERCENTILES:
-        latencies_us[name] = histogram.percentile_us(percent)
-    latencies_us["max"] = histogram.percentile_us(100)
-    return {name: round(value / 1e3, 4) for name, value in latencies_us.items()}
+        seconds[index].add(row, row.ops - ops, row.errors - errors)
+    return [second.summarize() for second in seconds]

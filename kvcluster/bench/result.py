@@ -1,150 +1,241 @@
-"""The result of a load test, merged from its workers. The JSON field names are stable, because scripts read them.
-
-throughput   operations per second over `duration_s` (for watches: delivered events per second). In an open loop,
-             `duration_s` leaves out the delay that all requests have in common
-generator    CPU use of the workers, their wait for a CPU, and their longest delay, included in latencies.
-             `saturated`: a worker was running or waiting for a CPU for more than SATURATED of the time. The server may then
-             be faster.
-host         the generator's host, with its load average before and after the run, and the cores that were idle or that other
-             processes used (usage.py). server_version: as the server reports it
-doubts       why the timings may not be those of the server (doubts.py)
-servers      CPU seconds and resident memory of the processes in plan.server_pids, while the run was measured
-interrupted  why the run stopped early; the other fields contain what was measured until then
-"""
+"""The result of a load test, merged from its workers. measurements.py has its components."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import Any
+from dataclasses import dataclass, field, replace
+from typing import Any, Self
 
 from kvcluster.bench.backlog import open_loop_duration_s
 from kvcluster.bench.doubts import find_doubts
+from kvcluster.bench.histogram import Histogram
+from kvcluster.bench.measurements import (
+    READS,
+    WRITES,
+    GeneratorUsage,
+    Host,
+    Latency,
+    Series,
+    ServerMetrics,
+    ServerProcess,
+    TimelineRow,
+    WatchResult,
+)
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.recorder import merge
+from kvcluster.bench.recorder import Recording, merge, merge_histograms, merge_series
+from kvcluster.bench.records import Record, RecordError, to_json
 from kvcluster.bench.workloads import import_workload
 
 VERSION = 2
 """The version of the JSON. Version 1 differs only in the encoding of `histogram` (histogram.py)."""
 SATURATED = 0.9
 """Below 1, because a worker's own queueing distorts latencies before it is fully busy."""
-_IDLE = {"cpu_share": 0.0, "waited_share": 0.0}
+REQUIRED_KEYS = ("workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
+"""The keys that the JSON of every version has."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class Result:
+class Result(Record):
     """The metrics of a load test, as `run_plan` returns them.
 
     Attributes:
-        throughput: Operations per second; for watches, delivered events per second.
-        latency_ms: Latency statistics in milliseconds: mean, min, max, stddev and percentiles such as "p99".
-        latency_growth: The seconds that latency grew per second of an open loop. It is 0 if the server kept up.
+        throughput: Operations per second over `duration_s`; for watches, delivered events per second.
+        duration_s: The length of the measurement. In an open loop, it leaves out the delay that all requests have in common.
         errors: The number of failed operations.
-        watch: Delivery statistics of the watch workloads, otherwise None.
-        interrupted: Why the run stopped early, or None.
+        latency_ms: The latency of the operations; for watches, from a write to its delivery.
+        latency_growth: The seconds that latency grew per second of an open loop. It is 0 if the server kept up.
+        series: The kinds of operations that a watch test records apart: "writes", "reads", "healthy_events" and "slow_events".
+        servers: The processes in `plan.server_pids`.
+        server_metrics: What the servers reported at /metrics during the run.
+        watch: The deliveries of a watch test, otherwise None.
+        metrics: Further metrics of a workload, by their names in `--fail-if`.
+        notes: Sentences that every report prints.
+        stated_doubts: Doubts that a workload has found itself. `doubts` includes them.
+        interrupted: Why the run stopped early, or None. The other fields contain what was measured until then.
+        histogram: The latencies as a DDSketch in protobuf, compressed with zlib, in base64.
+        host: The host of the generator, or None if the workers ran on Dask.
     """
 
     plan: Plan
-    unit: str
-    throughput: float
-    operations: int
-    duration_s: float
-    mb_per_s: float
-    errors: int
-    error_messages: dict[str, int]
-    latency_ms: dict[str, float]
-    latency_growth: float
-    timeline: list[dict[str, Any]]
-    generator: dict[str, Any]
-    servers: list[dict[str, Any]]
-    watch: dict[str, Any] | None
-    interrupted: str | None
-    histogram: str
-    started_at: str
-    host: dict[str, Any] = field(default_factory=dict)
+    unit: str = "operations"
+    throughput: float = 0.0
+    operations: int = 0
+    duration_s: float = 0.0
+    mb_per_s: float = 0.0
+    errors: int = 0
+    error_messages: dict[str, int] = field(default_factory=dict)
+    latency_ms: Latency = Latency()
+    latency_growth: float = 0.0
+    timeline: list[TimelineRow] = field(default_factory=list)
+    series: dict[str, Series] = field(default_factory=dict)
+    generator: GeneratorUsage = GeneratorUsage()
+    servers: list[ServerProcess] = field(default_factory=list)
+    server_metrics: list[ServerMetrics] = field(default_factory=list)
+    watch: WatchResult | None = None
+    metrics: dict[str, float] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+    stated_doubts: list[str] = field(default_factory=list)
+    interrupted: str | None = None
+    histogram: str = ""
+    started_at: str = ""
+    host: Host | None = None
     server_version: str = ""
-    tool: str = field(default="kvcluster")
+    tool: str = "kvcluster"
+
+    @property
+    def workload(self) -> str:
+        """The name of the workload, such as "watch"."""
+        return self.plan.workload
+
+    @property
+    def write_latency_ms(self) -> Latency | None:
+        """The latency of the writes of a watch test, or None."""
+        return self.series[WRITES].latency_ms if WRITES in self.series else None
+
+    @property
+    def read_latency_ms(self) -> Latency | None:
+        """The latency of the reads of a watch test, or None."""
+        return self.series[READS].latency_ms if READS in self.series else None
 
     @property
     def doubts(self) -> list[str]:
         """Why the throughput and the latencies may not be those of the server, such as "the host is busy"."""
-        return find_doubts({**vars(self), "doubts": None})
+        return find_doubts(self)
 
     def to_json(self) -> dict[str, Any]:
         """Returns the result as plain JSON values, as `--json` writes it."""
-        header = {"version": VERSION, "workload": self.plan.workload, "doubts": self.doubts}
-        return {**header, **vars(self), "plan": self.plan.to_json()}
+        return {
+            "version": VERSION,
+            "workload": self.workload,
+            "doubts": self.doubts,
+            **super().to_json(),
+            "host": to_json(self.host) or {},
+            "write_latency_ms": to_json(self.write_latency_ms),
+            "read_latency_ms": to_json(self.read_latency_ms),
+        }
+
+    @classmethod
+    def from_json(cls, content: Mapping[str, Any]) -> Self:
+        """Reads what `to_json` has returned, in this version or in an earlier one.
+
+        Raises:
+            ValueError: The content is not a result, or is of an unknown version. The message names the problem.
+        """
+        missing = [key for key in REQUIRED_KEYS if not isinstance(content, dict) or key not in content]
+        if missing:
+            raise RecordError(f"{', '.join(missing)} missing")
+        version = content.get("version", 1)
+        if version not in range(1, VERSION + 1):
+            raise RecordError(f"its version is {version!r:.20}, and this kvcluster reads the versions 1 to {VERSION}")
+
+        plan = content.get("plan", {})
+        if isinstance(plan, dict):
+            plan = {**plan, "workload": content["workload"]}
+            if plan.get("put_rate"):  # the rate of watch tests in old files
+                plan["rate"] = plan["put_rate"]
+            if content["workload"] == "watch-latency" and "doubts" not in content:
+                plan["watch_per_stream"] = 1  # old versions recorded the setting, but ignored it
+        result = super().from_json({**content, "plan": plan, "host": content.get("host") or None})
+        if result.histogram:
+            Histogram.decode(result.histogram)
+        return result
+
+
+@dataclass(frozen=True, kw_only=True)
+class WorkerResult:
+    """What one worker returns. The times are in the clock of the plan, and GeneratorUsage explains the others.
+
+    Attributes:
+        extra: What the workload's `extra` has returned, for the workload's `merge`.
+    """
+
+    recording: Recording
+    unit: str
+    begun_s: float
+    finished_s: float
+    cpu_s: float = 0.0
+    cpu_share: float = 0.0
+    waited_share: float = 0.0
+    longest_delay_s: float = 0.0
+    interrupted: str | None = None
+    extra: Any = None
 
 
 def build_result(
     plan: Plan,
-    partial_results: Sequence[Mapping[str, Any]],
+    workers: Sequence[WorkerResult],
     *,
-    servers: Sequence[Mapping[str, float]] = (),
+    servers: Sequence[ServerProcess] = (),
+    server_metrics: Sequence[ServerMetrics] = (),
     interrupted: str | None = None,
     started_at: str = "",
     tool: str = "kvcluster",
-    host: Mapping[str, Any] | None = None,
+    host: Host | None = None,
     server_version: str = "",
 ) -> Result:
-    """Merges the partial results of the workers that finished. If none finished, all metrics are zero.
+    """Merges the results of the workers that finished. If none finished, all metrics are zero."""
+    recordings = [worker.recording for worker in workers]
+    merged = merge(recordings)
+    error_messages: Counter[str] = Counter()
+    for worker in workers:
+        error_messages.update(worker.recording.error_messages)
+        interrupted = interrupted or worker.interrupted
 
-    `servers` holds {"pid", "cpu_s", "rss_mb"} for each server process.
-    """
-    merged = merge(partial_results)
-    operations = merged["operations"]
-    start_s = min((partial_result["begun_s"] for partial_result in partial_results), default=0.0)
-    end_s = max((partial_result["finished_s"] for partial_result in partial_results), default=0.0)
+    # The operations of a watch test are its deliveries, and it lasts from its first write to its last delivery.
+    operations = merged.operations
+    start_s = min((worker.begun_s for worker in workers), default=0.0)
+    end_s = max((worker.finished_s for worker in workers), default=0.0)
     duration_s = max(end_s - start_s, 0.0)
-    watch = None
+    watch: WatchResult | None = None
     merge_extras = getattr(import_workload(plan.workload), "merge", None)
-    if merge_extras is not None and partial_results:
-        watch = merge_extras([partial_result["extra"] for partial_result in partial_results])
-        duration_s = watch.get("delivering_s") or duration_s
-        operations = watch.get("delivered", operations)
+    if merge_extras is not None and workers:
+        watch = merge_extras([worker.extra for worker in workers])
+    if watch is not None:
+        duration_s = watch.delivering_s or duration_s
+        operations = watch.delivered
     if plan.rate:
-        sending_s = (watch["sent"] if watch else operations + merged["errors"]) / plan.rate
-        duration_s = open_loop_duration_s(duration_s, fastest_s=merged["latency_ms"]["min"] / 1e3, sending_s=sending_s)
+        sending_s = (watch.sent if watch else operations + merged.errors) / plan.rate
+        duration_s = open_loop_duration_s(duration_s, fastest_s=merged.latency_ms.min / 1e3, sending_s=sending_s)
+
     # The highest, because a backlog may affect only some workers, or only the events and not the puts.
-    growth = max((partial_result["latency_growth"] for partial_result in partial_results), default=0.0)
-    cpu_s = sum(partial_result["cpu_s"] for partial_result in partial_results)
-    busiest = max(
-        partial_results,
-        key=lambda partial_result: partial_result["cpu_share"] + partial_result["waited_share"],
-        default=_IDLE,
-    )
-    per_operation = operations or 1
+    growth = max((recording.latency_growth for recording in recordings), default=0.0)
+    moved_bytes = sum(recording.moved_bytes for recording in recordings)
     return Result(
         plan=plan,
-        unit=next((partial_result["unit"] for partial_result in partial_results), "operations"),
+        unit=workers[0].unit if workers else "operations",
         throughput=round(operations / duration_s, 3) if duration_s else 0.0,
         operations=operations,
         duration_s=round(duration_s, 6),
-        mb_per_s=round(merged["moved_bytes"] / duration_s / 1e6, 3) if duration_s else 0.0,
-        errors=merged["errors"],
-        error_messages=merged["error_messages"],
-        latency_ms=merged["latency_ms"],
+        mb_per_s=round(moved_bytes / duration_s / 1e6, 3) if duration_s else 0.0,
+        errors=merged.errors,
+        error_messages=dict(error_messages),
+        latency_ms=merged.latency_ms,
         latency_growth=round(growth, 4),
-        timeline=merged["timeline"],
-        generator={
-            "workers": len(partial_results),
-            "cpu_s": round(cpu_s, 3),
-            "cpu_share": round(busiest["cpu_share"], 3),
-            "waited_share": round(busiest["waited_share"], 3),
-            "longest_delay_ms": round(
-                max((partial_result["longest_delay_s"] for partial_result in partial_results), default=0.0) * 1e3, 1
-            ),
-            "saturated": busiest["cpu_share"] + busiest["waited_share"] > SATURATED,
-        },
-        servers=[{**server, "cpu_us_per_op": round(server["cpu_s"] / per_operation * 1e6, 3)} for server in servers],
+        timeline=merged.timeline,
+        series=merge_series(recordings),
+        generator=_summarize_generator(workers),
+        servers=[replace(server, cpu_us_per_op=round(server.cpu_s / (operations or 1) * 1e6, 3)) for server in servers],
+        server_metrics=list(server_metrics),
         watch=watch,
-        interrupted=interrupted
-        or next(
-            (partial_result["interrupted"] for partial_result in partial_results if partial_result["interrupted"]), None
-        ),
-        histogram=merged["histogram"],
+        interrupted=interrupted,
+        histogram=merge_histograms(recordings).encode(),
         started_at=started_at,
-        host=dict(host or {}),
+        host=host,
         server_version=server_version,
         tool=tool,
+    )
+
+
+def _summarize_generator(workers: Sequence[WorkerResult]) -> GeneratorUsage:
+    if not workers:
+        return GeneratorUsage()
+    busiest = max(workers, key=lambda worker: worker.cpu_share + worker.waited_share)
+    return GeneratorUsage(
+        workers=len(workers),
+        cpu_s=round(sum(worker.cpu_s for worker in workers), 3),
+        cpu_share=round(busiest.cpu_share, 3),
+        waited_share=round(busiest.waited_share, 3),
+        longest_delay_ms=round(max(worker.longest_delay_s for worker in workers) * 1e3, 1),
+        saturated=busiest.cpu_share + busiest.waited_share > SATURATED,
     )

@@ -10,8 +10,11 @@ import contextlib
 import os
 import time
 from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
+
+from kvcluster.bench.measurements import Host, ServerProcess
 
 PROC = Path("/proc")
 TCP_LISTEN = "0A"
@@ -59,32 +62,33 @@ class CpuUsage:
         self._last_host = _read_host(self._cpus)
         self._last.update((pid, process) for pid in self._pids if (process := _read_process(pid)) is not None)
 
-    def servers(self) -> list[dict[str, float]]:
+    def servers(self) -> list[ServerProcess]:
         """Returns the CPU seconds and the resident memory of each named server."""
         return [
-            {"pid": pid, "cpu_s": round(self._cpu_s(pid), 3), "rss_mb": round(self._last[pid].rss_mb, 1)}
+            ServerProcess(pid=pid, cpu_s=round(self._cpu_s(pid), 3), rss_mb=round(self._last[pid].rss_mb, 1))
             for pid in dict.fromkeys(self._server_pids)
             if pid in self._first
         ]
 
-    def host(self) -> dict[str, float]:
-        """Returns the mean number of cores that were idle, and that other processes used. Empty if they are unknown.
+    def add_to(self, host: Host) -> Host:
+        """Returns `host` with the mean number of cores that were idle, and that other processes used, if they are known.
 
         Other processes include those of other containers and, as stolen time, those of other virtual machines.
         Only the CPUs count on which the server or the generator may run.
         """
         first, last = self._first_host, self._last_host
         if first is None or last is None or last.now_s == first.now_s:
-            return {}
+            return host
         span_s, idle_s = last.now_s - first.now_s, last.idle_s - first.idle_s
         interrupts_s = last.interrupts_s - first.interrupts_s  # mostly the network traffic of the test
         rounding_s = (last.cpus + len(self._first)) / os.sysconf("SC_CLK_TCK")
         other_s = last.cpus * span_s - idle_s - interrupts_s - sum(map(self._cpu_s, self._first)) - rounding_s
-        return {
-            "usable_cpus": last.cpus,
-            "idle_cores": round(idle_s / span_s, 2),
-            "other_cores": round(max(other_s, 0.0) / span_s, 2),
-        }
+        return replace(
+            host,
+            usable_cpus=last.cpus,
+            idle_cores=round(idle_s / span_s, 2),
+            other_cores=round(max(other_s, 0.0) / span_s, 2),
+        )
 
     def _cpu_s(self, pid: int) -> float:
         return self._last[pid].cpu_s - self._first[pid].cpu_s

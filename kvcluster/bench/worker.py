@@ -18,6 +18,7 @@ from typing import Any, Protocol
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
+from kvcluster.bench.result import WorkerResult
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext, clock_of, count_processes, import_workload
 
 TICK_S = 1.0
@@ -40,8 +41,8 @@ class WorkerChannel(Protocol):
         """Returns ("go", start time in the plan's clock), ("message", data of a broadcast) or ("stop", None)."""
 
 
-async def run_worker(plan: Plan, index: int, channel: WorkerChannel) -> dict[str, Any]:
-    """Runs worker `index` and returns its result as plain JSON. Raises LoadError or ConfigError if it cannot start."""
+async def run_worker(plan: Plan, index: int, channel: WorkerChannel) -> WorkerResult:
+    """Runs worker `index` and returns its result. Raises LoadError or ConfigError if it cannot start."""
     await check_permissions(plan)
     recorder = Recorder(clock_of(plan), sending_s=plan.sending_s)
     context = WorkerContext(plan, index, count_processes(plan), recorder, lambda data: channel.send("broadcast", data))
@@ -127,7 +128,7 @@ def _waited_s() -> float:
 
 async def _measure(
     workload: BenchWorkload, context: WorkerContext, channel: WorkerChannel, start_s: float
-) -> dict[str, Any]:
+) -> WorkerResult:
     plan, recorder = context.plan, context.recorder
     await asyncio.sleep(max(start_s - context.now(), 0))
     meter = GeneratorMeter(context)
@@ -154,15 +155,15 @@ async def _measure(
             timer_task.cancel()
         sampler_task.cancel()
     finished_s = context.now()
-    return {
-        **recorder.partial_result(),
-        "unit": workload.unit,
-        "begun_s": meter.begun_s,
-        "finished_s": finished_s,
+    return WorkerResult(
+        recording=recorder.recording(),
+        unit=workload.unit,
+        begun_s=meter.begun_s,
+        finished_s=finished_s,
+        interrupted=context.interrupted,
+        extra=workload.extra(),
         **meter.measurements(finished_s, workload.last_operation_s()),
-        "interrupted": context.interrupted,
-        "extra": workload.extra(),
-    }
+    )
 
 
 async def _call_after(delay_s: float, function: Callable[[], object]) -> None:
@@ -191,5 +192,5 @@ async def _run_timer(workload: BenchWorkload, context: WorkerContext, channel: W
         elif workload.is_timed and now() - responded_s > plan.timeout_s:
             context.interrupt(f"no response for {plan.timeout_s:g} s")
             return
-        rate = recorder.timeline[-1]["ops"] / (recorder.timeline[-1]["span_s"] or TICK_S)
+        rate = recorder.timeline[-1].ops / (recorder.timeline[-1].span_s or TICK_S)
         channel.send("progress", {"operations": recorder.operations, "errors": recorder.errors, "rate": rate})

@@ -1,7 +1,7 @@
 """Runs a load test in worker processes and returns the merged Result.
 
     result = asyncio.run(run_plan(Plan(workload="put", endpoints=["127.0.0.1:2379"], clients=32, conns=4, total=40_000)))
-    print(result.throughput, result.latency_ms["p99"])
+    print(result.throughput, result.latency_ms.p99)
 
     spawned ──all ready──▶ go ──▶ running ──results──▶ done
        │ one fails: LoadError        │ `stop` or a worker dies: "stop" to all workers, and a Result with `interrupted`
@@ -22,6 +22,7 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from multiprocessing.connection import Connection
 from typing import Any, NamedTuple
@@ -30,7 +31,7 @@ from kvcluster.bench.connections import LoadError
 from kvcluster.bench.environment import describe_host, find_server_version
 from kvcluster.bench.leader import target_leader
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.result import Result, build_result
+from kvcluster.bench.result import Result, WorkerResult, build_result
 from kvcluster.bench.usage import CpuUsage
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workloads import clock_of, count_processes
@@ -114,7 +115,7 @@ class Worker(ABC):
     """The coordinator's view of one worker. It has a `pid` if it runs on this host."""
 
     def __init__(self) -> None:
-        self.result: dict[str, Any] | None = None
+        self.result: WorkerResult | None = None
         self.pid: int | None = None
         self.progress: dict[str, Any] = {}
         self.is_ready = self.is_finished = False
@@ -207,12 +208,12 @@ class BenchRun:
         except TimeoutError:
             raise LoadError(f"the workers were not ready within {timeout_s:.0f} s") from None
         server_version = await find_server_version(plan)
-        host = {}
+        host = None
         if pids := [worker.pid for worker in self._workers if worker.pid is not None]:
             host, self._usage = describe_host(), await asyncio.to_thread(CpuUsage, plan.server_pids, pids)
         await self._measure()
-        if self._usage is not None:
-            host.update(self._usage.host(), load=[host["load"], describe_host()["load"]])
+        if host is not None and self._usage is not None:
+            host = replace(self._usage.add_to(host), load=host.load + describe_host().load)
         return build_result(
             plan,
             [worker.result for worker in self._workers if worker.result is not None],

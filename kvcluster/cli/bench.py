@@ -3,8 +3,8 @@
 Each workload shows only the flags that affect it; names are those of etcd's `benchmark` where the meaning is the same, and
 bench_etcd.py translates the others. The load tester is imported only when a run begins, so that `kvcluster serve` starts fast.
 
-Exit codes: 0 on success; 1 if the run was interrupted, had only errors, or --fail-if is true; 2 for invalid flags; 3 if
---fail-if is inconclusive.
+Exit codes: 0 on success; 1 if the run was interrupted, had only errors, broke a guarantee of watches, or --fail-if is true;
+2 for invalid flags; 3 if --fail-if is inconclusive.
 
 Upstream: etcd's tools/benchmark/cmd.
 """
@@ -18,7 +18,7 @@ import sys
 from collections.abc import Awaitable, Collection, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, get_args, get_origin
+from typing import TYPE_CHECKING, Any, get_args, get_origin
 
 import click
 
@@ -39,6 +39,9 @@ from kvcluster.cli.connection import ConnectionFlags, remove_password_from_argv
 from kvcluster.cli.running import fail, run_command
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.terminal import echo
+
+if TYPE_CHECKING:
+    from kvcluster.bench import Result
 
 
 class _Bench(Group):
@@ -367,11 +370,11 @@ def check_files(output: Mapping[str, Any]) -> None:
         require_matplotlib()
 
 
-async def _run_repeatedly(plan: Any, output: Mapping[str, Any]) -> tuple[list[dict[str, Any]], int]:
-    """Runs a bench.Plan --runs times, or until a run fails. Returns the results so far as JSON, and the exit code."""
+async def _run_repeatedly(plan: Any, output: Mapping[str, Any]) -> tuple[list[Result], int]:
+    """Runs a bench.Plan --runs times, or until a run fails. Returns the results so far, and the exit code."""
     from kvcluster.bench import progress_display, run_on_dask, run_plan
 
-    runs: list[dict[str, Any]] = []
+    runs: list[Result] = []
     for number in range(1, output["runs"] + 1):
         try:
             with progress_display(plan, quiet=output["no_progress"]) as on_progress:
@@ -380,8 +383,10 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any]) -> tuple[list[di
                 result = await _stop_on_signal(run(plan, on_progress=on_progress, stop=stop), stop)
         except (KvClusterError, OSError) as error:
             return runs, fail(str(error) or type(error).__name__, 1)
-        runs.append(result.to_json())
+        runs.append(result)
         if result.interrupted or (result.errors and not result.operations):
+            return runs, 1
+        if result.watch is not None and result.watch.violations:
             return runs, 1
         if output["runs"] > 1:
             echo(
@@ -400,12 +405,12 @@ async def _stop_on_signal(run: Awaitable[Any], stop: asyncio.Event) -> Any:
         return await task
 
 
-def _write(runs: list[dict[str, Any]], output: Mapping[str, Any]) -> int:
+def _write(runs: list[Result], output: Mapping[str, Any]) -> int:
     """Writes the report to stdout, and the requested files. With several runs, only the JSON file has them all."""
     from kvcluster.bench.report import build_csv, build_html, build_text, draw_png, encode_json, median_run, spread_text
 
     result = median_run(runs)
-    if len(runs) > 1 and not result["interrupted"]:
+    if len(runs) > 1 and not result.interrupted and not (result.watch and result.watch.violations):
         echo("\nThe run with the median throughput:\n")
     echo(build_text(result), end="")
     if len(runs) > 1:

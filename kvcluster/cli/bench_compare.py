@@ -48,13 +48,12 @@ def compare_command(a: Path, b: Path, fail_if: tuple[str, ...], html: Path | Non
 
 
 def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) -> int:
-    from kvcluster.bench.report import Side, compare, compare_html, compare_text, parse_gate_condition, read_runs
+    from kvcluster.bench.report import compare, compare_html, compare_text, parse_gate_condition, read_sides
 
     if html is not None and (html.suffix == ".json" or html.resolve() in (a.resolve(), b.resolve())):
         raise ConfigError(f"--html {html} could overwrite a result; give the name of an HTML file")
     conditions = [parse_gate_condition(expression) for expression in expressions]
-    name_a, name_b = (a.name, b.name) if a.name != b.name else (str(a), str(b))
-    comparison = compare(Side(name_a, read_runs(a)), Side(name_b, read_runs(b)))
+    comparison = compare(*read_sides(a, b))
     echo(compare_text(comparison), end="")
     gate = [] if comparison.validity_errors else [condition.verdict(comparison) for condition in conditions]
     if html is not None:

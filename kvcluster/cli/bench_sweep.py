@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -43,6 +43,9 @@ from kvcluster.cli.running import UsageError, fail, run_command
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.configuration.settings import settings_of
 from kvcluster.support.terminal import echo
+
+if TYPE_CHECKING:
+    from kvcluster.bench.report import SweepReport
 
 sweep = Group("sweep", help="Raise the load in steps, and find the highest that meets an SLO.")
 
@@ -98,6 +101,7 @@ for _name, (_help, _fields) in WORKLOADS.items():
 def run_sweeps(workload: str, values: dict[str, Any]) -> int:
     """Runs a sweep for each group of endpoints, one after the other, and returns the exit code."""
     from kvcluster.bench import Sweep
+    from kvcluster.bench.report import SweepReport
     from kvcluster.bench.sweep.settings import build_search
 
     output = {name: values.pop(name) for name in SWEEP_OUTPUT}
@@ -108,7 +112,7 @@ def run_sweeps(workload: str, values: dict[str, Any]) -> int:
         check_files(output)
     except ConfigError as error:
         return fail(str(error), 2)
-    report = {"workload": workload, "vary": settings.vary, "slo": list(settings.slo), "curves": []}
+    report = SweepReport(workload=workload, vary=settings.vary, slo=settings.slo)
     return run_command(partial(_run, plans, settings, report, output), KvClusterError, OSError)
 
 
@@ -129,7 +133,7 @@ def _parse_group(group: str) -> tuple[str, str]:
     return name, urls
 
 
-async def _run(plans: list[tuple[str, Any]], settings: Any, report: dict[str, Any], output: Mapping[str, Any]) -> int:
+async def _run(plans: list[tuple[str, Any]], settings: Any, report: SweepReport, output: Mapping[str, Any]) -> int:
     from kvcluster.bench.permissions import check_permissions
     from kvcluster.bench.workers import STOPPED_BY_USER
 
@@ -142,7 +146,7 @@ async def _run(plans: list[tuple[str, Any]], settings: Any, report: dict[str, An
         if curves[-1].interrupted == STOPPED_BY_USER:
             break
     names = _name_curves(plans, curves)
-    report["curves"] = [{"name": name, **curve.to_json()} for name, curve in zip(names, curves, strict=True)]
+    report = replace(report, curves=list(zip(names, curves, strict=True)))
     codes = [_write(report, output), *map(_exit_code, curves)]
     if output["delete"]:
         codes += [await delete_test_keys(plan) for (_, plan), curve in zip(plans, curves, strict=False) if curve.steps]
@@ -156,7 +160,7 @@ def _exit_code(curve: Any) -> int:
 
 
 async def _run_curve(
-    plan: Any, settings: Any, report: Mapping[str, Any], output: Mapping[str, Any], *, is_first: bool
+    plan: Any, settings: Any, report: SweepReport, output: Mapping[str, Any], *, is_first: bool
 ) -> Any:
     """Runs the sweep of one bench.Plan, prints its steps, and returns its Curve."""
     from kvcluster.bench import Curve, LoadError, PlanError, run_on_dask, run_plan, run_sweep
@@ -172,7 +176,7 @@ async def _run_curve(
         if not output["no_progress"]:
             if heading:
                 echo(heading.pop())
-            echo(format_step(step.to_json()), flush=True)
+            echo(format_step(step), flush=True)
 
     run = partial(run_on_dask, address=output["dask"], on_progress=lambda _: None) if output["dask"] else run_plan
     try:
@@ -209,7 +213,7 @@ def _name_curves(plans: list[tuple[str, Any]], curves: list[Any]) -> list[str]:
     ]
 
 
-def _write(report: Mapping[str, Any], output: Mapping[str, Any]) -> int:
+def _write(report: SweepReport, output: Mapping[str, Any]) -> int:
     """Writes the knees to stdout, and the requested files."""
     from kvcluster.bench.report import (
         build_sweep_csv,

@@ -1,12 +1,11 @@
 """Load test reports: terminal output, CSV, plots as PNG or HTML, and comparisons of results.
 
-Every function takes the result as JSON (Result.to_json(), or a file written by --json), so old files can be shown too. Plots need
-matplotlib.
+Every function takes a Result; `read_runs` reads results from the files of --json. Plots need matplotlib.
 
 Upstream: etcd's pkg/report.
 """
 
-from kvcluster.bench.report.compare import Side, compare, compare_text, median_run, spread_text
+from kvcluster.bench.report.compare import Side, compare, compare_text, median_run, read_sides, spread_text
 from kvcluster.bench.report.compare_page import compare_html
 from kvcluster.bench.report.gate import parse_gate_condition
 from kvcluster.bench.report.html import build_html
@@ -21,6 +20,7 @@ from kvcluster.bench.report.metrics import (
 )
 from kvcluster.bench.report.plots import draw_png, require_matplotlib
 from kvcluster.bench.report.sweep import (
+    SweepReport,
     build_sweep_csv,
     build_sweep_html,
     build_sweep_text,

@@ -10,11 +10,14 @@ from __future__ import annotations
 import math
 import statistics
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
 
 from kvcluster.bench.doubts import collect_doubts, find_doubts
-from kvcluster.bench.report.metrics import FAULT_COUNTS, METRICS, format_number, metrics_of
+from kvcluster.bench.report.metrics import FAULT_COUNTS, METRICS, format_number, metrics_of, read_runs
+from kvcluster.bench.result import Result
+from kvcluster.errors import ConfigError
 
 SAME = 0.02
 """The tolerance within which a ratio counts as 1: runs of the same server differ by more than that."""
@@ -26,7 +29,7 @@ IGNORED_FIELDS = frozenset({
 })  # fmt: skip
 """The fields of Plan that do not change the load. All others must be equal for a verdict."""
 
-Runs = Sequence[Mapping[str, Any]]
+Runs = Sequence[Result]
 
 
 class Side(NamedTuple):
@@ -34,6 +37,27 @@ class Side(NamedTuple):
 
     name: str
     runs: Runs
+
+
+def read_sides(a: Path, b: Path) -> tuple[Side, Side]:
+    """Reads two files or directories of results. Raises ConfigError, also if a run occurs twice.
+
+    A copy of a run would pass for a second run without any spread, and a run that is compared with itself passes every gate.
+    """
+    if a.resolve() == b.resolve():
+        raise ConfigError(f"both sides are {a}; give the results of two different tests")
+    name_a, name_b = (a.name, b.name) if a.name != b.name else (str(a), str(b))
+    sides = Side(name_a, read_runs(a)), Side(name_b, read_runs(b))
+    first_seen_in: dict[tuple[str, float, float, str], str] = {}
+    for side in sides:
+        for run in side.runs:
+            identity = (run.started_at, run.duration_s, run.throughput, run.histogram)
+            if run.started_at and identity in first_seen_in:
+                other = first_seen_in[identity]
+                place = f"twice in {other}" if other == side.name else f"in both {other} and {side.name}"
+                raise ConfigError(f"the run of {run.started_at} is {place}; remove the copy")
+            first_seen_in[identity] = side.name
+    return sides
 
 
 class Spread(NamedTuple):
@@ -128,11 +152,11 @@ def compare(a: Side, b: Side) -> Comparison:
 
 
 def _find_different_settings(runs: Runs) -> Iterator[str]:
-    workloads = dict.fromkeys(run["workload"] for run in runs)
+    workloads = dict.fromkeys(run.workload for run in runs)
     if len(workloads) > 1:
         yield f"the workloads differ: {' and '.join(workloads)}"
         return
-    plans = [run.get("plan", {}) for run in runs]
+    plans = [run.plan.to_json() for run in runs]
     for name in dict.fromkeys(name for plan in plans for name in plan if name not in IGNORED_FIELDS):
         values = [plan[name] for plan in plans if name in plan]
         if other := [value for value in values if value != values[0]]:
@@ -140,9 +164,9 @@ def _find_different_settings(runs: Runs) -> Iterator[str]:
 
 
 def _find_unusable_runs(side: Side) -> Iterator[str]:
-    if reasons := [run["interrupted"] for run in side.runs if run.get("interrupted")]:
+    if reasons := [run.interrupted for run in side.runs if run.interrupted]:
         yield f"a run of {side.name} was interrupted: {reasons[0]}"
-    elif not all(run["throughput"] for run in side.runs):
+    elif not all(run.throughput for run in side.runs):
         yield f"a run of {side.name} completed no operation"
 
 
@@ -181,10 +205,12 @@ def compare_text(comparison: Comparison) -> str:
     return "\n".join(lines) + "\n"
 
 
-def median_run(runs: Runs) -> Mapping[str, Any]:
-    """Returns the run that represents a side in reports: an interrupted one, or the one with the median throughput."""
-    median = sorted(runs, key=lambda run: run["throughput"])[(len(runs) - 1) // 2]
-    return next((run for run in runs if run.get("interrupted")), median)
+def median_run(runs: Runs) -> Result:
+    """Returns the run that represents a side in reports: one that failed, or the one with the median throughput."""
+    for run in runs:
+        if run.interrupted or (run.watch is not None and run.watch.violations):
+            return run
+    return sorted(runs, key=lambda run: run.throughput)[(len(runs) - 1) // 2]
 
 
 def spread_text(runs: Runs) -> str:

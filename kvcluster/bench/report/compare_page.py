@@ -31,7 +31,7 @@ def compare_html(comparison: Comparison, gate: Sequence[Verdict]) -> str:
         *_describe_side(a),
         *_describe_side(b),
     ]
-    return build_page(f"kvcluster bench {a.runs[0]['workload']}: {a.name} and {b.name}", fragments)
+    return build_page(f"kvcluster bench {a.runs[0].workload}: {a.name} and {b.name}", fragments)
 
 
 def _table_row(row: Row) -> str:
@@ -55,8 +55,8 @@ def _strip_plot(row: Row) -> str:
 def _describe_side(side: Side) -> list[str]:
     """Returns the section with the server, the host and the settings of a side's first run."""
     run = side.runs[0]
-    plan = run.get("plan", {})
-    origin = " · ".join(filter(None, (", ".join(plan.get("endpoints", [])), run.get("started_at"), run.get("tool"))))
+    plan = run.plan.to_json()
+    origin = " · ".join(filter(None, (", ".join(run.plan.endpoints), run.started_at, run.tool)))
     settings = ", ".join(f"{name}={value}" for name, value in plan.items() if name not in IGNORED_FIELDS)
     return [
         f"<h2>{escape(side.name)}</h2>",

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from html import escape
 from typing import Any
 
 from kvcluster.bench.doubts import explain_doubts
+from kvcluster.bench.measurements import WatchResult
 from kvcluster.bench.report.metrics import METRICS, describe_backlog, describe_environment, format_number, metrics_of
 from kvcluster.bench.report.plots import draw_svgs
-from kvcluster.bench.report.scenario import describe_scenario, watch_warnings
+from kvcluster.bench.report.scenario import describe_scenario, describe_violations, watch_warnings
+from kvcluster.bench.report.tables import Table, group_table, series_table
+from kvcluster.bench.result import Result
 
 _STYLE = """
 :root { color-scheme: light dark; --ink: #1c2026; --soft: #5d6570; --line: #d9dde3; --page: #fff; --card: #f6f7f9; }
@@ -34,36 +37,36 @@ td.n { text-align: right; font-variant-numeric: tabular-nums; }
 """
 
 
-def build_html(result: Mapping[str, Any]) -> str:
+def build_html(result: Result) -> str:
     """Renders the HTML report. Raises PlotsMissingError."""
-    plan = result.get("plan", {})
-    servers = ", ".join(plan.get("endpoints", [])) or str(plan.get("kubeconfig", ""))
-    fragments = [
-        f'<p class="when">{escape(servers)} · {escape(str(result.get("started_at", "")))} '
-        f"· {escape(str(result.get('tool', '')))}</p>",
-    ]
-    if result.get("interrupted"):
+    plan = result.plan
+    servers = ", ".join(plan.endpoints) or plan.kubeconfig
+    origin = " · ".join((servers, result.started_at, result.tool))
+    fragments = [f'<p class="when">{escape(origin)}</p>']
+    if result.interrupted:
         fragments.append(
-            f'<p class="bad">Interrupted: {escape(result["interrupted"])}. The results below are partial.</p>'
+            f'<p class="bad">Interrupted: {escape(result.interrupted)}. The results below are partial.</p>'
         )
-    fragments += [f'<p class="bad">{escape(warning)}</p>' for warning in explain_doubts(result)]
+    fragments += [
+        f'<p class="bad">{escape(warning)}</p>'
+        for warning in [*describe_violations(result.watch), *explain_doubts(result)]
+    ]
     fragments += ['<div class="cards">', *(_card(*card) for card in _cards(result)), "</div>"]
-    generator = result.get("generator", {})
-    notes = [*describe_backlog(result), *_watch_notes(result.get("watch") or {}), *describe_environment(result)]
-    if "longest_delay_ms" in generator:
-        delay = f"{format_number(generator['longest_delay_ms'])} ms"
-        notes.append(f"Longest delay of the load generator itself: {delay}. The latencies include it.")
+    notes = [*describe_backlog(result), *result.notes, *_watch_notes(result.watch), *describe_environment(result)]
+    delay = f"{format_number(result.generator.longest_delay_ms)} ms"
+    notes.append(f"Longest delay of the load generator itself: {delay}. The latencies include it.")
     fragments += [f'<p class="note">{escape(note)}</p>' for note in notes]
+    fragments.append(_table_with_header(series_table(result)))
     fragments += ['<h2>Over time</h2><div class="plots">', *draw_svgs(result), "</div>"]
     fragments += ["<h2>Metrics</h2>", _metrics(result)]
-    if watch := result.get("watch"):
-        fragments += ["<h2>Deliveries</h2>", _deliveries(watch)]
-    if result["errors"]:
-        rows = sorted(result.get("error_messages", {}).items(), key=lambda item: -item[1])
+    if watch := result.watch:
+        fragments += ["<h2>Deliveries</h2>", _deliveries(watch), _table_with_header(group_table(watch))]
+    if result.errors:
+        rows = sorted(result.error_messages.items(), key=lambda item: -item[1])
         fragments += ["<h2>Errors</h2>", _table([(escape(text), f"{count:,}") for text, count in rows])]
-    if plan:
-        fragments += ["<h2>Plan</h2>", _table([(escape(name), escape(_value(value))) for name, value in plan.items()])]
-    return build_page(f"kvcluster bench {result['workload']}", fragments)
+    settings = [(escape(name), escape(_value(value))) for name, value in plan.to_json().items()]
+    fragments += ["<h2>Plan</h2>", _table(settings)]
+    return build_page(f"kvcluster bench {result.workload}", fragments)
 
 
 def build_page(title: str, fragments: Sequence[str]) -> str:
@@ -78,27 +81,27 @@ def build_page(title: str, fragments: Sequence[str]) -> str:
     return "\n".join([*head, *fragments, "</body></html>"]) + "\n"
 
 
-def _watch_notes(watch: Mapping[str, Any]) -> list[str]:
-    return ([describe_scenario(watch["scenario"])] if watch.get("scenario") else []) + watch_warnings(watch)
+def _watch_notes(watch: WatchResult | None) -> list[str]:
+    if watch is None:
+        return []
+    return ([describe_scenario(watch.scenario)] if watch.scenario else []) + watch_warnings(watch)
 
 
-def _cards(result: Mapping[str, Any]) -> list[tuple[str, str]]:
-    latency = result["latency_ms"]
+def _cards(result: Result) -> list[tuple[str, str]]:
+    latency = result.latency_ms
     cards = [
-        (f"{result['throughput']:,.0f}/s", result["unit"]),
-        (f"{format_number(latency['p50'])} ms", "p50"),
-        (f"{format_number(latency['p99'])} ms", "p99"),
-        (f"{format_number(latency['max'])} ms", "slowest"),
-        (f"{result['errors']:,}", "errors"),
+        (f"{result.throughput:,.0f}/s", result.unit),
+        (f"{format_number(latency.p50)} ms", "p50"),
+        (f"{format_number(latency.p99)} ms", "p99"),
+        (f"{format_number(latency.max)} ms", "slowest"),
+        (f"{result.errors:,}", "errors"),
     ]
-    if watch := result.get("watch"):
-        cards.append(
-            (f"{watch['lost'] + watch['duplicates'] + watch['out_of_order']:,}", "lost, duplicate or out of order")
-        )
-        if watch.get("compacted"):
-            cards.append((f"{watch['compacted']:,}", METRICS["compacted"].title))
-        if "catch_up_ms" in (watch.get("scenario") or {}):
-            cards.append((f"{format_number(watch['scenario']['catch_up_ms'])} ms", "catch-up time"))
+    if watch := result.watch:
+        cards.append((f"{watch.violations:,}", "lost, duplicate, out of order, wrong or undelivered"))
+        if watch.compacted:
+            cards.append((f"{watch.compacted:,}", METRICS["compacted"].title))
+        if watch.scenario is not None and watch.scenario.catch_up_ms is not None:
+            cards.append((f"{format_number(watch.scenario.catch_up_ms)} ms", "catch-up time"))
     return cards
 
 
@@ -106,18 +109,18 @@ def _card(value: str, name: str) -> str:
     return f'<div class="card"><b>{escape(value)}</b><span>{escape(name)}</span></div>'
 
 
-def _metrics(result: Mapping[str, Any]) -> str:
-    rows = [("operations", f"{result.get('operations', 0):,}"), ("measured for", f"{result['duration_s']:,.3f} s")]
+def _metrics(result: Result) -> str:
+    rows = [("operations", f"{result.operations:,}"), ("measured for", f"{result.duration_s:,.3f} s")]
     for name, value in metrics_of(result).items():
         metric = METRICS[name]
         rows.append((escape(metric.title), escape(f"{format_number(value)} {metric.unit}".rstrip())))
     return _table(rows)
 
 
-def _deliveries(watch: Mapping[str, Any]) -> str:
+def _deliveries(watch: WatchResult) -> str:
     rows = [(name, f"{watch[name]:,}") for name in ("watchers", "streams", "puts", "expected", "delivered")]
     for name, unit in (("skew_ms", "ms"), ("lag_revisions", "revisions")):
-        for percentile, value in watch.get(name, {}).items():
+        for percentile, value in watch[name].to_json().items():
             rows.append((f"{name.split('_')[0]} {percentile}", f"{format_number(value)} {unit}"))
     return _table(rows)
 
@@ -126,6 +129,14 @@ def _table(rows: list[tuple[str, str]]) -> str:
     return (
         "<table>" + "".join(f'<tr><td>{name}</td><td class="n">{value}</td></tr>' for name, value in rows) + "</table>"
     )
+
+
+def _table_with_header(table: Table) -> str:
+    rows = []
+    for name, *numbers in table:
+        cells = "".join(f'<td class="n">{escape(number)}</td>' for number in numbers)
+        rows.append(f"<tr><td>{escape(name)}</td>{cells}</tr>")
+    return f"<table>{''.join(rows)}</table>" if rows else ""
 
 
 def _value(value: Any) -> str:

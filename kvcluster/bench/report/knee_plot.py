@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from itertools import cycle
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kvcluster.bench.report.metrics import LATENCIES, FailCondition, metrics_of, parse_condition
 from kvcluster.bench.report.plots import BLUE, GREY, ORANGE, add_footer, format_log_axis, load_pyplot, save_png, to_svg
 from kvcluster.bench.report.sweep import (
+    SweepReport,
     describe_curve_doubts,
     describe_sweep_host,
     describe_workload,
@@ -17,7 +17,9 @@ from kvcluster.bench.report.sweep import (
     load_unit,
 )
 
-Json = Mapping[str, Any]
+if TYPE_CHECKING:
+    from kvcluster.bench.sweep import Curve
+
 COLORS = (BLUE, ORANGE, "#3a9155", "#8659b5", "#b4372f", "#2a9aa5")
 MARKERS: dict[str, dict[str, Any]] = {
     "sustained": {"marker": "o", "markersize": 5},
@@ -27,25 +29,25 @@ MARKERS: dict[str, dict[str, Any]] = {
 LABELS = {"sustained": "sustained", "failed": "not sustained", "inconclusive": "inconclusive"}
 
 
-def draw_knee_png(report: Json, path: Path) -> None:
+def draw_knee_png(report: SweepReport, path: Path) -> None:
     """Draws the plot into a PNG file. Raises PlotsMissingError, OSError."""
     save_png(_draw(report), path)
 
 
-def draw_knee_svg(report: Json) -> str:
+def draw_knee_svg(report: SweepReport) -> str:
     """Returns the plot as an <svg> element. Raises PlotsMissingError."""
     return to_svg(_draw(report))
 
 
-def _draw(report: Json) -> Any:
+def _draw(report: SweepReport) -> Any:
     figure, axes = load_pyplot().subplots(figsize=(8, 5.2))
     limit = _find_latency_limit(report)
     metric = limit.metric if limit else "p99_ms"
-    for curve, color in zip(report["curves"], cycle(COLORS)):
-        _plot_curve(axes, curve, metric, color, f"{curve['name']}: {format_knee(report, curve)}")
+    for (name, curve), color in zip(report.curves, cycle(COLORS)):
+        _plot_curve(axes, curve, metric, color, f"{name}: {format_knee(report, curve)}")
     if limit:
         axes.axhline(limit.number, color=GREY, linewidth=1, linestyle="--", label=f"SLO: {limit}")
-    verdicts = {step["verdict"] for curve in report["curves"] for step in curve["steps"]}
+    verdicts = {step.verdict for _, curve in report.curves for step in curve.steps}
     for verdict, style in MARKERS.items():
         if verdict in verdicts:
             axes.plot([], [], color=GREY, linestyle="none", label=LABELS[verdict], **style)
@@ -55,30 +57,28 @@ def _draw(report: Json) -> Any:
     format_log_axis(axes.yaxis)
     axes.set_title(describe_workload(report), loc="left", fontsize=11)
     axes.legend(frameon=False, loc="upper center", bbox_to_anchor=(0.5, -0.13), ncols=2)
-    warnings = [f"{curve['name']}: {warning}" for curve in report["curves"] for warning in describe_curve_doubts(curve)]
+    warnings = [f"{name}: {warning}" for name, curve in report.curves for warning in describe_curve_doubts(curve)]
     add_footer(figure, "; ".join(describe_sweep_host(report)), warnings)
     return figure
 
 
-def _find_latency_limit(report: Json) -> FailCondition | None:
+def _find_latency_limit(report: SweepReport) -> FailCondition | None:
     """Returns the first condition of the SLO that limits a latency."""
     latencies = [f"{name}_ms" for name in LATENCIES]
-    return next((condition for condition in map(parse_condition, report["slo"]) if condition.metric in latencies), None)
+    return next((condition for condition in map(parse_condition, report.slo) if condition.metric in latencies), None)
 
 
-def _plot_curve(axes: Any, curve: Json, metric: str, color: str, label: str) -> None:
+def _plot_curve(axes: Any, curve: Curve, metric: str, color: str, label: str) -> None:
     """Draws the steps that have a latency. The line leaves out the inconclusive ones."""
     points = sorted(
-        (step["load"], metrics_of(step["result"])[metric], step["verdict"])
-        for step in curve["steps"]
-        if step["result"]["operations"]
+        (step.load, metrics_of(step.result)[metric], step.verdict) for step in curve.steps if step.result.operations
     )
     line = {load: latency for load, latency, verdict in points if verdict != "inconclusive"}
     axes.plot(list(line), list(line.values()), color=color, linewidth=1.5, label=label)
     for load, latency, verdict in points:
         axes.plot(load, latency, color=color, linestyle="none", **MARKERS[verdict])
-    if (knee := curve["knee"]) is not None:
+    if (knee := curve.knee) is not None:
         axes.plot(knee, line[knee], color=color, marker="o", markersize=13, markerfacecolor="none")
-        note = f"knee {'≥ ' if curve['is_lower_bound'] else ''}{knee:,}"
+        note = f"knee {'≥ ' if curve.is_lower_bound else ''}{knee:,}"
         axes.annotate(note, (knee, line[knee]), (9, -13), textcoords="offset points", color=color, fontweight="bold")
     axes.margins(0.12)

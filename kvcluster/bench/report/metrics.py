@@ -2,7 +2,8 @@
 
 throughput  mb_per_s  errors  mean_ms … max_ms  cpu_us_per_op  rss_mb  generator_share
 watch only  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  lag_p99  puts_per_s
-            compacted  compacted_events
+            wrong  undelivered  foreign_events  compacted  compacted_events  terminated  relists  sync_p50_ms  sync_ms
+            write_p50_ms  write_p99_ms, and the same for read, healthy and slow
 scenarios   backlog  catch_up_p50_ms  catch_up_ms  not_caught_up  unaffected_p99_ms  compaction_ms  leader_change_ms
             failover_ms
 """
@@ -14,12 +15,15 @@ import io
 import json
 import operator
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.doubts import collect_doubts, find_doubts
+from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, Host
+from kvcluster.bench.records import to_json
+from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
 from kvcluster.support.process.user_files import read_file
 
@@ -36,9 +40,10 @@ _OPERATORS: dict[str, Callable[[float, float], bool]] = {
 _PATTERN = re.compile(r"\s*([A-Za-z][\w.]*)\s*(>=|<=|==|!=|>|<)\s*([-+]?\d+(?:\.\d*)?(?:[eE][-+]?\d+)?)\s*")
 
 LATENCIES = ("mean", "p50", "p90", "p99", "p99.9", "p99.99", "max")
-FAULT_COUNTS = frozenset({"errors", "lost", "duplicates", "out_of_order"})
+FAULT_COUNTS = frozenset({"errors", "lost", "duplicates", "out_of_order", "wrong", "undelivered"})
 """The metrics that a correct server keeps at 0 on any host. Doubts about a run apply to all others."""
-REQUIRED_FIELDS = ("workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
+SERIES_METRICS = {WRITES: "write", READS: "read", HEALTHY_EVENTS: "healthy", SLOW_EVENTS: "slow"}
+"""The name of a series → the beginning of the names of its metrics, as in "write_p99_ms"."""
 
 
 class Metric(NamedTuple):
@@ -64,6 +69,14 @@ METRICS: dict[str, Metric] = {
     "mb_per_s": Metric("bytes moved", "MB/s", "more"),
     "errors": Metric("errors", "", "less"),
     **{f"{name}_ms": Metric(f"latency {name}", "ms", "less") for name in LATENCIES},
+    "write_p50_ms": Metric("latency of writes, p50", "ms", "less"),
+    "write_p99_ms": Metric("latency of writes, p99", "ms", "less"),
+    "read_p50_ms": Metric("latency of reads, p50", "ms", "less"),
+    "read_p99_ms": Metric("latency of reads, p99", "ms", "less"),
+    "healthy_p50_ms": Metric("latency of healthy watchers, p50", "ms", "less"),
+    "healthy_p99_ms": Metric("latency of healthy watchers, p99", "ms", "less"),
+    "slow_p50_ms": Metric("latency of slow watchers, p50", "ms", "less"),
+    "slow_p99_ms": Metric("latency of slow watchers, p99", "ms", "less"),
     "cpu_us_per_op": Metric("server CPU per operation", "µs", "less"),
     "rss_mb": Metric("server memory, resident", "MB", "less"),
     "generator_share": Metric("generator CPU, of a core per worker", "", ""),
@@ -75,54 +88,79 @@ METRICS: dict[str, Metric] = {
     "lost": Metric("events lost", "", "less"),
     "duplicates": Metric("events delivered twice", "", "less"),
     "out_of_order": Metric("events out of order", "", "less"),
+    "wrong": Metric("wrong events", "", "less"),
+    "undelivered": Metric("events undelivered at the timeout", "", "less"),
+    "foreign_events": Metric("events of other clients", "", ""),
+    "terminated": Metric("watches terminated by the server", "", "less"),
+    "relists": Metric("relists", "", "less"),
+    "sync_p50_ms": Metric("time to sync, p50", "ms", "less"),
+    "sync_ms": Metric("time to sync, slowest watcher", "ms", "less"),
     "compacted": Metric("watchers cancelled by compaction", "", "less"),
     "compacted_events": Metric("events missed due to compaction", "", "less"),
     **SCENARIO_METRICS,
 }
 
 
-def metrics_of(result: Mapping[str, Any]) -> dict[str, float]:
+def metrics_of(result: Result) -> dict[str, float]:
     """Returns the metrics of a result, in the order of METRICS."""
-    metrics: dict[str, float] = {
-        "throughput": result["throughput"],
-        "mb_per_s": result.get("mb_per_s", 0.0),
-        "errors": result["errors"],
-        **{f"{name}_ms": value for name, value in result["latency_ms"].items()},
-    }
-    if servers := result.get("servers"):
-        metrics["cpu_us_per_op"] = sum(server["cpu_us_per_op"] for server in servers)
-        metrics["rss_mb"] = sum(server["rss_mb"] for server in servers)
-    if generator := result.get("generator"):
-        metrics["generator_share"] = generator["cpu_share"]
-    if watch := result.get("watch"):
-        for block in (watch, watch.get("scenario") or {}):
-            metrics.update((name, value) for name, value in block.items() if name in METRICS)
-        metrics["skew_p99_ms"] = watch.get("skew_ms", {}).get("p99", 0.0)
-        metrics["lag_p99"] = watch.get("lag_revisions", {}).get("p99", 0.0)
-    return {name: metrics[name] for name in METRICS if name in metrics}
+    metrics: dict[str, Any] = {"throughput": result.throughput, "mb_per_s": result.mb_per_s, "errors": result.errors}
+    for name in LATENCIES:
+        metrics[f"{name}_ms"] = result.latency_ms[name]
+    for name, series in result.series.items():
+        if name in SERIES_METRICS and series.operations:
+            metrics[f"{SERIES_METRICS[name]}_p50_ms"] = series.latency_ms.p50
+            metrics[f"{SERIES_METRICS[name]}_p99_ms"] = series.latency_ms.p99
+    if result.servers:
+        metrics["cpu_us_per_op"] = sum(server.cpu_us_per_op for server in result.servers)
+        metrics["rss_mb"] = sum(server.rss_mb for server in result.servers)
+    metrics["generator_share"] = result.generator.cpu_share
+    if watch := result.watch:
+        # The fields of these records have the names of their metrics.
+        metrics.update(vars(watch))
+        if watch.scenario is not None:
+            metrics.update(vars(watch.scenario))
+        metrics["skew_p99_ms"] = watch.skew_ms.p99
+        metrics["lag_p99"] = watch.lag_revisions.p99
+        if watch.sync_ms is not None:
+            metrics["sync_p50_ms"] = watch.sync_ms.p50
+            metrics["sync_ms"] = watch.sync_ms.max
+    metrics.update(result.metrics)
+    return {name: metrics[name] for name in METRICS if metrics.get(name) is not None}
 
 
-def describe_environment(result: Mapping[str, Any]) -> list[str]:
+def is_latency(metric: str) -> bool:
+    """Whether a metric describes the latencies of the operations that completed, as "p99_ms" and "write_p99_ms" do."""
+    series, _, statistic = metric.removesuffix("_ms").rpartition("_")
+    return statistic in LATENCIES and (not series or series in SERIES_METRICS.values())
+
+
+def describe_environment(result: Result) -> list[str]:
     """Returns report lines for the server's version, the host and its load. Old result files may lack some."""
-    lines = [f"Server version: {result['server_version']}"] if result.get("server_version") else []
-    if host := result.get("host"):
-        loads = [f"{load:g}" for load in host["load"] if load is not None]
-        load = f", load average {' before and '.join(loads)} after the run" if len(loads) == 2 else ""
-        lines.append(f"Machine: {host['cpus']} CPUs{load}, {host['system']}, Python {host['python']}")
-        if "doubts" in result and "other_cores" not in host:
+    lines = [f"Server version: {result.server_version}"] if result.server_version else []
+    if result.watch is not None and result.watch.transport:
+        lines.append(f"Transport: {result.watch.transport}")
+    if result.host is not None:
+        lines.append(describe_host(result.host))
+        if result.host.other_cores is None:
             lines.append("It was not checked whether other processes used the CPUs.")
     return lines
 
 
-def describe_backlog(result: Mapping[str, Any]) -> list[str]:
+def describe_host(host: Host) -> str:
+    loads = [f"{load:g}" for load in host.load if load is not None]
+    load = f", load average {' before and '.join(loads)} after the run" if len(loads) == 2 else ""
+    return f"Machine: {host.cpus} CPUs{load}, {host.system}, Python {host.python}"
+
+
+def describe_backlog(result: Result) -> list[str]:
     """Returns a report line if the server did not keep up with an open loop."""
-    growth = result.get("latency_growth", 0.0)
+    growth = result.latency_growth
     if growth <= MAX_GROWTH:
         return []
     return [f"Latency grew by {growth * 1e3:,.0f} ms per second: this rate builds a backlog."]
 
 
-def _read_results(path: Path) -> list[dict[str, Any]]:
+def _read_results(path: Path) -> list[Result]:
     """Reads a file written by --json: one result or, after --runs, a list of them."""
     try:
         content = json.loads(read_file(path))
@@ -130,18 +168,14 @@ def _read_results(path: Path) -> list[dict[str, Any]]:
         raise ConfigError(f"{path}: {error.strerror or error}") from error
     except ValueError as error:
         raise ConfigError(f"{path}: not JSON: {error}") from error
-    results = content if isinstance(content, list) and content else [content]
-    for result in results:
-        if missing := [name for name in REQUIRED_FIELDS if not isinstance(result, dict) or name not in result]:
-            raise ConfigError(f"{path}: not a result of `kvcluster bench`: {', '.join(missing)} missing")
-        if put_rate := result.get("plan", {}).pop("put_rate", 0):  # the rate of watch tests in old files
-            result["plan"]["rate"] = put_rate
-        if result["workload"] == "watch-latency" and "doubts" not in result and "plan" in result:
-            result["plan"]["watch_per_stream"] = 1  # old versions recorded the setting, but ignored it
-    return results
+    runs = content if isinstance(content, list) and content else [content]
+    try:
+        return [Result.from_json(run) for run in runs]
+    except ValueError as error:
+        raise ConfigError(f"{path}: not a result of `kvcluster bench`: {error}") from error
 
 
-def read_runs(path: Path) -> list[dict[str, Any]]:
+def read_runs(path: Path) -> list[Result]:
     """Reads the results in a file, or in a directory (*.json). Raises ConfigError, which names the file and the problem."""
     if not path.is_dir():
         return _read_results(path)
@@ -151,9 +185,9 @@ def read_runs(path: Path) -> list[dict[str, Any]]:
     return runs
 
 
-def encode_json(result: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> str:
-    """Encodes a result, or those of several runs, for `read_runs`."""
-    return json.dumps(result, indent=1) + "\n"
+def encode_json(result: object) -> str:
+    """Encodes a Result or a list of them, for `read_runs`, or a SweepReport."""
+    return json.dumps(to_json(result), indent=1) + "\n"
 
 
 def format_number(value: float) -> str:
@@ -176,19 +210,18 @@ class Verdict(NamedTuple):
     message: str
 
 
-def judge(condition: str, metric: str, failure: str | None, runs: Sequence[Mapping[str, Any]]) -> Verdict:
+def judge(condition: str, metric: str, failure: str | None, runs: Sequence[Result]) -> Verdict:
     """Returns the verdict on a condition. On doubtful runs it neither passes nor fails, unless it counts faults.
 
     It never passes on a run that was interrupted or completed nothing: the missing requests might have violated it.
     For the same reason, a condition on the latency never passes on a run with errors. A request that has timed out
     has no latency, although it was the slowest.
     """
-    if not failure and any(run.get("interrupted") or not run["throughput"] for run in runs):
+    if not failure and any(run.interrupted or not run.throughput for run in runs):
         return Verdict("Inconclusive", f"{condition} is false, but a run was interrupted or completed no operation")
-    is_latency = metric.removesuffix("_ms") in LATENCIES
-    if not failure and is_latency and any(run["errors"] for run in runs):
+    if not failure and is_latency(metric) and any(run.errors for run in runs):
         return Verdict("Inconclusive", f"{condition} is false, but some operations failed and have no latency")
-    is_measured = all(metric in metrics_of(run) and run["throughput"] for run in runs)
+    is_measured = all(metric in metrics_of(run) and run.throughput for run in runs)
     if is_measured and metric not in FAULT_COUNTS and (doubts := collect_doubts(runs)):
         return Verdict("Inconclusive", f"{condition} is {'true' if failure else 'false'}, but {' and '.join(doubts)}")
     return Verdict("Failed", failure) if failure else Verdict("Passed", f"{condition} is false")
@@ -204,17 +237,17 @@ class FailCondition(NamedTuple):
     def is_true(self, value: float) -> bool:
         return _OPERATORS[self.comparison](value, self.number)
 
-    def failure(self, result: Mapping[str, Any]) -> str | None:
+    def failure(self, result: Result) -> str | None:
         """Returns why the run fails: the condition is true, or the result does not have the metric. Otherwise None."""
         metrics = metrics_of(result)
         if self.metric not in metrics:
             return f"{self}: this run has no {self.metric}"
-        if result.get("operations") == 0 and self.metric.removesuffix("_ms") in LATENCIES:
+        if result.operations == 0 and self.metric.removesuffix("_ms") in LATENCIES:
             return f"{self}: this run completed no operation, so it has no latency"
         value = metrics[self.metric]
         return f"{self}: it is {format_number(value)}" if self.is_true(value) else None
 
-    def verdict(self, runs: Sequence[Mapping[str, Any]]) -> Verdict:
+    def verdict(self, runs: Sequence[Result]) -> Verdict:
         """Applies the condition to every run. A failure in a run without doubts decides."""
         verdicts = [judge(str(self), self.metric, self.failure(run), [run]) for run in runs]
         return min(verdicts, key=lambda verdict: ("Failed", "Inconclusive", "Passed").index(verdict.outcome))
@@ -245,12 +278,12 @@ def parse_condition(expression: str, *, is_relative: bool = False) -> FailCondit
     return FailCondition(metric, comparison, float(number))
 
 
-def build_csv(result: Mapping[str, Any]) -> str:
+def build_csv(result: Result) -> str:
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
     writer.writerow(("workload", *COLUMNS, "doubts"))
-    interrupted = [f"interrupted: {result['interrupted']}"] if result.get("interrupted") else []
+    interrupted = [f"interrupted: {result.interrupted}"] if result.interrupted else []
     doubts = "; ".join([*interrupted, *find_doubts(result)])
-    for row in result.get("timeline", ()):
-        writer.writerow((result["workload"], *(row.get(column, 1) for column in COLUMNS), doubts))
+    for row in result.timeline:
+        writer.writerow((result.workload, *(row[column] for column in COLUMNS), doubts))
     return out.getvalue()

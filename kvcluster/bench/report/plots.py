@@ -9,13 +9,15 @@ from __future__ import annotations
 
 import io
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.histogram import Histogram
+from kvcluster.bench.measurements import TimelineRow
 from kvcluster.bench.report.metrics import describe_environment
+from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
 
 BLUE = "#2f6fb4"
@@ -56,56 +58,56 @@ def _format_thousands(axes: Any) -> None:
     axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,.0f}" if value >= 10 else f"{value:g}"))
 
 
-def _timeline(result: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """Returns the timeline. Old result files have no span_s."""
-    rows: list[Mapping[str, Any]] = [{"span_s": 1.0, **row} for row in result["timeline"]]
-    watch = result.get("watch") or {}
-    if watch.get("scenario") and not watch["lost"] and not result["interrupted"]:
+def _timeline(result: Result) -> list[TimelineRow]:
+    """Returns the rows of the timeline that are plotted."""
+    rows, watch = result.timeline, result.watch
+    if watch is not None and watch.scenario is not None and not watch.violations and not result.interrupted:
         # A put that a leader change has dropped times out after the load has ended. That is not a drop in throughput.
-        end_s = max(watch["delivering_s"], result["plan"]["duration_s"])
-        return [row for row in rows if row["s"] + row["span_s"] / 2 < end_s] or rows
+        end_s = max(watch.delivering_s, result.plan.duration_s)
+        return [row for row in rows if row.s + row.span_s / 2 < end_s] or rows
     return rows
 
 
-def _midpoints(timeline: list[Mapping[str, Any]]) -> list[float]:
-    return [row["s"] + row["span_s"] / 2 for row in timeline]
+def _midpoints(timeline: list[TimelineRow]) -> list[float]:
+    return [row.s + row.span_s / 2 for row in timeline]
 
 
-def _rates(timeline: list[Mapping[str, Any]], name: str) -> list[float]:
+def _rates(timeline: list[TimelineRow], name: str) -> list[float]:
     """Returns the column `name` as rates per second."""
-    return [row[name] / max(row["span_s"], 0.001) for row in timeline]
+    return [row[name] / max(row.span_s, 0.001) for row in timeline]
 
 
-def _mark_scenario_steps(axes: Any, result: Mapping[str, Any]) -> None:
+def _mark_scenario_steps(axes: Any, result: Result) -> None:
     """Draws a labelled vertical line at each step of a watch scenario. Labels are staggered, because steps are close."""
-    scenario = (result.get("watch") or {}).get("scenario") or {}
-    for number, step in enumerate(scenario.get("steps", ())):
-        axes.axvline(step["s"], color=GREY, linewidth=1, linestyle=":")
-        position = (step["s"], 0.04 + 0.06 * number)
-        axes.annotate(f" {step['name']}", position, xycoords=("data", "axes fraction"), fontsize=8)
+    if result.watch is None or result.watch.scenario is None:
+        return
+    for number, step in enumerate(result.watch.scenario.steps):
+        axes.axvline(step.s, color=GREY, linewidth=1, linestyle=":")
+        position = (step.s, 0.04 + 0.06 * number)
+        axes.annotate(f" {step.name}", position, xycoords=("data", "axes fraction"), fontsize=8)
 
 
-def plot_throughput(axes: Any, result: Mapping[str, Any]) -> None:
+def plot_throughput(axes: Any, result: Result) -> None:
     timeline = _timeline(result)
     seconds, rates = _midpoints(timeline), _rates(timeline, "ops")
-    axes.plot(seconds, rates, color=BLUE, marker="o", markersize=3, label=result["unit"])
-    if any(row["errors"] for row in timeline):
+    axes.plot(seconds, rates, color=BLUE, marker="o", markersize=3, label=result.unit)
+    if any(row.errors for row in timeline):
         axes.plot(seconds, _rates(timeline, "errors"), color=RED, marker="x", markersize=4, label="errors")
         axes.legend(frameon=False)
     _mark_scenario_steps(axes, result)
-    axes.axhline(result["throughput"], color=GREY, linewidth=1, linestyle="--")
-    axes.set_title(f"{result['unit']} per second; dashed: {result['throughput']:,.0f}/s over all", loc="left")
+    axes.axhline(result.throughput, color=GREY, linewidth=1, linestyle="--")
+    axes.set_title(f"{result.unit} per second; dashed: {result.throughput:,.0f}/s over all", loc="left")
     axes.set_xlabel("seconds")
     axes.set_xlim(left=0)
-    axes.set_ylim(0, 1.15 * max(result["throughput"], *rates))
+    axes.set_ylim(0, 1.15 * max(result.throughput, *rates))
     _format_thousands(axes)
 
 
-def plot_latency(axes: Any, result: Mapping[str, Any]) -> None:
+def plot_latency(axes: Any, result: Result) -> None:
     timeline = _timeline(result)
     seconds = _midpoints(timeline)
     for name, color in (("p50_ms", BLUE), ("p99_ms", ORANGE), ("max_ms", RED)):
-        values = [max(row[name], 1e-3) if row["ops"] else math.nan for row in timeline]  # no operation, no latency
+        values = [max(row[name], 1e-3) if row.ops else math.nan for row in timeline]  # no operation, no latency
         axes.plot(seconds, values, color=color, marker="o", markersize=3, label=name.removesuffix("_ms"))
     _mark_scenario_steps(axes, result)
     axes.set_title("latency per second, ms", loc="left")
@@ -116,8 +118,8 @@ def plot_latency(axes: Any, result: Mapping[str, Any]) -> None:
     axes.legend(frameon=False, ncols=3, loc="lower right", bbox_to_anchor=(1.0, 0.99), borderaxespad=0)
 
 
-def plot_percentiles(axes: Any, result: Mapping[str, Any]) -> None:
-    histogram = Histogram.decode(result["histogram"])
+def plot_percentiles(axes: Any, result: Result) -> None:
+    histogram = Histogram.decode(result.histogram)
     total = histogram.count
     percents = [percent for percent in PERCENTILES if total * (100 - percent) >= 100 or percent == 0]
     positions = [100 / (100 - percent) for percent in percents]
@@ -143,17 +145,17 @@ def format_log_axis(axis: Any) -> None:
     axis.grid(alpha=0.25)
 
 
-PLOTS: tuple[Callable[[Any, Mapping[str, Any]], None], ...] = (plot_throughput, plot_latency, plot_percentiles)
+PLOTS: tuple[Callable[[Any, Result], None], ...] = (plot_throughput, plot_latency, plot_percentiles)
 
 
-def _available_plots(result: Mapping[str, Any]) -> list[Callable[[Any, Mapping[str, Any]], None]]:
+def _available_plots(result: Result) -> list[Callable[[Any, Result], None]]:
     """Returns the plot functions for which the result has data."""
-    if not result.get("timeline") or not any(row["ops"] for row in result["timeline"]):
+    if not result.timeline or not any(row.ops for row in result.timeline):
         return []
-    return [plot for plot in PLOTS if plot is not plot_percentiles or result.get("histogram")]
+    return [plot for plot in PLOTS if plot is not plot_percentiles or result.histogram]
 
 
-def draw_png(result: Mapping[str, Any], path: Path) -> None:
+def draw_png(result: Result, path: Path) -> None:
     """Draws all plots into one PNG file. Raises PlotsMissingError, OSError."""
     pyplot = load_pyplot()
     plots = _available_plots(result)
@@ -195,7 +197,7 @@ def to_svg(figure: Any) -> str:
     return text[text.index("<svg") :]
 
 
-def draw_svgs(result: Mapping[str, Any]) -> list[str]:
+def draw_svgs(result: Result) -> list[str]:
     """Returns each plot as an <svg> element. Raises PlotsMissingError."""
     pyplot = load_pyplot()
     svgs = []
@@ -207,10 +209,10 @@ def draw_svgs(result: Mapping[str, Any]) -> list[str]:
     return svgs
 
 
-def _headline(result: Mapping[str, Any]) -> str:
-    latency = result["latency_ms"]
+def _headline(result: Result) -> str:
+    latency = result.latency_ms
     headline = (
-        f"{result['workload']}: {result['throughput']:,.0f} {result['unit']}/s, p50 {latency['p50']:g} ms, "
-        f"p99 {latency['p99']:g} ms, {result['errors']:,} errors"
+        f"{result.workload}: {result.throughput:,.0f} {result.unit}/s, p50 {latency.p50:g} ms, "
+        f"p99 {latency.p99:g} ms, {result.errors:,} errors"
     )
-    return headline + (f"  (interrupted: {result['interrupted']})" if result.get("interrupted") else "")
+    return headline + (f"  (interrupted: {result.interrupted})" if result.interrupted else "")

@@ -1,36 +1,53 @@
-"""Describes the scenarios of a watch benchmark and its compacted watchers, for the text and HTML reports."""
+"""Describes the violations, the scenarios and the compacted watchers of a watch test, for the text and HTML reports."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
+from kvcluster.bench.measurements import ScenarioResult, WatchResult
 from kvcluster.bench.report.metrics import format_number
 
 
-def describe_scenario(scenario: Mapping[str, Any]) -> str:
+def describe_violations(watch: WatchResult | None) -> list[str]:
+    """Returns a sentence that counts the violations, and one that shows the first of them. Empty if there are none."""
+    if watch is None or not watch.violations:
+        return []
+    counts = {
+        "lost": watch.lost,
+        "duplicate": watch.duplicates,
+        "out of order": watch.out_of_order,
+        "wrong": watch.wrong,
+        "undelivered": watch.undelivered,
+    }
+    summary = ", ".join(f"{count:,} {kind}" for kind, count in counts.items() if count)
+    sentences = [f"The events break the guarantees of a watch: {summary}."]
+    if first := watch.first_violation:
+        facts = {"watcher": first.watcher, "key": first.key, "revision": first.revision}
+        place = "".join(f", {name} {value}" for name, value in facts.items() if value)
+        detail = f": {first.detail}" if first.detail else ""
+        sentences.append(f"First violation: {first.kind}{place}{detail}.")
+    return sentences
+
+
+def describe_scenario(scenario: ScenarioResult) -> str:
     """Returns one line with the number of affected watchers and the time of each step."""
-    steps = ", ".join(f"{step['name']} at {step['s']:.2f} s" for step in scenario["steps"]) or "did not start"
-    return f"Scenario for {format_number(scenario['watchers'])} watchers: {steps}"
+    steps = ", ".join(f"{step.name} at {step.s:.2f} s" for step in scenario.steps) or "did not start"
+    return f"Scenario for {format_number(scenario.watchers)} watchers: {steps}"
 
 
-def watch_warnings(watch: Mapping[str, Any]) -> list[str]:
+def watch_warnings(watch: WatchResult) -> list[str]:
     """Returns the warnings that are needed to interpret the metrics of a watch benchmark."""
-    warnings = []
-    if watch.get("compacted"):
+    warnings = list(watch.notes)
+    if watch.compacted:
         warnings.append(
-            f"Compaction cancelled {format_number(watch['compacted'])} watchers. They missed "
-            f"{format_number(watch['compacted_events'])} events, which are not counted as lost."
+            f"Compaction cancelled {format_number(watch.compacted)} watchers. They missed "
+            f"{format_number(watch.compacted_events)} events, which are not counted as lost."
         )
-    if scenario := watch.get("scenario"):
-        if "failover_ms" in scenario:
+    if scenario := watch.scenario:
+        if scenario.failover_ms is not None:
             warnings.append("A member failed during the run. Its clients moved to the other endpoints.")
-        if scenario["not_caught_up"]:
-            warnings.append(
-                f"{format_number(scenario['not_caught_up'])} watchers had not caught up when the run ended."
-            )
-        elif watch["compacted"]:
+        if scenario.not_caught_up:
+            warnings.append(f"{format_number(scenario.not_caught_up)} watchers had not caught up when the run ended.")
+        elif watch.compacted:
             warnings.append("No catch-up time is measured for a watcher that was cancelled before it caught up.")
-        if scenario["generator_saturated"]:
+        if scenario.generator_saturated:
             warnings.append("The generator was saturated during the catch-up: the server may be faster than this.")
     return warnings

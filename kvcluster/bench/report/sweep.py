@@ -1,149 +1,167 @@
 """The report of a sweep as text, CSV and HTML: a table of the steps of each curve, and its knee.
 
-A sweep's report is plain JSON, as `--json` writes it: "workload", "vary", "slo", and "curves". Each curve is a
-Curve.to_json() with a "name".
+A SweepReport has the curves of all servers, and `--json` writes it.
 """
 
 from __future__ import annotations
 
 import csv
 import io
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from html import escape
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kvcluster.bench.doubts import explain_doubts, find_doubts
 from kvcluster.bench.plan import WATCH_WORKLOADS
 from kvcluster.bench.report.html import build_page
-from kvcluster.bench.report.metrics import describe_environment, format_number
+from kvcluster.bench.report.metrics import describe_host, format_number
+from kvcluster.bench.result import Result
 
-Json = Mapping[str, Any]
+if TYPE_CHECKING:
+    from kvcluster.bench.sweep import Curve, Step
+
 COLUMN_WIDTH = 11
 
 
-def load_unit(report: Json) -> str:
+@dataclass(frozen=True, kw_only=True)
+class SweepReport:
+    """The sweeps of one or several servers. `curves` has the name and the curve of each."""
+
+    workload: str
+    vary: str
+    slo: Sequence[str]
+    curves: Sequence[tuple[str, Curve]] = ()
+
+    def results(self) -> list[Result]:
+        return [step.result for _, curve in self.curves for step in curve.steps]
+
+    def to_json(self) -> dict[str, Any]:
+        curves = [{"name": name, **curve.to_json()} for name, curve in self.curves]
+        return {"workload": self.workload, "vary": self.vary, "slo": list(self.slo), "curves": curves}
+
+
+def load_unit(report: SweepReport) -> str:
     """Returns the unit of the varied load, such as "writes/s"."""
-    if report["vary"] == "rate":
-        return "writes/s" if report["workload"] in WATCH_WORKLOADS else "requests/s"
-    return "watchers" if report["vary"] == "watchers" else "bytes"
+    if report.vary == "rate":
+        return "writes/s" if report.workload in WATCH_WORKLOADS else "requests/s"
+    return "watchers" if report.vary == "watchers" else "bytes"
 
 
-def describe_workload(report: Json) -> str:
+def describe_workload(report: SweepReport) -> str:
     """Describes what all steps have in common, such as "watch: 1,000 watchers, values of 256 bytes"."""
-    results = [step["result"] for curve in report["curves"] for step in curve["steps"]]
+    results = report.results()
     if not results:
-        return str(report["workload"])
-    plan, watch = results[0]["plan"], results[0]["watch"]
+        return report.workload
+    plan, watch = results[0].plan, results[0].watch
     fixed = {
-        "watchers": f"{watch['watchers']:,} watchers" if watch else "",
-        "rate": f"{format_number(plan['rate'])} {load_unit({**report, 'vary': 'rate'})}",
-        "val-size": f"values of {plan['val_size']:,} bytes" if report["workload"] != "lease" else "",
+        "watchers": f"{watch.watchers:,} watchers" if watch else "",
+        "rate": f"{format_number(plan.rate)} {load_unit(replace(report, vary='rate'))}",
+        "val-size": f"values of {plan.val_size:,} bytes" if report.workload != "lease" else "",
     }
-    phrases = [phrase for name, phrase in fixed.items() if phrase and name != report["vary"]]
-    phrases.append(f"steps of {plan['duration_s']:g} s")
-    return f"{report['workload']}: {', '.join(phrases)}"
+    phrases = [phrase for name, phrase in fixed.items() if phrase and name != report.vary]
+    phrases.append(f"steps of {plan.duration_s:g} s")
+    return f"{report.workload}: {', '.join(phrases)}"
 
 
-def format_knee(report: Json, curve: Json) -> str:
+def format_knee(report: SweepReport, curve: Curve) -> str:
     """Returns the highest sustained load of a curve, such as "at least 800 writes/s"."""
-    if curve["knee"] is None:
+    if curve.knee is None:
         return "no step was sustained"
-    return f"{'at least ' if curve['is_lower_bound'] else ''}{curve['knee']:,} {load_unit(report)}"
+    return f"{'at least ' if curve.is_lower_bound else ''}{curve.knee:,} {load_unit(report)}"
 
 
-def describe_curve_doubts(curve: Json) -> list[str]:
+def describe_curve_doubts(curve: Curve) -> list[str]:
     """Returns a sentence for each doubt about the steps that decide a curve."""
-    return [f"Doubtful: {doubt} in some steps." for doubt in curve["doubts"]]
+    return [f"Doubtful: {doubt} in some steps." for doubt in curve.doubts]
 
 
-def _explain_knee(report: Json, curve: Json) -> list[str]:
+def _explain_knee(report: SweepReport, curve: Curve) -> list[str]:
     """Returns the lines that explain why the search ended at this load."""
-    results = {step["load"]: step["result"] for step in curve["steps"]}
+    results = {step.load: step.result for step in curve.steps}
     lines = []
-    if curve["knee"] is not None and (result := results[curve["knee"]])["watch"]:
-        lines.append(f"That is {result['throughput']:,.0f} events/s.")
+    if curve.knee is not None and (result := results[curve.knee]).watch:
+        lines.append(f"That is {result.throughput:,.0f} events/s.")
     lines += describe_curve_doubts(curve)
-    if curve["interrupted"]:
-        return [*lines, f"The sweep was interrupted: {curve['interrupted']}."]
-    limit = curve["limit"]
+    if curve.interrupted:
+        return [*lines, f"The sweep was interrupted: {curve.interrupted}."]
+    limit = curve.limit
     if limit is None:
         return [*lines, "The sweep reached its highest load. Raise --max."]
-    outcome = "failed" if limit["verdict"] == "failed" else "is inconclusive"
-    lines.append(f"{limit['load']:,} {load_unit(report)} {outcome}: {'; '.join(limit['reasons'])}.")
-    return [*lines, *explain_doubts(results[limit["load"]])]
+    outcome = "failed" if limit.verdict == "failed" else "is inconclusive"
+    lines.append(f"{limit.load:,} {load_unit(report)} {outcome}: {'; '.join(limit.reasons)}.")
+    return [*lines, *explain_doubts(results[limit.load])]
 
 
-def _header(report: Json) -> list[str]:
+def _header(report: SweepReport) -> list[str]:
     return [load_unit(report), "achieved/s", "p50 ms", "p99 ms", "max ms", "generator", "verdict"]
 
 
-def _cells(step: Json) -> list[str]:
-    result = step["result"]
-    latencies = [
-        f"{result['latency_ms'][name]:,.1f}" if result["operations"] else "–" for name in ("p50", "p99", "max")
-    ]
-    verdict = f"{step['verdict']}: {'; '.join(step['reasons'])}" if step["reasons"] else step["verdict"]
-    if step["verdict"] != "inconclusive" and (doubts := find_doubts(result)):
+def _cells(step: Step) -> list[str]:
+    result = step.result
+    latencies = [f"{result.latency_ms[name]:,.1f}" if result.operations else "–" for name in ("p50", "p99", "max")]
+    verdict = f"{step.verdict}: {'; '.join(step.reasons)}" if step.reasons else step.verdict
+    if step.verdict != "inconclusive" and (doubts := find_doubts(result)):
         verdict += f" ({'; '.join(doubts)})"
-    generator = f"{result['generator']['cpu_share']:.0%} CPU"
-    return [f"{step['load']:,}", f"{step['achieved_rate']:,.0f}", *latencies, generator, verdict]
+    generator = f"{result.generator.cpu_share:.0%} CPU"
+    return [f"{step.load:,}", f"{step.achieved_rate:,.0f}", *latencies, generator, verdict]
 
 
 def _align(cells: Sequence[str]) -> str:
     return "".join(cell.rjust(COLUMN_WIDTH) for cell in cells[:-1]) + f"  {cells[-1]}"
 
 
-def format_step_header(report: Json) -> str:
+def format_step_header(report: SweepReport) -> str:
     """Formats the header of the table that `format_step` continues."""
     return _align(_header(report))
 
 
-def format_step(step: Json) -> str:
+def format_step(step: Step) -> str:
     return _align(_cells(step))
 
 
-def describe_sweep_host(report: Json) -> list[str]:
+def describe_sweep_host(report: SweepReport) -> list[str]:
     """Returns the report line on the generator's host, if it is known."""
-    hosts = [host for curve in report["curves"] for step in curve["steps"] if (host := step["result"]["host"])]
+    hosts = [result.host for result in report.results() if result.host is not None]
     if not hosts:
         return []
-    return describe_environment({"host": {**hosts[0], "load": [hosts[0]["load"][0], hosts[-1]["load"][-1]]}})
+    return [describe_host(replace(hosts[0], load=hosts[0].load[:1] + hosts[-1].load[-1:]))]
 
 
-def build_sweep_text(report: Json) -> str:
+def build_sweep_text(report: SweepReport) -> str:
     """Formats the knee of each curve, with a trailing newline."""
-    lines = [f"Highest sustainable load with {' and '.join(report['slo'])} ({describe_workload(report)}):"]
-    for curve in report["curves"]:
-        lines.append(f"  {curve['name']}: {format_knee(report, curve)}")
+    lines = [f"Highest sustainable load with {' and '.join(report.slo)} ({describe_workload(report)}):"]
+    for name, curve in report.curves:
+        lines.append(f"  {name}: {format_knee(report, curve)}")
         lines += [f"    {line}" for line in _explain_knee(report, curve)]
     return "\n".join([*lines, *describe_sweep_host(report)]) + "\n"
 
 
-def build_sweep_csv(report: Json) -> str:
+def build_sweep_csv(report: SweepReport) -> str:
     """Returns a row for each step."""
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
     writer.writerow(
         ("name", "load", "achieved_rate", "throughput", "p50_ms", "p99_ms", "max_ms", "verdict", "reasons", "doubts")
     )
-    for curve in report["curves"]:
-        for step in curve["steps"]:
-            result = step["result"]
-            rates = (step["achieved_rate"], result["throughput"])
-            latencies = (result["latency_ms"][name] for name in ("p50", "p99", "max"))
-            remarks = ("; ".join(step["reasons"]), "; ".join(find_doubts(result)))
-            writer.writerow((curve["name"], step["load"], *rates, *latencies, step["verdict"], *remarks))
+    for name, curve in report.curves:
+        for step in curve.steps:
+            result = step.result
+            rates = (step.achieved_rate, result.throughput)
+            latencies = (result.latency_ms.p50, result.latency_ms.p99, result.latency_ms.max)
+            remarks = ("; ".join(step.reasons), "; ".join(find_doubts(result)))
+            writer.writerow((name, step.load, *rates, *latencies, step.verdict, *remarks))
     return out.getvalue()
 
 
-def build_sweep_html(report: Json, svg: str) -> str:
+def build_sweep_html(report: SweepReport, svg: str) -> str:
     """Renders the HTML report around the plot `svg`."""
     fragments = [f"<pre>{escape(build_sweep_text(report))}</pre>", f'<div class="plots wide">{svg}</div>']
-    for curve in report["curves"]:
-        steps = sorted(curve["steps"], key=lambda step: step["load"])
+    for name, curve in report.curves:
+        steps = sorted(curve.steps, key=lambda step: step.load)
         rows = [_html_row(cells) for cells in (_header(report), *map(_cells, steps))]
-        fragments += [f"<h2>{escape(curve['name'])}</h2>", "<table>", *rows, "</table>"]
-    return build_page(f"kvcluster bench sweep {report['workload']}", fragments)
+        fragments += [f"<h2>{escape(name)}</h2>", "<table>", *rows, "</table>"]
+    return build_page(f"kvcluster bench sweep {report.workload}", fragments)
 
 
 def _html_row(cells: Sequence[str]) -> str:

@@ -6,10 +6,10 @@ Upstream: etcd's pkg/report.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any
 
 from kvcluster.bench.doubts import explain_doubts
 from kvcluster.bench.histogram import Histogram
+from kvcluster.bench.measurements import WatchResult
 from kvcluster.bench.report.metrics import (
     METRICS,
     SCENARIO_METRICS,
@@ -18,58 +18,82 @@ from kvcluster.bench.report.metrics import (
     format_number,
     metrics_of,
 )
-from kvcluster.bench.report.scenario import describe_scenario, watch_warnings
+from kvcluster.bench.report.scenario import describe_scenario, describe_violations, watch_warnings
+from kvcluster.bench.report.tables import Table, group_table, series_table
+from kvcluster.bench.result import Result
 
 BAR_WIDTH = 40
 ROWS = 10
 DISTRIBUTION = (10, 25, 50, 75, 90, 95, 99, 99.9, 99.99)
 WATCH_METRICS = ("puts_per_s", "fan_out", "events_per_response", "skew_p99_ms", "lag_p99", "lost", "duplicates",
-                 "out_of_order", "compacted", "compacted_events")  # fmt: skip
+                 "out_of_order", "wrong", "undelivered", "compacted", "compacted_events", "sync_p50_ms", "sync_ms")  # fmt: skip
+RARE_WATCH_METRICS = ("foreign_events", "terminated", "relists")
+"""The metrics that are printed only if they are not 0, or if the watchers have listed, as those of Kubernetes do."""
 
 
-def build_text(result: Mapping[str, Any]) -> str:
+def build_text(result: Result) -> str:
     """Formats the report: a few dozen lines, with a trailing newline."""
-    latency = result["latency_ms"]
+    latency = result.latency_ms
     lines = []
-    if result.get("interrupted"):
-        lines += [f"INTERRUPTED: {result['interrupted']}", "The results below are partial.", ""]
+    if result.interrupted:
+        lines += [f"INTERRUPTED: {result.interrupted}", "The results below are partial.", ""]
     lines += [
         "Summary:",
         *_rows(
-            ("Workload", result["workload"]),
-            ("Total", f"{result['duration_s']:.4f} s, {format_number(result.get('operations', 0))} {result['unit']}"),
-            ("Slowest", _ms(latency["max"])),
-            ("Fastest", _ms(latency.get("min", 0.0))),
-            ("Average", _ms(latency.get("mean", 0.0))),
-            ("Stddev", _ms(latency.get("stddev", 0.0))),
-            (f"{result['unit'].capitalize()}/sec", f"{result['throughput']:,.1f}"),
-            ("MB/sec", f"{result.get('mb_per_s', 0.0):,.2f}"),
+            ("Workload", result.workload),
+            ("Total", f"{result.duration_s:.4f} s, {format_number(result.operations)} {result.unit}"),
+            ("Slowest", _ms(latency.max)),
+            ("Fastest", _ms(latency.min)),
+            ("Average", _ms(latency.mean)),
+            ("Stddev", _ms(latency.stddev)),
+            (f"{result.unit.capitalize()}/sec", f"{result.throughput:,.1f}"),
+            ("MB/sec", f"{result.mb_per_s:,.2f}"),
         ),
     ]
-    if result.get("histogram"):
-        lines += _histogram(Histogram.decode(result["histogram"]))
-    if result.get("watch"):
-        lines += _watch(result)
+    if result.histogram:
+        lines += _histogram(Histogram.decode(result.histogram))
+    lines += _table(series_table(result))
+    if result.watch:
+        lines += _watch(result.watch, metrics_of(result))
+    if result.metrics:
+        lines += ["", *_metric_rows(result.metrics, METRICS)]
+    if result.notes:
+        lines += ["", *result.notes]
     lines += _resource_usage(result)
     if warnings := [*describe_backlog(result), *explain_doubts(result)]:
         lines += ["", *warnings]
-    if result["errors"]:
+    if result.errors:
         lines += ["", "Error distribution:"]
-        errors = sorted(result.get("error_messages", {}).items(), key=lambda item: -item[1])
+        errors = sorted(result.error_messages.items(), key=lambda item: -item[1])
         lines += [f"  [{count}]\t{message}" for message, count in errors]
+    if violations := describe_violations(result.watch):
+        lines += ["", *violations]
     return "\n".join(lines) + "\n"
 
 
-def _watch(result: Mapping[str, Any]) -> list[str]:
-    watch, metrics = result["watch"], metrics_of(result)
+def _table(table: Table) -> list[str]:
+    """Aligns the first column to the left, and the numbers to the right."""
+    if not table:
+        return []
+    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+    lines = [""]
+    for name, *numbers in table:
+        cells = [number.rjust(width) for number, width in zip(numbers, widths[1:], strict=True)]
+        lines.append("  ".join(["", name.ljust(widths[0]), *cells]))
+    return lines
+
+
+def _watch(watch: WatchResult, metrics: Mapping[str, float]) -> list[str]:
+    rare = [name for name in RARE_WATCH_METRICS if metrics[name] or watch.sync_ms is not None]
     lines = [
         "",
-        f"Watch: {format_number(watch['watchers'])} watchers on {format_number(watch['streams'])} streams, "
-        f"{format_number(watch['puts'])} puts, "
-        f"{format_number(watch['delivered'])} of {format_number(watch['expected'])} events delivered",
-        *_metric_rows(metrics, WATCH_METRICS),
+        f"Watch: {format_number(watch.watchers)} watchers on {format_number(watch.streams)} streams, "
+        f"{format_number(watch.puts)} puts, "
+        f"{format_number(watch.delivered)} of {format_number(watch.expected)} events delivered",
+        *_metric_rows(metrics, [*WATCH_METRICS, *rare]),
+        *_table(group_table(watch)),
     ]
-    if scenario := watch.get("scenario"):
+    if scenario := watch.scenario:
         lines += ["", describe_scenario(scenario), *_metric_rows(metrics, SCENARIO_METRICS)]
     if warnings := watch_warnings(watch):
         lines += ["", *warnings]
@@ -113,19 +137,18 @@ def _histogram(histogram: Histogram) -> list[str]:
     return lines
 
 
-def _resource_usage(result: Mapping[str, Any]) -> list[str]:
+def _resource_usage(result: Result) -> list[str]:
     lines = ["", *describe_environment(result)]
-    if generator := result.get("generator"):
-        usage = f"{generator['cpu_share']:.0%} of a core in the busiest of {generator['workers']} workers"
-        lines += [f"Generator: {generator['cpu_s']:.2f} s of CPU, {usage}"]
-        if "longest_delay_ms" in generator:
-            waited = f"{generator['waited_share']:.0%} of the time without a free CPU"
-            lines.append(
-                f"  Its own longest delay was {_ms(generator['longest_delay_ms'])}, {waited}. The latencies include it."
-            )
+    generator = result.generator
+    usage = f"{generator.cpu_share:.0%} of a core in the busiest of {generator.workers} workers"
+    waited = f"{generator.waited_share:.0%} of the time without a free CPU"
     lines += [
-        f"Server {server['pid']}: {server['cpu_s']:.2f} s of CPU, {server['cpu_us_per_op']:.1f} µs per operation, "
-        f"{server['rss_mb']:,.0f} MB resident"
-        for server in result.get("servers", ())
+        f"Generator: {generator.cpu_s:.2f} s of CPU, {usage}",
+        f"  Its own longest delay was {_ms(generator.longest_delay_ms)}, {waited}. The latencies include it.",
+    ]
+    lines += [
+        f"Server {server.pid}: {server.cpu_s:.2f} s of CPU, {server.cpu_us_per_op:.1f} µs per operation, "
+        f"{server.rss_mb:,.0f} MB resident"
+        for server in result.servers
     ]
     return lines

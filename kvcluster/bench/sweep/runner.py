@@ -51,7 +51,7 @@ class Curve:
     def doubts(self) -> list[str]:
         """The doubts about the steps that count: a retry replaces its step, and those above `limit` decide nothing."""
         highest = self.limit.load if self.limit else math.inf
-        results = {step.load: step.result.to_json() for step in self.steps if step.load <= highest}
+        results = {step.load: step.result for step in self.steps if step.load <= highest}
         return collect_doubts(results.values())
 
     def to_json(self) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from kvcluster.bench.arrivals import NOT_SENT
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR
 from kvcluster.bench.plan import PlanError
-from kvcluster.bench.report.metrics import FAULT_COUNTS, FailCondition, format_number, metrics_of
+from kvcluster.bench.report.metrics import FailCondition, format_number, metrics_of
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import Verdict
 from kvcluster.bench.sweep.settings import offered_rate
@@ -22,6 +22,8 @@ WATCH_ERRORS = {
     "lost": "lost events",
     "duplicates": "duplicate events",
     "out_of_order": "events out of order",
+    "wrong": "wrong events",
+    "undelivered": "undelivered events",
     "compacted_events": "events missed due to compaction",
     "not_caught_up": "watchers that did not catch up",
 }
@@ -68,7 +70,7 @@ def evaluate_step(load: int, result: Result, slo: Sequence[FailCondition]) -> St
 
 
 def _count_completed(result: Result) -> int:
-    return result.watch["puts"] if result.watch else result.operations
+    return result.watch.puts if result.watch else result.operations
 
 
 def _achieved_rate(result: Result) -> float:
@@ -81,7 +83,7 @@ def _find_errors(result: Result) -> list[str]:
     if result.errors:
         messages = result.error_messages
         errors.append(f"{result.errors:,} errors: {max(messages, key=messages.__getitem__)}")
-    metrics = metrics_of(result.to_json())
+    metrics = metrics_of(result)
     if "failover_ms" in metrics:
         errors.append("a member failed")
     return errors + [f"{metrics[name]:,} {title}" for name, title in WATCH_ERRORS.items() if metrics.get(name)]
@@ -94,7 +96,7 @@ def _find_backlog(result: Result) -> list[str]:
 
 
 def _find_slo_violations(result: Result, slo: Sequence[FailCondition]) -> list[str]:
-    metrics = metrics_of(result.to_json())
+    metrics = metrics_of(result)
     for condition in slo:
         if condition.metric not in metrics:
             raise PlanError(f"--slo '{condition}': this run has no {condition.metric}")
@@ -110,12 +112,14 @@ def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, h
     planned = offered_rate(result.plan) * result.plan.duration_s
     if planned < 1:
         return "too short for one operation: raise --duration"
-    if result.watch and any(result.watch.get(name) for name in FAULT_COUNTS):
+    if result.watch and result.watch.violations:
         return None  # a retry must not hide a lost event
     if set(result.error_messages) == {NOT_SENT} and not _find_backlog(result) + _find_slo_violations(result, slo):
         return "the generator cannot keep this many requests in flight"
     if SATURATED_GENERATOR in result.doubts:
         return "generator saturated on a busy host" if BUSY_HOST in result.doubts else "generator saturated"
+    if result.stated_doubts:
+        return result.stated_doubts[0]
     if not has_failed:
         if (sent := _count_completed(result)) < math.floor(MIN_SENT_SHARE * planned):
             return f"the generator sent only {sent / planned:.0%} of the requests"
@@ -125,10 +129,10 @@ def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, h
         return None
     if BUSY_HOST in result.doubts:  # a step that is sustained on a busy host would also be on an idle one
         return BUSY_HOST
-    delay_ms, fastest_ms = result.generator["longest_delay_ms"], result.latency_ms["min"]
+    delay_ms, fastest_ms = result.generator.longest_delay_ms, result.latency_ms.min
     limits = [condition for condition in slo if condition.metric.endswith("_ms")]
     is_delay_above_slo = any(limit.is_true(fastest_ms) and not limit.is_true(fastest_ms + delay_ms) for limit in limits)
     # A stall adds a latency of about its own length, but no backlog of many times that length.
-    if is_delay_above_slo and result.latency_ms["max"] - fastest_ms < 2 * delay_ms:
+    if is_delay_above_slo and result.latency_ms.max - fastest_ms < 2 * delay_ms:
         return f"generator stalled for {format_number(delay_ms)} ms"
     return None

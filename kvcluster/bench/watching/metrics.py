@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kvcluster.bench import recorder
-from kvcluster.bench.recorder import percentiles_of
+from kvcluster.bench.measurements import Percentiles, ScenarioResult, WatchResult
 from kvcluster.bench.result import SATURATED
 from kvcluster.bench.watching.deliveries import Deliveries
 
@@ -38,24 +38,26 @@ def reader_partial_result(deliveries: Deliveries) -> dict[str, Any]:
     }
 
 
-def merge(partial_results: Sequence[PartialResult]) -> dict[str, Any]:
+def merge(partial_results: Sequence[PartialResult]) -> WatchResult:
     """Builds the "watch" block."""
-    sums = {name: sum(partial_result.get(name, 0) for partial_result in partial_results) for name in COUNTERS}
+    sums: dict[str, Any] = {
+        name: sum(partial_result.get(name, 0) for partial_result in partial_results) for name in COUNTERS
+    }
     writing_s = sum(partial_result.get("writing_s", 0.0) for partial_result in partial_results)
     responses = sums.pop("responses")
-    return {
+    return WatchResult(
         **sums,
-        "puts_per_s": sums["puts"] / writing_s if writing_s else 0.0,
-        "fan_out": sums["delivered"] / sums["puts"] if sums["puts"] else 0.0,
-        "events_per_response": sums["delivered"] / responses if responses else 0.0,
-        "delivering_s": _span_s(partial_results, "first_put_ns", "last_seen_ns"),
-        "skew_ms": percentiles_of(_skews_ms(partial_results)),
-        "lag_revisions": percentiles_of(_lags(partial_results)),
-        "scenario": _merge_scenario(partial_results),
-    }
+        puts_per_s=sums["puts"] / writing_s if writing_s else 0.0,
+        fan_out=sums["delivered"] / sums["puts"] if sums["puts"] else 0.0,
+        events_per_response=sums["delivered"] / responses if responses else 0.0,
+        delivering_s=_span_s(partial_results, "first_put_ns", "last_seen_ns"),
+        skew_ms=Percentiles.of(_skews_ms(partial_results)),
+        lag_revisions=Percentiles.of(_lags(partial_results)),
+        scenario=_merge_scenario(partial_results),
+    )
 
 
-def _merge_scenario(partial_results: Sequence[PartialResult]) -> dict[str, Any] | None:
+def _merge_scenario(partial_results: Sequence[PartialResult]) -> ScenarioResult | None:
     """Builds the "scenario" block, or returns None if the run has no scenario.
 
     The catch-up times are missing unless every watcher that was not cancelled has caught up, and at least one has. So a
@@ -81,12 +83,12 @@ def _merge_scenario(partial_results: Sequence[PartialResult]) -> dict[str, Any] 
     for catch_up in catch_ups:
         times_ms.update(dict(catch_up["times_ms"]))
     if times_ms and not block["not_caught_up"]:
-        percentiles = percentiles_of(times_ms)
-        block.update(catch_up_p50_ms=percentiles["p50"], catch_up_ms=percentiles["max"])
+        percentiles = Percentiles.of(times_ms)
+        block.update(catch_up_p50_ms=percentiles.p50, catch_up_ms=percentiles.max)
     unaffected = [partial_result["unaffected"] for partial_result in partial_results if "unaffected" in partial_result]
-    if any(recorded["operations"] for recorded in unaffected):
-        block["unaffected_p99_ms"] = recorder.merge(unaffected)["latency_ms"]["p99"]
-    return block
+    if any(recorded.operations for recorded in unaffected):
+        block["unaffected_p99_ms"] = recorder.merge(unaffected).latency_ms.p99
+    return ScenarioResult.from_json(block)
 
 
 def _span_s(partial_results: Sequence[PartialResult], first: str, last: str) -> float:

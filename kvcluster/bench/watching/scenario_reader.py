@@ -158,7 +158,7 @@ class UnaffectedReader(Reader):
     """A reader that the scenario does not affect. Its latencies show the impact of the affected watchers on others."""
 
     def extra(self) -> dict[str, Any]:
-        return {**super().extra(), "unaffected": self._context.recorder.partial_result()}
+        return {**super().extra(), "unaffected": self._context.recorder.recording()}
 
 
 AFFECTED_READERS: Mapping[str, type[ScenarioReader]] = {

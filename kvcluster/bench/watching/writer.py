@@ -18,6 +18,7 @@ from typing import Any, Protocol
 
 from kvcluster.bench.arrivals import MIN_TIMER_S, NO_RESPONSE, NOT_SENT
 from kvcluster.bench.backlog import open_loop_duration_s
+from kvcluster.bench.measurements import WRITES
 from kvcluster.bench.watching.phases import WriteReport, report_written, wait_for_readers
 from kvcluster.bench.workloads import WorkerContext
 
@@ -170,8 +171,9 @@ class TimestampWriter:
         self._in_flight.remove(number)
         if error is None:
             self.last_put_ns = self._context.now_ns()
+            latency_s = (self.last_put_ns - written_ns) / 1e9
+            self._context.recorder.series(WRITES).record(latency_s)
             if (trend := self._context.recorder.trend) is not None:
-                latency_s = (self.last_put_ns - written_ns) / 1e9
                 self._fastest_s = min(self._fastest_s, latency_s)
                 trend.add(written_ns / 1e9, latency_s)
             callback()
@@ -181,7 +183,7 @@ class TimestampWriter:
 
     def _fail(self, number: int, message: str) -> None:
         self.failed.append(number)
-        self._context.recorder.fail(message)
+        self._context.recorder.series(WRITES).fail(message)
 
     def _check_finished(self) -> None:
         if not self._in_flight and self._is_over():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import selectors
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from types import SimpleNamespace
 from typing import Any, TypeVar
@@ -208,4 +208,4 @@ async def run_workers(plan: Plan, channels: list[LocalChannel] | None = None) ->
     channels = [] if channels is None else channels
     channels += [LocalChannel(channels) for _ in range(count_processes(plan))]
     results = await asyncio.gather(*(run_worker(plan, index, channel) for index, channel in enumerate(channels)))
-    return build_result(plan, [{**result, "cpu_share": 0.0, "waited_share": 0.0} for result in results])
+    return build_result(plan, [replace(result, cpu_share=0.0, waited_share=0.0) for result in results])

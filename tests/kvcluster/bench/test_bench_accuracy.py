@@ -53,7 +53,7 @@ def test_an_open_loop_below_the_capacity_has_its_rate_and_the_delay(
     assert requests_per_s(result) == approx(rate, rel=0.01)
     assert result.operations / fan_out == approx(3 * rate, abs=1) and result.duration_s == approx(3, abs=1.01 / rate)
     assert (result.errors, result.latency_growth, result.interrupted) == (0, 0, None)
-    latencies = dict(result.latency_ms)
+    latencies = result.latency_ms.to_json()
     assert latencies.pop("stddev") < 1
     assert latencies == approx(dict.fromkeys(latencies, queue.latency_ms), rel=0.002, abs=TIMER_MS)
     assert sum(row["ops"] for row in result.timeline) == result.operations
@@ -74,7 +74,7 @@ def test_an_open_loop_above_the_capacity_has_the_capacity_and_a_backlog(
     result = measure(queue, workload=workload, rate=rate, warm_up_s=0)
     growth = rate / capacity - 1
     assert requests_per_s(result) == approx(capacity, rel=0.02)
-    assert result.latency_growth == approx(growth, rel=0.02) and "builds a backlog" in build_text(result.to_json())
+    assert result.latency_growth == approx(growth, rel=0.02) and "builds a backlog" in build_text(result)
     for name, share in {"min": 0, "p50": 0.5, "mean": 0.5, "p90": 0.9, "p99": 0.99, "max": 1}.items():
         assert result.latency_ms[name] == approx(queue.latency_ms + share * 3000 * growth, rel=0.02), name
 

@@ -106,7 +106,7 @@ def test_a_sweep_that_finds_no_limit_reports_its_finished_steps(
             signal.raise_signal(signal.SIGINT)
             await asyncio.Event().wait()
         empty = build_result(plan, [])
-        return replace(empty, operations=300, generator={**empty.generator, "saturated": plan.rate > 100})
+        return replace(empty, operations=300, generator=replace(empty.generator, saturated=plan.rate > 100))
 
     monkeypatch.setattr("kvcluster.bench.run_plan", run_step)
     monkeypatch.setattr("kvcluster.cli.running.os._exit", lambda code: None)  # a busy host may miss the time to stop

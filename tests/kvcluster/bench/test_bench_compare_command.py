@@ -10,7 +10,8 @@ import pytest
 
 from kvcluster import cli
 from kvcluster.bench import Plan, build_result
-from kvcluster.bench.report import encode_json
+from kvcluster.bench.report import encode_json, read_sides
+from kvcluster.errors import ConfigError
 from tests.kvcluster.cli.conftest import Output
 
 pytestmark = pytest.mark.integration
@@ -150,3 +151,28 @@ def test_the_page_is_written_even_if_the_gate_fails(compare: Compare):
     page = Path("page.html").read_text()
     assert "Failed: throughput &lt; -10%" in page and "Passed: errors &gt; 0" in page and "<b>worse</b>" in page
     assert "<circle" in page and "<script" not in page
+
+
+@pytest.mark.parametrize(
+    ("runs", "message"),
+    [
+        (make_runs(999, 999, started_at="noon"), "the run of noon is twice in after.json"),
+        (make_runs(999, 998, version=3), "its version is 3, and this kvcluster reads the versions 1 to 2"),
+        (make_runs(999, float("nan")), "throughput must be a finite number, not nan"),
+        (make_runs(999, 998, latency_ms={"p99": float("inf")}), "latency_ms.p99 must be a finite number, not inf"),
+        (make_runs(999, 998, errors="none"), "errors must be a finite number, not 'none'"),
+        (make_runs(999, 998, histogram="???"), "not an encoded histogram"),
+    ],
+)
+def test_invalid_runs_are_rejected(compare: Compare, runs: Runs, message: str):
+    output = compare(runs, "--fail-if", "throughput < -10%")
+    assert (output.code, output.out) == (2, "") and message in output.err and len(output.err.splitlines()) == 1
+
+
+def test_a_run_is_not_compared_with_itself(tmp_path: Path):
+    for name in ("result.json", "copy.json"):
+        (tmp_path / name).write_text(encode_json(make_runs(999, 998, started_at="noon")))
+    with pytest.raises(ConfigError, match="both sides are"):
+        read_sides(tmp_path / "result.json", tmp_path / "../" / tmp_path.name / "result.json")
+    with pytest.raises(ConfigError, match=r"the run of noon is in both result\.json and copy\.json"):
+        read_sides(tmp_path / "result.json", tmp_path / "copy.json")

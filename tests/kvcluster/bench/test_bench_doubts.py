@@ -11,21 +11,23 @@ from typing import Any
 
 import pytest
 
-from kvcluster.bench import Plan, Result, build_result, usage
+from kvcluster.bench import GeneratorUsage, Host, Latency, Plan, Result, TimelineRow, build_result, usage
 from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.report import build_csv, build_html, build_text, parse_condition, plots, spread_text
 
 pytestmark = pytest.mark.integration
 
 EMPTY = build_result(Plan(workload="put"), [])
-HOST = {"system": "Linux", "python": "3.11", "load": [0, 0], "cpus": 2, "usable_cpus": 2}
+HOST = Host(system="Linux", python="3.11", load=[0, 0], cpus=2, usable_cpus=2)
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 
 
 def make_result(waited_share: float = 0.0, **host: float) -> Result:
-    generator = {**EMPTY.generator, "waited_share": waited_share}
-    timeline = [{"s": 0, "span_s": 1, "ops": 1, "errors": 0, "p50_ms": 1, "p99_ms": 1, "max_ms": 1}]
-    return replace(EMPTY, throughput=1, operations=1, timeline=timeline, generator=generator, host=HOST | host)
+    generator = GeneratorUsage(waited_share=waited_share)
+    timeline = [TimelineRow(ops=1, p50_ms=1, p99_ms=1, max_ms=1)]
+    return replace(
+        EMPTY, throughput=1, operations=1, timeline=timeline, generator=generator, host=replace(HOST, **host)
+    )
 
 
 @pytest.mark.parametrize(
@@ -38,7 +40,7 @@ def make_result(waited_share: float = 0.0, **host: float) -> Result:
     ],
 )
 def test_only_other_processes_make_a_host_busy(result: Result, is_busy: bool):
-    assert result.doubts == ["the host is busy"] * is_busy == find_doubts(result.to_json())
+    assert result.doubts == ["the host is busy"] * is_busy == find_doubts(result)
 
 
 def test_without_the_usage_of_other_processes_a_waiting_generator_makes_a_host_busy():
@@ -46,17 +48,17 @@ def test_without_the_usage_of_other_processes_a_waiting_generator_makes_a_host_b
 
 
 def test_a_suspended_generator_is_a_doubt():
-    generator = {**EMPTY.generator, "longest_delay_ms": 2000}
-    assert replace(EMPTY, generator=generator, latency_ms={"max": 2000}).doubts == ["the generator stalled"]
+    generator = GeneratorUsage(longest_delay_ms=2000)
+    assert replace(EMPTY, generator=generator, latency_ms=Latency(max=2000)).doubts == ["the generator stalled"]
 
 
 def test_every_report_has_the_doubts(monkeypatch: pytest.MonkeyPatch, tmp_path: Path):
-    result = make_result(idle_cores=0, other_cores=1).to_json() | {"histogram": ""}
+    result = replace(make_result(idle_cores=0, other_cores=1), histogram="")
     pictures: list[str] = []
     monkeypatch.setattr(plots, "save_png", lambda figure, path: pictures.append(plots.to_svg(figure)))
-    plots.draw_png(result | {"timeline": []}, tmp_path)
-    reports = [build_text(result), build_csv(result), build_html(result | {"timeline": []}), spread_text([result])]
-    assert all("host is busy" in report for report in (*result["doubts"], *pictures, *reports))
+    plots.draw_png(replace(result, timeline=[]), tmp_path)
+    reports = [build_text(result), build_csv(result), build_html(replace(result, timeline=[])), spread_text([result])]
+    assert all("host is busy" in report for report in (*result.to_json()["doubts"], *pictures, *reports))
 
 
 @pytest.mark.parametrize(
@@ -64,21 +66,21 @@ def test_every_report_has_the_doubts(monkeypatch: pytest.MonkeyPatch, tmp_path: 
     [("p99_ms > 1", "Inconclusive"), ("throughput < 5", "Inconclusive"), ("errors > 0", "Passed"), ("rss_mb > 1", "Failed")],
 )  # fmt: skip
 def test_a_condition_on_a_doubtful_run(condition: str, outcome: str):
-    runs = [make_result(idle_cores=0, other_cores=1).to_json()]
+    runs = [make_result(idle_cores=0, other_cores=1)]
     assert parse_condition(condition).verdict(runs).outcome == outcome
 
 
 @pytest.mark.parametrize("changes", [{"interrupted": "no response for 30 s"}, {"operations": 0, "throughput": 0}])
 @pytest.mark.parametrize("condition", ["errors > 0", "throughput > 100"])
 def test_no_condition_passes_on_an_incomplete_run(condition: str, changes: dict[str, Any]):
-    complete = make_result(idle_cores=1, other_cores=0).to_json()
+    complete = make_result(idle_cores=1, other_cores=0)
     assert parse_condition(condition).verdict([complete]).outcome == "Passed"
-    assert parse_condition(condition).verdict([complete, complete | changes]).outcome == "Inconclusive"
+    assert parse_condition(condition).verdict([complete, replace(complete, **changes)]).outcome == "Inconclusive"
 
 
 def test_a_report_says_if_the_host_was_not_checked():
-    assert "It was not checked" in build_text(make_result().to_json())
-    assert "It was not checked" not in build_text(make_result(idle_cores=1, other_cores=0).to_json())
+    assert "It was not checked" in build_text(make_result())
+    assert "It was not checked" not in build_text(make_result(idle_cores=1, other_cores=0))
 
 
 def write_proc(proc: Path, *, idle_s: float, processes: dict[int, tuple[str, float]]) -> None:
@@ -108,7 +110,8 @@ def test_a_server_whose_sockets_are_hidden_is_known_by_its_name(
     meter = usage.CpuUsage([], worker_pids=[7])
     write_proc(tmp_path, idle_s=10, processes={7: ("worker", 71), 8: (command, 170)})
     meter.sample()
-    assert (meter.host()["idle_cores"], meter.host()["other_cores"]) == (0.1, other_cores)
+    host = meter.add_to(Host())
+    assert (host.idle_cores, host.other_cores) == (0.1, other_cores)
 
 
 @on_linux
@@ -124,7 +127,7 @@ def test_the_load_of_a_cpu_that_the_test_cannot_use_does_not_count(
     meter = usage.CpuUsage([], worker_pids=[7])
     write_proc(tmp_path, idle_s=10, processes={7: ("worker", 90)})
     meter.sample()
-    assert meter.host() == {"usable_cpus": cpus, "idle_cores": 0.1, "other_cores": other_cores}
+    assert meter.add_to(Host()) == Host(usable_cpus=cpus, idle_cores=0.1, other_cores=other_cores)
 
 
 @on_linux

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from kvcluster.bench import Plan, build_result
+from kvcluster.bench import Host, Plan, Result, ServerProcess, Violation, WatchResult, build_result
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.report import (
     FailConditionError,
@@ -20,12 +20,15 @@ from kvcluster.bench.report import (
     parse_condition,
     read_runs,
 )
+from kvcluster.bench.result import WorkerResult
 from kvcluster.errors import ConfigError
 
 pytestmark = pytest.mark.integration
 
+IDLE_WORKER = WorkerResult(recording=Recorder().recording(), unit="puts", begun_s=0.0, finished_s=1.0)
 
-def make_result(*, workload: str = "put", slowness: int = 1, errors: int = 0, interrupted: str | None = None) -> Any:
+
+def make_result(*, workload: str = "put", slowness: int = 1, errors: int = 0, interrupted: str | None = None) -> Result:
     """The result of three seconds with 1,000 operations each, which take 1 to 1000 µs times `slowness`."""
     times_s = iter(range(10))
     recorder = Recorder(lambda: next(times_s))
@@ -35,19 +38,18 @@ def make_result(*, workload: str = "put", slowness: int = 1, errors: int = 0, in
         recorder.tick()
     for _ in range(errors):
         recorder.fail("etcdserver: too many requests (code 8)")
-    partial_result = {
-        **recorder.partial_result(),
-        "unit": "puts", "begun_s": 10.0, "finished_s": 13.0, "cpu_s": 1.5, "cpu_share": 0.5 * slowness, "waited_share": 0.05,
-        "longest_delay_s": 0.25, "interrupted": None, "extra": {},
-    }  # fmt: skip
+    worker = WorkerResult(
+        recording=recorder.recording(), unit="puts", begun_s=10.0, finished_s=13.0, cpu_s=1.5, cpu_share=0.5 * slowness,
+        waited_share=0.05, longest_delay_s=0.25,
+    )  # fmt: skip
     return build_result(
         Plan(workload=workload, total=3000),
-        [partial_result],
-        servers=[{"pid": 42, "cpu_s": 0.03, "rss_mb": 1234.5}],
+        [worker],
+        servers=[ServerProcess(pid=42, cpu_s=0.03, rss_mb=1234.5)],
         interrupted=interrupted,
-        host={"system": "Linux", "cpus": 2, "python": "3.11.7", "load": [0.5, 7.25]},
+        host=Host(system="Linux", cpus=2, python="3.11.7", load=[0.5, 7.25]),
         server_version="3.5.1",
-    ).to_json()
+    )
 
 
 def test_json_has_the_documented_fields():
@@ -57,6 +59,20 @@ def test_json_has_the_documented_fields():
     assert {"p50", "p90", "p99", "p99.9", "max"} <= set(result["latency_ms"])
     assert result["latency_ms"]["p50"] == pytest.approx(0.5, rel=0.01)
     assert result["servers"][0]["cpu_us_per_op"] == 10
+
+
+def test_a_result_is_read_back_from_its_file(tmp_path: Path):
+    result = replace(make_result(errors=1), watch=WatchResult(lost=1, first_violation=Violation(kind="lost")))
+    (tmp_path / "result.json").write_text(encode_json(result))
+    assert read_runs(tmp_path / "result.json") == [result]
+
+
+def test_reports_show_the_first_violation():
+    violation = Violation(kind="wrong", watcher="7", key="bench/1", revision=12, detail="the value differs")
+    result = replace(make_result(), watch=WatchResult(wrong=1, lost=2, first_violation=violation))
+    for report in (build_text(result), build_html(result)):
+        assert "guarantees of a watch: 2 lost, 1 wrong." in report
+        assert "First violation: wrong, watcher 7, key bench/1, revision 12: the value differs." in report
 
 
 def test_text_report():
@@ -86,14 +102,9 @@ def test_text_report_warns_of_a_saturated_load_generator():
     [(0.95, 0.02, "Use more --workers"), (0.3, 0.65, "Use more cores")],
 )
 def test_more_workers_are_advised_only_if_they_would_help(cpu_share: float, waited_share: float, advice: str):
-    partial_result = {
-        **Recorder().partial_result(), "unit": "puts", "begun_s": 0.0, "finished_s": 1.0, "cpu_s": cpu_share,
-        "cpu_share": cpu_share, "waited_share": waited_share, "longest_delay_s": 0.0, "interrupted": None, "extra": {},
-    }  # fmt: skip
-    result = build_result(Plan(workload="put"), [partial_result]).to_json()
-    result["host"] = {"system": "Linux", "python": "3.11", "load": [], "cpus": 2}
-    result["host"] |= {"usable_cpus": 2, "idle_cores": 0, "other_cores": 0}  # only the test uses the CPUs
-    text = build_text(result)
+    worker = replace(IDLE_WORKER, cpu_s=cpu_share, cpu_share=cpu_share, waited_share=waited_share)
+    host = Host(cpus=2, usable_cpus=2, idle_cores=0, other_cores=0)  # only the test uses the CPUs
+    text = build_text(build_result(Plan(workload="put"), [worker], host=host))
     assert advice in text and ("--workers" in text) == (cpu_share > 0.9)
 
 
@@ -103,7 +114,7 @@ def test_text_report_of_an_interrupted_run_begins_with_the_reason():
 
 
 def test_reports_of_a_run_without_operations():
-    result = build_result(Plan(workload="put"), [], interrupted="no response for 3 s").to_json()
+    result = build_result(Plan(workload="put"), [], interrupted="no response for 3 s")
     assert "INTERRUPTED" in build_text(result)
     assert build_csv(result) == "workload,s,span_s,ops,errors,p50_ms,p99_ms,max_ms,doubts\n"
     assert "<svg" not in build_html(result)
@@ -112,7 +123,7 @@ def test_reports_of_a_run_without_operations():
 def test_csv_has_a_line_for_each_second():
     lines = build_csv(make_result()).splitlines()
     assert lines[0] == "workload,s,span_s,ops,errors,p50_ms,p99_ms,max_ms,doubts" and len(lines) == 4
-    assert lines[1] == "put,0,1,1000,0,0.5,0.99,1.0,"
+    assert lines[1] == "put,0,1,1000,0,0.501,0.991,1.0,"  # the highest latencies in the buckets of 500 and 990 µs
 
 
 def test_html_report_loads_nothing_and_escapes_text():
@@ -130,12 +141,9 @@ def test_plots_are_a_png_file(tmp_path: Path):
 
 def test_generator_that_waits_for_the_cpu_is_saturated():
     """On a busy host it uses little CPU, and yet the server is not the bottleneck."""
-    partial_result = {
-        **Recorder().partial_result(), "unit": "puts", "begun_s": 0.0, "finished_s": 1.0, "cpu_s": 0.3, "cpu_share": 0.3,
-        "waited_share": 0.65, "longest_delay_s": 0.4, "interrupted": None, "extra": {},
-    }  # fmt: skip
-    generator = build_result(Plan(workload="put"), [partial_result]).generator
-    assert generator["saturated"] and generator["longest_delay_ms"] == 400
+    worker = replace(IDLE_WORKER, cpu_s=0.3, cpu_share=0.3, waited_share=0.65, longest_delay_s=0.4)
+    generator = build_result(Plan(workload="put"), [worker]).generator
+    assert generator.saturated and generator.longest_delay_ms == 400
 
 
 @pytest.mark.parametrize(
@@ -150,7 +158,9 @@ def test_fail_if_condition(condition: str, is_met: bool):
 
 
 def test_run_without_operations_passes_no_condition_on_latency():
-    assert "completed no operation" in str(parse_condition("p99_ms > 1e9").failure({**make_result(), "operations": 0}))
+    assert "completed no operation" in str(
+        parse_condition("p99_ms > 1e9").failure(replace(make_result(), operations=0))
+    )
 
 
 @pytest.mark.parametrize(("text", "is_relative"), [("throughput < -10", False), ("throughput < -110%", True)])

@@ -8,15 +8,28 @@ from typing import Any
 
 import pytest
 
-from kvcluster.bench import Curve, LoadError, Plan, PlanError, Result, Sweep, build_result, run_sweep
+from kvcluster.bench import (
+    Curve,
+    GeneratorUsage,
+    Host,
+    Latency,
+    LoadError,
+    Plan,
+    PlanError,
+    Result,
+    Sweep,
+    WatchResult,
+    build_result,
+    run_sweep,
+)
 from kvcluster.bench.arrivals import NOT_SENT
-from kvcluster.bench.report import build_sweep_csv, build_sweep_html, build_sweep_text, draw_knee_svg
+from kvcluster.bench.report import SweepReport, build_sweep_csv, build_sweep_html, build_sweep_text, draw_knee_svg
 
 pytestmark = pytest.mark.integration
 
 WATCH = Plan(workload="watch")
 EMPTY = build_result(WATCH, [])
-BUSY = {"system": "", "python": "", "load": [0, 0], "cpus": 2, "usable_cpus": 2, "idle_cores": 0, "other_cores": 1}
+BUSY = Host(load=[0, 0], cpus=2, usable_cpus=2, idle_cores=0, other_cores=1)
 Model = Callable[[Plan], Result]
 
 
@@ -25,17 +38,17 @@ def make_result(plan: Plan, *, p99_ms: float = 5.0, achieved: float = 1.0, **cha
     rate = plan.rate * achieved
     operations = round(rate * plan.duration_s)
     watch = {"watchers": 100, "puts": operations, "puts_per_s": rate, "lost": 0, "duplicates": 0, "out_of_order": 0}
-    generator = dict(EMPTY.generator)
+    generator = EMPTY.generator.to_json()
     for block in (watch, generator):
         block.update({name: changes.pop(name) for name in list(changes) if name in block})
     fields = {
         "operations": operations,
         "throughput": rate,
         "duration_s": plan.duration_s,
-        "latency_ms": {**EMPTY.latency_ms, "p50": p99_ms / 2, "p99": p99_ms, "max": p99_ms},
-        "watch": watch if plan.workload != "put" else None,
+        "latency_ms": Latency(p50=p99_ms / 2, p99=p99_ms, max=p99_ms),
+        "watch": WatchResult(**watch) if plan.workload != "put" else None,
     }
-    return replace(EMPTY, plan=plan, generator=generator, **(fields | changes))
+    return replace(EMPTY, plan=plan, generator=GeneratorUsage(**generator), **(fields | changes))
 
 
 def server_with_capacity(capacity: int, load_of: Callable[[Plan], float] = lambda plan: plan.rate) -> Model:
@@ -153,12 +166,7 @@ async def test_a_sweep_whose_server_disappears_keeps_its_finished_steps():
 async def test_a_busy_host_gives_only_a_lower_bound_and_every_report_says_why():
     curve = await sweep_model(lambda plan: make_result(plan, p99_ms=plan.rate / 3, host=BUSY))
     assert (curve.knee, curve.is_lower_bound, curve.doubts) == (275, True, ["the host is busy"])
-    report = {
-        "workload": "watch",
-        "vary": "rate",
-        "slo": ["p99_ms < 100"],
-        "curves": [{"name": "a", **curve.to_json()}],
-    }
+    report = SweepReport(workload="watch", vary="rate", slo=["p99_ms < 100"], curves=[("a", curve)])
     assert all(row.endswith(",the host is busy") for row in build_sweep_csv(report).splitlines()[1:])
     for text in (build_sweep_text(report), draw_knee_svg(report)):
         assert "Doubtful: the host is busy" in text
@@ -189,9 +197,7 @@ async def test_the_reports_have_the_knee_of_each_curve():
         "<slow>": await sweep_model(server_with_capacity(50)),
         "down": Curve(sweep=Sweep(), steps=[], interrupted="Connection refused"),
     }
-    report = {"workload": "watch", "vary": "rate", "slo": ["p99_ms < 100"]} | {
-        "curves": [{"name": name, **curve.to_json()} for name, curve in curves.items()]
-    }
+    report = SweepReport(workload="watch", vary="rate", slo=["p99_ms < 100"], curves=list(curves.items()))
     text = build_sweep_text(report)
     assert "fast: at least 300 writes/s" in text and "325 writes/s is inconclusive: generator saturated." in text
     assert "<slow>: 50 writes/s" in text and "53 writes/s failed: p99_ms is 500." in text

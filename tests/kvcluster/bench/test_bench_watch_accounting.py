@@ -7,6 +7,7 @@ import json
 import pytest
 
 from kvcluster import pb
+from kvcluster.bench import WatchResult
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.watching.batch import BatchCache
 from kvcluster.bench.watching.deliveries import MAX_SAMPLED_REVISIONS, Deliveries, Watchers
@@ -160,7 +161,7 @@ def test_skew_is_the_time_between_first_and_last_delivery_in_all_processes():
     there.turn(9 * MS, response(1, 2))
     there.turn(20 * MS, response(1, 3))  # only one watcher, so no skew
     block = merge([reader_partial_result(here.deliveries), reader_partial_result(there.deliveries)])
-    assert block["skew_ms"] == {"p50": 8.0, "p99": 8.0, "max": 8.0}
+    assert block.skew_ms.to_json() == {"p50": 8.0, "p99": 8.0, "max": 8.0}
 
 
 def test_number_of_skew_samples_is_limited():
@@ -177,13 +178,13 @@ def test_results_of_the_workers_are_merged():
     partial_result = {**reader_partial_result(reader.deliveries), "watchers": 3, "streams": 1, "expected": 6, "lost": 0}
     writer = {"puts": 2, "sent": 2, "first_put_ns": 2_000 * MS, "writing_s": 1.0}
     block = merge(json.loads(json.dumps([partial_result, partial_result, writer])))
-    assert block == {
+    assert block == WatchResult.from_json({
         "sent": 2,
         "watchers": 6, "streams": 2, "delivered": 12, "expected": 12, "lost": 0, "duplicates": 0, "out_of_order": 0,
         "puts": 2, "puts_per_s": 2.0, "fan_out": 6.0, "events_per_response": 2.0, "delivering_s": 2.0,
         "skew_ms": {"p50": 0.0, "p99": 0.0, "max": 0.0}, "lag_revisions": {"p50": 0, "p99": 0, "max": 0},
         "compacted": 0, "compacted_events": 0, "scenario": None,
-    }  # fmt: skip
+    })  # fmt: skip
 
 
 def test_metrics_without_any_delivery_are_zero():

@@ -145,10 +145,10 @@ async def test_run_survives_the_failure_of_the_leader():
     assert result.interrupted is None and result.watch is not None
     assert result.watch["lost"] == result.watch["duplicates"] == result.watch["out_of_order"] == 0
     assert result.watch["delivered"] == result.watch["expected"] >= 15 * (2000 - result.errors)
-    scenario = result.watch["scenario"]
+    scenario = result.watch.to_json()["scenario"]
     assert [step["name"] for step in scenario["steps"]] == ["member-failure", "catch-up"]
     assert scenario["failover_ms"] > 0 and "catch_up_ms" in scenario
-    assert "A member failed" in build_text(result.to_json())
+    assert "A member failed" in build_text(result)
 
 
 @pytest.mark.slow

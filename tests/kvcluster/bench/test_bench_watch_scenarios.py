@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from kvcluster import AsyncCluster, pb
-from kvcluster.bench import LoadError, Plan, PlanError, run_plan
+from kvcluster.bench import LoadError, Plan, PlanError, Result, run_plan
 from kvcluster.bench.connections import BenchChannel
 from kvcluster.bench.report import build_html, build_text, parse_condition
 from kvcluster.bench.watching import KeySelection, WriteReport, phases
@@ -44,7 +44,7 @@ def faults_of(result: dict[str, Any]) -> tuple[int, int, int]:
 
 
 def failure(condition: str, result: dict[str, Any]) -> str | None:
-    return parse_condition(condition).failure(result)
+    return parse_condition(condition).failure(Result.from_json(result))
 
 
 @pytest.fixture(params=["kvcluster", "etcd"])
@@ -81,7 +81,7 @@ async def test_compacted_watchers_are_reported_and_lose_nothing(urls: list[str])
     assert failure("compacted > 0", result) == "compacted > 0: it is 3"
     assert failure("catch_up_ms > 1e9", result) == "catch_up_ms > 1e+09: this run has no catch_up_ms"
     assert failure("unaffected_p99_ms > 1e9", result) is None
-    for report in (build_text(result), build_html(result)):
+    for report in (build_text(Result.from_json(result)), build_html(Result.from_json(result))):
         assert "Compaction cancelled 3 watchers" in report and "duration of the compaction" in report
 
 
@@ -91,7 +91,9 @@ async def test_old_revision_is_the_first_one_after_the_warm_up():
         result = (await run_plan(plan)).to_json()
     assert faults_of(result) == (0, 0, 0) and result["watch"]["delivered"] == WATCHERS * PUTS
     assert result["watch"]["scenario"]["backlog"] >= WATCHERS * PUTS // 2
-    assert failure("catch_up_ms > 0", result) and "catch-up time, slowest watcher" in build_text(result)
+    assert failure("catch_up_ms > 0", result) and "catch-up time, slowest watcher" in build_text(
+        Result.from_json(result)
+    )
 
 
 async def test_timeline_does_not_end_with_the_length_of_the_warm_up():

@@ -1,0 +1,48 @@
+"""The tables that the text report and the HTML report share. The first row of a table is its header."""
+
+from __future__ import annotations
+
+from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, Series, WatchResult
+from kvcluster.bench.report.metrics import format_number
+from kvcluster.bench.result import Result
+
+Table = list[tuple[str, ...]]
+
+SERIES_TITLES = {
+    HEALTHY_EVENTS: "events, healthy watchers",
+    SLOW_EVENTS: "events, slow watchers",
+    WRITES: "writes",
+    READS: "reads",
+}
+
+
+def titled_series(result: Result) -> dict[str, Series]:
+    """Returns the series of a result by their titles, the events first."""
+    titles = SERIES_TITLES | {name: name for name in result.series if name not in SERIES_TITLES}
+    if SLOW_EVENTS not in result.series:
+        titles[HEALTHY_EVENTS] = "events"
+    return {title: result.series[name] for name, title in titles.items() if name in result.series}
+
+
+def series_table(result: Result) -> Table:
+    """Returns the latencies of events, writes and reads side by side, or no rows if the result has no series."""
+    if not result.series:
+        return []
+    table: Table = [("latency", "count", "errors", "p50 ms", "p99 ms", "max ms")]
+    for title, series in titled_series(result).items():
+        latency = series.latency_ms
+        latencies = [format_number(ms) if series.operations else "–" for ms in (latency.p50, latency.p99, latency.max)]
+        table.append((title, f"{series.operations:,}", f"{series.errors:,}", *latencies))
+    return table
+
+
+def group_table(watch: WatchResult) -> Table:
+    """Returns the deliveries to each group of watchers, or no rows if there is only one group."""
+    if len(watch.groups) < 2:
+        return []
+    table: Table = [("group", "watchers", "expected", "delivered", "undelivered", "terminated", "relists")]
+    for group in watch.groups:
+        name = f"{group.name} (slow on purpose)" if group.is_slow else group.name
+        counts = (group.watchers, group.expected, group.delivered, group.undelivered, group.terminated, group.relists)
+        table.append((name, *(f"{count:,}" for count in counts)))
+    return table

@@ -206,16 +206,20 @@ def has_counters(cluster: Cluster, choices: list[Choice]) -> bool:
     device = choices[-1].device
     chosen = [choice.device for choice in choices[:-1]]
     allocated = {(each["driver"], each["pool"], each["device"]) for each in cluster.results()}
+    # kube-scheduler skips the check only for a further share (deviceCapacityInUse in its source). A device that was
+    # allocated as a whole, and has become shareable since, consumes its counters again.
+    in_shares = {(each["driver"], each["pool"], each["device"]) for each in cluster.results() if each.get("shareID")}
     is_shared = device.body.get("allowMultipleAllocations")
     if not device.body.get("consumesCounters"):
         return True
-    if is_shared and (device.id in allocated or device.id in [other.id for other in chosen]):
+    if is_shared and (device.id in in_shares or device.id in [other.id for other in chosen]):
         return True
     free = {(name, counter): value for name, counter, value in _counters(device.pool)}
     in_pool = [Device(slice, body, []) for slice in device.pool for body in slice["spec"].get("devices", ())]
     users = [each for each in in_pool if each.id in allocated]
-    for each in [*chosen, device]:
-        again = each.body.get("allowMultipleAllocations") and (each.id in allocated or each in users)
+    for number, each in enumerate([*chosen, device]):
+        has_share = each.id in in_shares or each.id in [other.id for other in chosen[:number]]
+        again = each.body.get("allowMultipleAllocations") and has_share
         if each.id[:2] == device.id[:2] and not again:
             users.append(each)
     for user in users:

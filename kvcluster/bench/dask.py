@@ -2,8 +2,11 @@
 
 Each worker is a Dask task that runs `run_worker`. Messages go through Dask's queues, so the Dask cluster needs only
 kvcluster. The wall clock is the only clock that hosts share, so the workers use it (plan.clock): the delivery latencies
-of watches are only as accurate as the clock synchronization. The servers' CPU time and memory are not measured, because
-the servers run elsewhere.
+of watches are only as accurate as the clock synchronization. The servers' CPU time and memory come only from their
+/metrics, because the servers run elsewhere.
+
+If a Dask worker dies, Dask starts its tasks again on another one, or keeps them until there is one. Neither helps a run that
+has begun. So a task runs only once, and the coordinator checks that the Dask worker of each task is still there.
 """
 
 from __future__ import annotations
@@ -32,6 +35,9 @@ LEAD_S = 1.0
 """The delay of the common start. "go" passes through Dask's scheduler, and a worker that gets it later starts late."""
 POLL_S = 0.2
 """It delays only the start, so it can be long enough to cost Dask's scheduler little."""
+LIVENESS_S = 1.0
+"""How often the coordinator asks for the Dask workers. It delays only the end of a run that has failed."""
+WORKER_LOST = "a Dask worker was lost"
 
 
 class _DaskChannel:
@@ -55,9 +61,17 @@ class _DaskChannel:
 
 def _task(plan: Plan, run: str, index: int) -> tuple[str, Any]:
     """Runs one worker as a Dask task, and returns its final message."""
+    from distributed import Event, get_worker  # noqa: PLC0415 - Dask is optional
+
+    has_started = Event(f"{run}-started-{index}")
+    if has_started.is_set():
+        return "failed", WORKER_LOST
+    has_started.set()
+    address = get_worker().address
 
     async def work() -> tuple[str, Any]:
         channel = _DaskChannel(run, index)
+        channel.send("started", address)
         try:
             return "result", await run_worker(plan, index, channel)
         except (LoadError, ConfigError, OSError) as error:
@@ -73,6 +87,8 @@ class _DaskWorker(Worker):
 
     def __init__(self, messages: Any) -> None:
         super().__init__()
+        self.address = ""
+        """The address of the Dask worker that runs the task, once the task has started."""
         self._messages = messages
         self._send_lock = asyncio.Lock()
         self._tasks = Tasks()
@@ -122,6 +138,7 @@ async def run_on_dask(
         ]
         run = BenchRun(plan, on_progress, stop, lead_s=LEAD_S)
         listener = asyncio.create_task(_listen(run, messages, workers))
+        monitor = asyncio.create_task(_report_lost_workers(client, run, workers))
         finish_tasks = [
             asyncio.create_task(_finish(run, worker, client.submit(
                 _task, _with_absolute_paths(plan), name, index, key=f"{name}-{index}", pure=False, retries=0
@@ -133,8 +150,10 @@ async def run_on_dask(
         finally:
             for worker in workers:
                 worker.send("stop")
-            await asyncio.wait(finish_tasks, timeout=STOP_S)  # a task that never got a thread does not finish
-            for task in (listener, *finish_tasks):
+            running = [task for task, worker in zip(finish_tasks, workers, strict=True) if not worker.is_finished]
+            if running:
+                await asyncio.wait(running, timeout=STOP_S)  # a task that never got a thread does not finish
+            for task in (listener, monitor, *finish_tasks):
                 task.cancel()
 
 
@@ -167,10 +186,26 @@ def _with_absolute_paths(plan: Plan) -> Plan:
 async def _listen(run: BenchRun, messages: Any, workers: Sequence[_DaskWorker]) -> None:
     while True:
         index, kind, data = await messages.get()
-        if kind == "over":
+        if kind == "started":
+            workers[index].address = data
+        elif kind == "over":
             workers[index].send("stop")  # every worker waits for a message until it gets this one
         else:
             run.on_message(workers[index], kind, data)
+
+
+async def _report_lost_workers(client: Any, run: BenchRun, workers: Sequence[_DaskWorker]) -> None:
+    """Fails each worker whose Dask worker has left the cluster, and all workers if the scheduler is gone."""
+    while True:
+        await asyncio.sleep(LIVENESS_S)
+        started = [worker for worker in workers if worker.address]
+        try:
+            addresses = await client.nthreads()
+        except OSError:
+            addresses = {}
+        for worker in started:
+            if worker.address not in addresses and not worker.is_finished:
+                run.on_message(worker, "failed", WORKER_LOST)
 
 
 async def _finish(run: BenchRun, worker: Worker, task: Any) -> None:
@@ -178,5 +213,5 @@ async def _finish(run: BenchRun, worker: Worker, task: Any) -> None:
     try:
         kind, data = await task
     except Exception:
-        kind, data = "failed", "a Dask worker was lost"
+        kind, data = "failed", WORKER_LOST
     run.on_message(worker, kind, data)

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from kvcluster.bench.result import Result
+from kvcluster.bench.measurements import GeneratorUsage, Host, Latency, WatchResult
 
 BUSY_HOST = "the host is busy"
 SATURATED_GENERATOR = "the generator is saturated"
@@ -25,7 +24,22 @@ MAX_STALL_MS = 500
 """Far above the time slices of a scheduler: the generator was suspended, or its host was swapping."""
 
 
-def find_doubts(result: Result) -> list[str]:
+class Evidence(Protocol):
+    """The fields of a Result from which its doubts follow."""
+
+    @property
+    def generator(self) -> GeneratorUsage: ...
+    @property
+    def host(self) -> Host | None: ...
+    @property
+    def latency_ms(self) -> Latency: ...
+    @property
+    def watch(self) -> WatchResult | None: ...
+    @property
+    def stated_doubts(self) -> list[str]: ...
+
+
+def find_doubts(result: Evidence) -> list[str]:
     """Returns the reasons to doubt the throughput and the latencies of a result."""
     doubts = []
     scenario = result.watch.scenario if result.watch else None
@@ -38,12 +52,12 @@ def find_doubts(result: Result) -> list[str]:
     return doubts + result.stated_doubts
 
 
-def collect_doubts(results: Iterable[Result]) -> list[str]:
+def collect_doubts(results: Iterable[Evidence]) -> list[str]:
     """Returns the doubts about any of the results, each once."""
     return list(dict.fromkeys(doubt for result in results for doubt in find_doubts(result)))
 
 
-def explain_doubts(result: Result) -> list[str]:
+def explain_doubts(result: Evidence) -> list[str]:
     """Returns a warning with a remedy for each doubt."""
     doubts = find_doubts(result)
     other_cores = result.host.other_cores if result.host else None
@@ -58,7 +72,7 @@ def explain_doubts(result: Result) -> list[str]:
     return [warnings.get(doubt, f"Doubtful: {doubt}.") for doubt in doubts]
 
 
-def _is_host_busy(result: Result) -> bool:
+def _is_host_busy(result: Evidence) -> bool:
     """Whether processes other than the server and the generator used much CPU time, while it was scarce."""
     host = result.host
     if host is None or host.other_cores is None or host.idle_cores is None or host.usable_cpus is None:
@@ -67,5 +81,5 @@ def _is_host_busy(result: Result) -> bool:
     return is_scarce and host.other_cores > MAX_OTHER_SHARE * host.usable_cpus
 
 
-def _has_waited(result: Result) -> bool:
+def _has_waited(result: Evidence) -> bool:
     return result.generator.waited_share > MAX_WAITED_SHARE

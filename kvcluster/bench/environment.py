@@ -6,13 +6,16 @@ Without these, results from different days cannot be compared.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import platform
+from collections.abc import AsyncIterator
 
 from kvcluster import pb
 from kvcluster.bench.connections import open_channels
 from kvcluster.bench.measurements import Host
 from kvcluster.bench.plan import Plan
+from kvcluster.bench.server_metrics import ReadMetrics, etcd_sources
 from kvcluster.errors import KvClusterError
 from kvcluster.status_marker import STATUS_MARKER
 
@@ -40,6 +43,15 @@ async def find_server_version(plan: Plan) -> str:
             return await _store_version(plan)
     except (KvClusterError, OSError):  # TimeoutError is an OSError
         return ""
+
+
+@contextlib.asynccontextmanager
+async def metrics_sources(plan: Plan) -> AsyncIterator[dict[str, ReadMetrics]]:
+    """Yields a reader of /metrics for each server, or none if the plan does not ask for them."""
+    if not plan.server_metrics or plan.workload == "kube-watch":
+        yield {}
+    else:
+        yield etcd_sources(plan)
 
 
 async def _store_version(plan: Plan) -> str:

@@ -141,6 +141,8 @@ class Plan:
 
     # PIDs of local servers whose CPU time and memory are reported.
     server_pids: list[int] = field(default_factory=list)
+    # Whether to read the servers' /metrics during the run. The commands do so unless they get --no-server-metrics.
+    server_metrics: bool = False
 
     def __post_init__(self) -> None:
         for name, literal in CHOICES.items():

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime
+import math
 import multiprocessing
 import os
 import signal
@@ -28,10 +29,11 @@ from multiprocessing.connection import Connection
 from typing import Any, NamedTuple
 
 from kvcluster.bench.connections import LoadError
-from kvcluster.bench.environment import describe_host, find_server_version
+from kvcluster.bench.environment import describe_host, find_server_version, metrics_sources
 from kvcluster.bench.leader import target_leader
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.result import Result, WorkerResult, build_result
+from kvcluster.bench.server_metrics import MetricsScraper
 from kvcluster.bench.usage import CpuUsage
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workloads import clock_of, count_processes
@@ -179,7 +181,8 @@ class BenchRun:
         self._interrupted: str | None = None
         self._workers: Sequence[Worker] = ()
         self._usage: CpuUsage | None = None
-        self._is_measuring = not plan.warm_up_s
+        self._measuring_since_s = math.inf
+        """The `time.monotonic` at which the first worker ended its warm-up."""
 
     async def run_until_done(self, workers: Sequence[Worker]) -> Result:
         """Coordinates the run, as `run_plan` describes. The caller passes the workers' messages to `on_message`.
@@ -209,15 +212,17 @@ class BenchRun:
             raise LoadError(f"the workers were not ready within {timeout_s:.0f} s") from None
         server_version = await find_server_version(plan)
         host = None
-        if pids := [worker.pid for worker in self._workers if worker.pid is not None]:
-            host, self._usage = describe_host(), await asyncio.to_thread(CpuUsage, plan.server_pids, pids)
-        await self._measure()
+        async with metrics_sources(plan) as sources, MetricsScraper(sources) as scraper:
+            if pids := [worker.pid for worker in self._workers if worker.pid is not None]:
+                host, self._usage = describe_host(), await asyncio.to_thread(CpuUsage, plan.server_pids, pids)
+            await self._measure()
         if host is not None and self._usage is not None:
             host = replace(self._usage.add_to(host), load=host.load + describe_host().load)
         return build_result(
             plan,
             [worker.result for worker in self._workers if worker.result is not None],
             servers=self._usage.servers() if self._usage else (),
+            server_metrics=scraper.results(self._measuring_since_s),
             interrupted=self._interrupted,
             started_at=started_at,
             tool=build_version(),
@@ -280,9 +285,10 @@ class BenchRun:
         if kind == "ready":
             worker.is_ready = True
         elif kind == "measuring":
-            if self._usage is not None and not self._is_measuring:
-                self._usage.begin()
-            self._is_measuring = True
+            if self._measuring_since_s == math.inf:
+                self._measuring_since_s = time.monotonic()
+                if self._usage is not None and self._plan.warm_up_s:
+                    self._usage.begin()
         elif kind == "progress":
             worker.progress = data
         elif kind == "broadcast":

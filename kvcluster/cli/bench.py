@@ -185,6 +185,7 @@ OUTPUT: dict[str, Flag] = {
         [],
         "PID of a local server, to report its CPU time and memory. Can be repeated.",
     ),
+    "no_server_metrics": (bool, False, "Do not read the server's /metrics during the run."),
     "json_file": (OutputFile, None, "Write the result as JSON."),
     "csv_file": (OutputFile, None, "Write the timeline as CSV."),
     "html_file": (OutputFile, None, "Write an HTML page with plots (needs matplotlib)."),
@@ -278,6 +279,7 @@ def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any])
         values.update(read_connection(values.pop("connection")))
     endpoints = split_endpoints(values.pop("endpoints"))
     values.update(workload=workload, clock="time" if output["dask"] else "perf_counter")  # Plan validates them
+    values["server_metrics"] = not output.get("no_server_metrics", True)  # a sweep has no plots over time
     plan = Plan(endpoints=endpoints, server_pids=list(output["server_pid"] or ()), **values)
     for note in _describe_overridden_flags(plan, given):
         echo(f"kvcluster: note: {note}", file=sys.stderr)

@@ -44,7 +44,7 @@ BENCH = {
     """,
     "Scenarios": "scenario affected-streams outage read-rate",
     "Test data": "prefix key-size val-size key-space-size sequential-keys seed delete",
-    "Results": "json csv html png runs fail-if server-pid no-progress",
+    "Results": "json csv html png runs fail-if server-pid no-server-metrics no-progress",
     "Load generator": "workers dask target-leader timeout",
     "TLS and authentication": "cacert cert key insecure-skip-tls-verify user password ca-file token-file",
 }

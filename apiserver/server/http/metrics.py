@@ -92,6 +92,9 @@ class ServerCollector(Collector):
             labels=("verb", "group", "version", "resource", "subresource", "scope", "component"),
         )  # fmt: skip
         events = CounterMetricFamily("apiserver_watch_events", "Events sent in watches.", labels=labels)
+        terminated = CounterMetricFamily(
+            "apiserver_terminated_watchers", "Watches closed because of a slow client.", labels=("group", "resource")
+        )
         for resource, cache in self._registry.caches():
             objects.add_metric((resource.full_name,), len(cache))
             by_group.add_metric((resource.group, resource.plural), len(cache))
@@ -101,7 +104,9 @@ class ServerCollector(Collector):
                 watches.add_metric(("WATCH", *label_values, "", "cluster", "apiserver"), count)
             if cache.events_sent:
                 events.add_metric(label_values, cache.events_sent)
-        yield from (objects, by_group, watches, events)
+            if cache.watches.dropped:
+                terminated.add_metric((resource.group, resource.plural), cache.watches.dropped)
+        yield from (objects, by_group, watches, events, terminated)
 
 
 class HealthCollector(Collector):

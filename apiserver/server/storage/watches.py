@@ -294,11 +294,16 @@ class WatchGroup:
     """
 
     __slots__ = (
-        "key", "accepts", "render", "term", "members", "newcomers", "next_flush_s", "_pending", "_revision",
+        "key", "accepts", "render", "term", "members", "newcomers", "next_flush_s", "_pending", "_revision", "_on_drop",
     )  # fmt: skip
 
     def __init__(
-        self, key: Hashable, accepts: Accepts | None, render: Render | SharedRender, term: Term | None
+        self,
+        key: Hashable,
+        accepts: Accepts | None,
+        render: Render | SharedRender,
+        term: Term | None,
+        on_drop: Callable[[], None],
     ) -> None:
         self.key = key
         self.accepts = accepts
@@ -307,6 +312,7 @@ class WatchGroup:
         self.members: dict[Subscriber, None] = {}
         self.newcomers: dict[Subscriber, None] = {}
         self.next_flush_s = 0.0
+        self._on_drop = on_drop
         self._pending: list[bytes | SharedEvent] = []
         self._revision = 0
 
@@ -351,6 +357,7 @@ class WatchGroup:
 
     def drop(self, subscriber: Subscriber) -> None:
         """Closes a watch whose client is too slow."""
+        self._on_drop()
         self.remove(subscriber)
         subscriber.terminate()
 
@@ -375,6 +382,11 @@ class WatchGroups:
         self._by_indexer: dict[Hashable, _FiledGroups] = {}
         self.published: dict[WatchGroup, None] = {}
         """The groups with lines that `flush` has to deliver."""
+        self.dropped = 0
+        """The number of watches that were closed because their client was too slow."""
+
+    def _count_drop(self) -> None:
+        self.dropped += 1
 
     def __len__(self) -> int:
         return len(self._groups)
@@ -388,7 +400,7 @@ class WatchGroups:
         if group is None:
             # Of 2,000 selectors `app=web,instance=…`, only the first is filed under `app=web`, which every pod may have.
             term = min(terms, key=self._count_filed, default=None)
-            group = self._groups[key] = WatchGroup(key, accepts, render, term)
+            group = self._groups[key] = WatchGroup(key, accepts, render, term, self._count_drop)
             if term is None:
                 self._without_term[group] = None
             else:

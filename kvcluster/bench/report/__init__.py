@@ -5,7 +5,7 @@ Every function takes a Result; `read_runs` reads results from the files of --jso
 Upstream: etcd's pkg/report.
 """
 
-from kvcluster.bench.report.compare import Side, compare, compare_text, median_run, read_sides, spread_text
+from kvcluster.bench.report.compare import compare, compare_text, median_run, read_sides, spread_text
 from kvcluster.bench.report.compare_page import compare_html
 from kvcluster.bench.report.gate import parse_gate_condition
 from kvcluster.bench.report.html import build_html

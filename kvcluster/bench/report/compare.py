@@ -25,7 +25,7 @@ MIN_RUNS = 2
 """One run has no spread, so the comparison is reported as invalid."""
 IGNORED_FIELDS = frozenset({
     "endpoints", "ca_file", "cert_file", "key_file", "insecure_skip_verify", "kubeconfig", "token_file", "server_pids",
-    "target_leader", "prefix", "namespace", "seed", "workers", "clock", "timeout_s",
+    "target_leader", "prefix", "namespace", "seed", "workers", "clock", "timeout_s", "server_metrics",
 })  # fmt: skip
 """The fields of Plan that do not change the load. All others must be equal for a verdict."""
 
@@ -44,10 +44,10 @@ def read_sides(a: Path, b: Path) -> tuple[Side, Side]:
 
     A copy of a run would pass for a second run without any spread, and a run that is compared with itself passes every gate.
     """
-    if a.resolve() == b.resolve():
-        raise ConfigError(f"both sides are {a}; give the results of two different tests")
     name_a, name_b = (a.name, b.name) if a.name != b.name else (str(a), str(b))
     sides = Side(name_a, read_runs(a)), Side(name_b, read_runs(b))
+    if a.samefile(b):
+        raise ConfigError(f"both sides are {a}; give the results of two different tests")
     first_seen_in: dict[tuple[str, float, float, str], str] = {}
     for side in sides:
         for run in side.runs:

@@ -8,7 +8,14 @@ from typing import Any
 
 from kvcluster.bench.doubts import explain_doubts
 from kvcluster.bench.measurements import WatchResult
-from kvcluster.bench.report.metrics import METRICS, describe_backlog, describe_environment, format_number, metrics_of
+from kvcluster.bench.report.metrics import (
+    METRICS,
+    describe_backlog,
+    describe_environment,
+    describe_server_metrics,
+    format_number,
+    metrics_of,
+)
 from kvcluster.bench.report.plots import draw_svgs
 from kvcluster.bench.report.scenario import describe_scenario, describe_violations, watch_warnings
 from kvcluster.bench.report.tables import Table, group_table, series_table
@@ -53,6 +60,8 @@ def build_html(result: Result) -> str:
     ]
     fragments += ['<div class="cards">', *(_card(*card) for card in _cards(result)), "</div>"]
     notes = [*describe_backlog(result), *result.notes, *_watch_notes(result.watch), *describe_environment(result)]
+    for server in result.server_metrics:
+        notes += describe_server_metrics(server)
     delay = f"{format_number(result.generator.longest_delay_ms)} ms"
     notes.append(f"Longest delay of the load generator itself: {delay}. The latencies include it.")
     fragments += [f'<p class="note">{escape(note)}</p>' for note in notes]

@@ -7,7 +7,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from kvcluster.bench.report.metrics import LATENCIES, FailCondition, metrics_of, parse_condition
-from kvcluster.bench.report.plots import BLUE, GREY, ORANGE, add_footer, format_log_axis, load_pyplot, save_png, to_svg
+from kvcluster.bench.report.plots import (
+    COLORS,
+    GREY,
+    add_footer,
+    format_log_axis,
+    load_pyplot,
+    save_png,
+    to_svg,
+)
 from kvcluster.bench.report.sweep import (
     SweepReport,
     describe_curve_doubts,
@@ -20,7 +28,6 @@ from kvcluster.bench.report.sweep import (
 if TYPE_CHECKING:
     from kvcluster.bench.sweep import Curve
 
-COLORS = (BLUE, ORANGE, "#3a9155", "#8659b5", "#b4372f", "#2a9aa5")
 MARKERS: dict[str, dict[str, Any]] = {
     "sustained": {"marker": "o", "markersize": 5},
     "failed": {"marker": "x", "markersize": 7, "markeredgewidth": 1.6},

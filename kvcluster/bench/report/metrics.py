@@ -21,7 +21,7 @@ from typing import Any, Literal, NamedTuple
 
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.doubts import collect_doubts, find_doubts
-from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, Host
+from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, Host, ServerMetrics
 from kvcluster.bench.records import to_json
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
@@ -150,6 +150,25 @@ def describe_host(host: Host) -> str:
     loads = [f"{load:g}" for load in host.load if load is not None]
     load = f", load average {' before and '.join(loads)} after the run" if len(loads) == 2 else ""
     return f"Machine: {host.cpus} CPUs{load}, {host.system}, Python {host.python}"
+
+
+def describe_server_metrics(server: ServerMetrics) -> list[str]:
+    """Returns report lines with the highest values that a server reported, and with the reason if a reading failed."""
+    formats = {
+        "cpu_cores": "{:.2f} cores",
+        "rss_mb": "{:,.0f} MB resident",
+        "slow_watchers": "{:,.0f} slow watchers",
+        "terminated_watchers": "{:,.0f} terminated watchers",
+    }
+    peaks = []
+    for name, template in formats.items():
+        values = [sample[name] for sample in server.samples if sample[name] is not None]
+        if values:
+            peaks.append(template.format(max(values)))
+    lines = [f"/metrics of {server.endpoint}, at most: {', '.join(peaks)}"] if peaks else []
+    if server.error:
+        lines.append(f"/metrics of {server.endpoint} could not {'always ' if peaks else ''}be read: {server.error}")
+    return lines
 
 
 def describe_backlog(result: Result) -> list[str]:

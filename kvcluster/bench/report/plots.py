@@ -1,6 +1,7 @@
 """Draws the plots of a result with matplotlib, for PNG files and the HTML page.
 
-throughput over time | latency over time | latency by percentile, with HdrHistogram's axis: 90 %, 99 %, 99.9 % at equal distances
+The plots over time share their axis: throughput, latency, the latency of each series, and what the servers reported at /metrics.
+The last plot is latency by percentile, with HdrHistogram's axis: 90 %, 99 %, 99.9 % at equal distances.
 """
 
 # ruff: noqa: PLC0415 - matplotlib is optional
@@ -10,6 +11,8 @@ from __future__ import annotations
 import io
 import math
 from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import cycle
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +20,7 @@ from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import TimelineRow
 from kvcluster.bench.report.metrics import describe_environment
+from kvcluster.bench.report.tables import titled_series
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
 
@@ -24,8 +28,18 @@ BLUE = "#2f6fb4"
 ORANGE = "#d9822b"
 RED = "#b4372f"
 GREY = "#8a8f98"
+COLORS = (BLUE, ORANGE, "#3a9155", "#8659b5", RED, "#2a9aa5")
 PERCENTILES = (0, 50, 75, 90, 95, 99, 99.5, 99.9, 99.95, 99.99, 99.999)
 TICKS = (0, 90, 99, 99.9, 99.99, 99.999)
+SERVER_PLOTS = {
+    "cpu_cores": "server CPU, cores",
+    "rss_mb": "server memory, resident, MB",
+    "slow_watchers": "slow watchers, as the server counts them",
+    "terminated_watchers": "terminated watchers, as the server counts them, in total",
+}
+"""The fields of ServerSample, and the titles of their plots."""
+
+Plot = Callable[[Any, Result], None]
 
 
 class PlotsMissingError(ConfigError):
@@ -77,13 +91,16 @@ def _rates(timeline: list[TimelineRow], name: str) -> list[float]:
     return [row[name] / max(row.span_s, 0.001) for row in timeline]
 
 
-def _mark_scenario_steps(axes: Any, result: Result) -> None:
-    """Draws a labelled vertical line at each step of a watch scenario. Labels are staggered, because steps are close."""
+def _draw_time_axis(axes: Any, result: Result) -> None:
+    """Gives all plots over time the same axis, with a labelled line at each step of a scenario."""
+    end_s = max(row.s + row.span_s for row in _timeline(result))
+    axes.set_xlim(0, max(end_s, 0.001))
+    axes.set_xlabel("seconds")
     if result.watch is None or result.watch.scenario is None:
         return
     for number, step in enumerate(result.watch.scenario.steps):
         axes.axvline(step.s, color=GREY, linewidth=1, linestyle=":")
-        position = (step.s, 0.04 + 0.06 * number)
+        position = (step.s, 0.04 + 0.08 * (number % 4))  # staggered, because steps are close
         axes.annotate(f" {step.name}", position, xycoords=("data", "axes fraction"), fontsize=8)
 
 
@@ -94,11 +111,8 @@ def plot_throughput(axes: Any, result: Result) -> None:
     if any(row.errors for row in timeline):
         axes.plot(seconds, _rates(timeline, "errors"), color=RED, marker="x", markersize=4, label="errors")
         axes.legend(frameon=False)
-    _mark_scenario_steps(axes, result)
     axes.axhline(result.throughput, color=GREY, linewidth=1, linestyle="--")
     axes.set_title(f"{result.unit} per second; dashed: {result.throughput:,.0f}/s over all", loc="left")
-    axes.set_xlabel("seconds")
-    axes.set_xlim(left=0)
     axes.set_ylim(0, 1.15 * max(result.throughput, *rates))
     _format_thousands(axes)
 
@@ -109,13 +123,36 @@ def plot_latency(axes: Any, result: Result) -> None:
     for name, color in (("p50_ms", BLUE), ("p99_ms", ORANGE), ("max_ms", RED)):
         values = [max(row[name], 1e-3) if row.ops else math.nan for row in timeline]  # no operation, no latency
         axes.plot(seconds, values, color=color, marker="o", markersize=3, label=name.removesuffix("_ms"))
-    _mark_scenario_steps(axes, result)
     axes.set_title("latency per second, ms", loc="left")
-    axes.set_xlabel("seconds")
-    axes.set_xlim(left=0)
     axes.set_yscale("log")
     format_log_axis(axes.yaxis)
     axes.legend(frameon=False, ncols=3, loc="lower right", bbox_to_anchor=(1.0, 0.99), borderaxespad=0)
+
+
+def plot_series(axes: Any, result: Result) -> None:
+    for (title, series), color in zip(titled_series(result).items(), cycle(COLORS)):
+        values = [max(row.p99_ms, 1e-3) if row.ops else math.nan for row in series.timeline]
+        axes.plot(_midpoints(series.timeline), values, color=color, marker="o", markersize=3, label=title)
+    axes.set_title("p99 latency per second, ms", loc="left")
+    axes.set_yscale("log")
+    format_log_axis(axes.yaxis)
+    axes.legend(frameon=False, fontsize=8)
+
+
+def plot_server_metric(name: str, axes: Any, result: Result) -> None:
+    highest = 0.0
+    for server, color in zip(result.server_metrics, cycle(COLORS)):
+        samples = [sample for sample in server.samples if sample[name] is not None]
+        values = [sample[name] for sample in samples]
+        highest = max([highest, *values])
+        axes.plot(
+            [sample.s for sample in samples], values, color=color, marker="o", markersize=3, label=server.endpoint
+        )
+    axes.set_title(SERVER_PLOTS[name], loc="left")
+    axes.set_ylim(0, 1.15 * highest or 1)
+    _format_thousands(axes)
+    if len(result.server_metrics) > 1:
+        axes.legend(frameon=False, fontsize=8)
 
 
 def plot_percentiles(axes: Any, result: Result) -> None:
@@ -145,27 +182,39 @@ def format_log_axis(axis: Any) -> None:
     axis.grid(alpha=0.25)
 
 
-PLOTS: tuple[Callable[[Any, Result], None], ...] = (plot_throughput, plot_latency, plot_percentiles)
-
-
-def _available_plots(result: Result) -> list[Callable[[Any, Result], None]]:
-    """Returns the plot functions for which the result has data."""
-    if not result.timeline or not any(row.ops for row in result.timeline):
+def _available_plots(result: Result) -> list[Plot]:
+    """Returns the plots for which the result has data."""
+    if not any(row.ops for row in result.timeline):
         return []
-    return [plot for plot in PLOTS if plot is not plot_percentiles or result.histogram]
+    plots: list[Plot] = [plot_throughput, plot_latency]
+    if len(result.series) > 1:
+        plots.append(plot_series)
+    samples = [sample for server in result.server_metrics for sample in server.samples]
+    for name in SERVER_PLOTS:
+        if any(sample[name] is not None for sample in samples):
+            plots.append(partial(plot_server_metric, name))
+    if result.histogram:
+        plots.append(plot_percentiles)
+    return plots
+
+
+def _draw_plot(plot: Plot, axes: Any, result: Result) -> None:
+    plot(axes, result)
+    if plot is not plot_percentiles:
+        _draw_time_axis(axes, result)
 
 
 def draw_png(result: Result, path: Path) -> None:
-    """Draws all plots into one PNG file. Raises PlotsMissingError, OSError."""
-    pyplot = load_pyplot()
+    """Draws all plots into one PNG file, in rows of three. Raises PlotsMissingError, OSError."""
     plots = _available_plots(result)
-    figure, all_axes = pyplot.subplots(1, max(len(plots), 1), figsize=(5 * max(len(plots), 1), 3.6), squeeze=False)
+    columns = max(min(len(plots), 3), 1)
+    rows = max(math.ceil(len(plots) / columns), 1)
+    figure = load_pyplot().figure(figsize=(5 * columns, 0.6 + 3 * rows))
     figure.suptitle(_headline(result), x=0.01, ha="left", fontsize=11)
-    for plot, axes in zip(plots, all_axes[0], strict=False):
-        plot(axes, result)
+    for number, plot in enumerate(plots, start=1):
+        _draw_plot(plot, figure.add_subplot(rows, columns, number), result)
     if not plots:
-        all_axes[0][0].text(0.5, 0.5, "nothing was measured", ha="center")
-        all_axes[0][0].axis("off")
+        figure.text(0.5, 0.5, "nothing was measured", ha="center")
     doubts = [f"Doubtful: {doubt}." for doubt in find_doubts(result)]
     add_footer(figure, "; ".join(describe_environment(result)), doubts)
     save_png(figure, path)
@@ -203,7 +252,7 @@ def draw_svgs(result: Result) -> list[str]:
     svgs = []
     for plot in _available_plots(result):
         figure, axes = pyplot.subplots(figsize=(6.4, 3.4))
-        plot(axes, result)
+        _draw_plot(plot, axes, result)
         figure.tight_layout()
         svgs.append(to_svg(figure))
     return svgs

@@ -15,6 +15,7 @@ from kvcluster.bench.report.metrics import (
     SCENARIO_METRICS,
     describe_backlog,
     describe_environment,
+    describe_server_metrics,
     format_number,
     metrics_of,
 )
@@ -151,4 +152,6 @@ def _resource_usage(result: Result) -> list[str]:
         f"{server.rss_mb:,.0f} MB resident"
         for server in result.servers
     ]
+    for reported in result.server_metrics:
+        lines += describe_server_metrics(reported)
     return lines

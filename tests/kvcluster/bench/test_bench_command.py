@@ -58,9 +58,11 @@ async def test_a_run_prints_its_results_and_writes_files(url: str, tmp_path: Pat
         assert text in output.out
     result = json.loads(files["json"].read_text())
     assert result["operations"] == 300 and result["plan"]["endpoints"] == [url]
+    assert [(server["endpoint"], server["error"]) for server in result["server_metrics"]] == [(url, None)]
     assert files["csv"].read_text().startswith("workload,s,span_s,ops")
     assert "<svg" in files["html"].read_text() and files["png"].read_bytes().startswith(b"\x89PNG")
-    again = await run_bench("compare", str(files["json"]), str(files["json"]))
+    (tmp_path / "later.json").write_text(json.dumps({**result, "started_at": "later"}))
+    again = await run_bench("compare", str(files["json"]), str(tmp_path / "later.json"))
     assert again.code == 0 and again.out.splitlines()[1].split()[-1] == "1.00" and "No verdict" in again.out
 
 

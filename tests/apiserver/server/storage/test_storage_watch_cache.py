@@ -219,7 +219,7 @@ async def test_a_slow_watcher_is_terminated_without_delaying_others(store, cache
     assert slow.has_ended
     assert len(slow.lines) == 3, "the lines delivered before must remain readable"
     assert slow.error is None, "the stream must end without an error, so that the client resumes"
-    assert cache.watches.count() == 1
+    assert (cache.watches.count(), cache.watches.dropped) == (1, 1)
 
 
 @pytest.mark.parametrize("limits", [WatchCacheLimits(queue=3), WatchCacheLimits(queue_bytes=500)])

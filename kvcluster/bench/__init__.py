@@ -5,7 +5,8 @@
 
 plan          the settings            workloads/        the requests            arrivals    closed loop, open loop
 connections   gRPC channels           worker, workers   worker processes        recorder    latencies and errors
-watching/     watch verification      kube/             Kubernetes watches      result      the merged metrics
+model         what a watch test does  model_file        its YAML file           result      the merged metrics
+engine/       runs and checks a model driver            a protocol's interface  etcd/       the driver for etcd
 tokens        auth tokens             permissions       a check before the run
 backlog       the growth of latency   usage             who uses the CPUs       doubts      what distorts a result
 sweep/        the search for the knee leader            --target-leader         cleanup     deletes the keys
@@ -36,6 +37,8 @@ from kvcluster.bench.measurements import (
     Violation,
     WatchResult,
 )
+from kvcluster.bench.model import DataSet, Incident, Model, Readers, Watchers, Writers
+from kvcluster.bench.model_file import read_model_file
 from kvcluster.bench.plan import Plan, PlanError
 from kvcluster.bench.progress import progress_display
 from kvcluster.bench.records import Record
@@ -46,6 +49,12 @@ from kvcluster.bench.workers import BenchProgress, run_plan
 __all__ = [
     "BenchProgress",
     "Curve",
+    "DataSet",
+    "Incident",
+    "Model",
+    "Readers",
+    "Watchers",
+    "Writers",
     "GeneratorUsage",
     "GroupResult",
     "Histogram",
@@ -69,6 +78,7 @@ __all__ = [
     "Violation",
     "WatchResult",
     "delete_keys",
+    "read_model_file",
     "run_on_dask",
     "run_plan",
     "run_sweep",

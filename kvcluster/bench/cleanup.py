@@ -1,14 +1,15 @@
-"""Deletes the keys that load tests have written, for `--delete`."""
+"""Tells the keys that load tests have written from other keys, and deletes them for `--delete`."""
 
 from __future__ import annotations
 
 import re
+import shlex
 from itertools import groupby
 
 from kvcluster.bench.connections import LoadError
-from kvcluster.bench.plan import Plan
+from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.client import connect, prefix_end
-from kvcluster.errors import KvClusterError
+from kvcluster.errors import KvClusterError, PermissionDeniedError
 
 PAGE_KEYS = 5000
 """The maximum number of keys that one request lists or deletes.
@@ -47,6 +48,45 @@ async def delete_keys(plan: Plan) -> int:
     except (KvClusterError, OSError) as error:
         raise LoadError(f'the keys with the prefix "{plan.prefix}" were not all deleted: {error}') from error
     return deleted
+
+
+def describe_removal(plan: Plan) -> str | None:
+    """Returns a sentence with the command that removes the keys of a load test, or None if the workload leaves none."""
+    if plan.workload in ("lease", "kube-watch") or plan.range_key:
+        return None
+    if plan.workload == "txn" and plan.mode == "create":
+        keys = ["--prefix", f"{plan.prefix}new/"]
+    else:
+        count = plan.build_model().data.keys if plan.workload in WATCH_WORKLOADS else plan.key_space_size
+        digits = max(plan.key_size - len(plan.prefix.encode()), len(str(count - 1)))
+        # The end of a range is exclusive, and the colon follows the digits in ASCII.
+        keys = [f"{plan.prefix}{0:0{digits}}", f"{plan.prefix}{count - 1:0{digits}}:"]
+    command = ["etcdctl", "--endpoints", ",".join(plan.endpoints), "del", *keys]
+    return f"The keys of the test are still in the store. To remove them: {shlex.join(command)}"
+
+
+async def find_other_key(plan: Plan) -> str | None:
+    """Returns a clause that names a key of the store that no load test has written, or None if there is none.
+
+    Raises:
+        LoadError: The server is unreachable, or rejects a request.
+    """
+    is_test_key = _compile_key_pattern(plan).fullmatch
+    start = b"\0"
+    try:
+        async with await connect(
+            plan.endpoints, user=plan.user, password=plan.password, tls=plan.tls, timeout_s=plan.timeout_s
+        ) as client:
+            while page := (await client.range(start, b"\0", limit=PAGE_KEYS, keys_only=True)).kvs:
+                for kv in page:
+                    if not is_test_key(kv.key):
+                        return f"this store has others, such as {kv.key.decode(errors='backslashreplace')!r}"
+                start = page[-1].key + b"\0"
+    except PermissionDeniedError:
+        return "the user may not read whether this store has others"
+    except (KvClusterError, OSError) as error:
+        raise LoadError(f"the keys of the store could not be listed: {error}") from error
+    return None
 
 
 def _compile_key_pattern(plan: Plan) -> re.Pattern[bytes]:

@@ -20,6 +20,7 @@ from dataclasses import replace
 from typing import Any
 
 from kvcluster.bench.connections import LoadError
+from kvcluster.bench.engine.preparation import prepared
 from kvcluster.bench.leader import target_leader
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.result import Result
@@ -128,9 +129,9 @@ async def run_on_dask(
         client = await Client(address, asynchronous=True, timeout=CONNECT_TIMEOUT_S)
     except (OSError, TimeoutError, ValueError) as error:
         raise LoadError(f"no Dask scheduler at {address}: {error}") from error
-    async with client:
+    async with client, contextlib.AsyncExitStack() as stack:
         await _wait_for_threads(client, plan)
-        plan = await target_leader(plan)
+        plan = await stack.enter_async_context(prepared(await target_leader(plan)))
         name = f"kvcluster-bench-{uuid.uuid4().hex}"
         messages = await Queue(f"{name}-out", client=client)
         workers = [
@@ -168,7 +169,9 @@ async def _wait_for_threads(client: Any, plan: Plan) -> None:
         if free >= needed:
             return
         if loop.time() >= deadline_s:
-            purpose = "one for each worker" + (" and one for the writer" if plan.workload in WATCH_WORKLOADS else "")
+            purpose = "one for each worker" + (
+                " of the watchers and the writers" if plan.workload in WATCH_WORKLOADS else ""
+            )
             raise LoadError(
                 f"too few free threads in the Dask cluster: it has {free}, and this test needs {needed} ({purpose}); "
                 "add Dask workers, or use fewer --workers"

@@ -107,9 +107,11 @@ class Driver(Protocol):
 
     Attributes:
         keeps_stamps: Whether a change by another client may keep our stamp, as a controller's update of a status does.
+        transport: What the report says about the connections, such as "HTTP/1.1". It may be empty.
     """
 
     keeps_stamps: bool
+    transport: str
 
     async def set_up(self) -> None:
         """Checks that the test is possible and harmless, and prepares the server. It runs in the coordinator, first."""

@@ -10,7 +10,7 @@ A field that only one protocol has is marked in its metadata, and the other prot
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from itertools import combinations, pairwise
 from typing import Any, Literal
 
@@ -243,6 +243,21 @@ class Model:
             is_comparable = (earlier.share is None) == (later.share is None)
             if is_comparable and float(str(later.at).rstrip("%")) < float(str(earlier.at).rstrip("%")):
                 raise PlanError(f"incidents must be in the order of their times, but {later.at} follows {earlier.at}")
+
+    @property
+    def rate(self) -> float:
+        """The writes per second, or the reads per second of a test without writers. 0 if one of them is a closed loop."""
+        rates = [clients.rate for clients in self.writers or self.readers]
+        return sum(rates) if all(rates) else 0.0
+
+    def with_rate(self, rate: float) -> Model:
+        """Returns the model with this `rate`. Open loops keep their proportions, and closed loops get equal shares."""
+        paced: Any = self.writers or self.readers
+        weights = [clients.rate if self.rate else 1.0 for clients in paced]
+        scaled: Any = tuple(
+            replace(clients, rate=rate * weight / sum(weights)) for clients, weight in zip(paced, weights, strict=True)
+        )
+        return replace(self, writers=scaled) if self.writers else replace(self, readers=scaled)
 
     def is_conditional(self, writers: Writers) -> bool:
         """Returns whether the writers create, update and delete, which depends on a key's state. Otherwise they put."""

@@ -6,9 +6,10 @@ Upstream: the flags of etcd's tools/benchmark.
 from __future__ import annotations
 
 import math
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Literal, get_args
 
+from kvcluster.bench.model import DataSet, Incident, Model, Watchers, Writers
 from kvcluster.bench.model import PlanError as PlanError  # noqa: PLC0414 - it is part of this module's interface
 from kvcluster.client import TlsConfig
 
@@ -139,6 +140,13 @@ class Plan:
     kubeconfig: str = ""
     token_file: str = ""
 
+    # For "watch" and "kube-watch": a model that replaces the settings of writers, watchers and scenarios above.
+    model: Model | None = None
+    # Whether the test may do what can harm a server's other users, such as compact a store that has other keys.
+    yes: bool = False
+    # Marks the values and objects of one run of a watch test. The coordinator sets it.
+    run_id: str = field(default="0" * 16, repr=False, compare=False)
+
     # PIDs of local servers whose CPU time and memory are reported.
     server_pids: list[int] = field(default_factory=list)
     # Whether to read the servers' /metrics during the run. The commands do so unless they get --no-server-metrics.
@@ -172,6 +180,8 @@ class Plan:
             raise PlanError("prefix must not be empty: a run only writes keys under it")
         self._check_requests()
         self._check_scenarios()
+        if self.model is not None:
+            self._check_model(self.model)
 
     def _check_requests(self) -> None:
         if self.workload == "txn" and self.mode == "cas" and self.rate:
@@ -206,6 +216,74 @@ class Plan:
         if not self.read_rate >= 0:
             raise PlanError(f"read_rate must not be negative: {self.read_rate}")
 
+    def _check_model(self, model: Model) -> None:
+        workload = "watch" if model.protocol == "etcd" else "kube-watch"
+        if self.workload != workload:
+            raise PlanError(f"a test with the protocol {model.protocol} needs the workload {workload}")
+        if not self.duration_s and len(model.writers) != 1:
+            raise PlanError("put_total needs exactly one entry in writers; set duration_s instead")
+        if self.rate and not (model.writers or model.readers):
+            raise PlanError("a rate needs writers or readers")
+        for incident in model.incidents:
+            if incident.share is None and self.duration_s and float(incident.at) > self.duration_s:
+                raise PlanError(
+                    f"the incident at {incident.at:g} s is after the end of the run ({self.duration_s:g} s)"
+                )
+
+    def build_model(self) -> Model:
+        """Returns the model of a watch test: `model` at the plan's rate, or the one that the other settings describe."""
+        if self.model is not None:
+            return self.model.with_rate(self.rate) if self.rate else self.model
+        if self.workload == "kube-watch":
+            return Model(
+                protocol="kubernetes",
+                data=DataSet(keys=self.objects, resource=self.resource),
+                writers=(Writers(rate=self.rate, clients=self.clients, delete_after=2),),
+                watchers=(Watchers(count=self.informers),),
+            )
+        is_one_key = self.workload == "watch-latency"
+        watchers = Watchers(
+            count=self.streams * self.watch_per_stream,
+            per_stream=self.watch_per_stream,
+            conns=self.conns,
+            watched="key" if is_one_key else self.watched,
+            prev_kv=self.prev_kv,
+            progress_notify=self.progress_notify,
+        )
+        return Model(
+            data=DataSet(keys=1 if is_one_key else self.watched_keys),
+            writers=(Writers(rate=self.rate, clients=self.clients, conns=0 if self.rate else self.conns),),
+            watchers=self._divide_for_scenarios(watchers) if self.scenarios else (watchers,),
+            incidents=self._list_incidents(),
+        )
+
+    def _divide_for_scenarios(self, watchers: Watchers) -> tuple[Watchers, ...]:
+        streams = self.affected_streams or self.streams
+        conns = max(self.conns * streams // self.streams, 1)
+        affected = replace(watchers, name="affected", count=streams * self.watch_per_stream, conns=conns)
+        if "old-revision" in self.scenarios:
+            affected = replace(affected, connected=False, since="start")
+        if streams == self.streams:
+            return (affected,)
+        others = watchers.count - affected.count
+        return (affected, replace(watchers, name="unaffected", count=others, conns=max(self.conns - conns, 1)))
+
+    def _list_incidents(self) -> tuple[Incident, ...]:
+        """An outage ends in the middle of the run. A compaction happens just before that, while the watchers are behind."""
+        outage, middle = f"{(MAX_OUTAGE - self.outage) * 100:f}%", f"{MAX_OUTAGE:.0%}"
+        incidents = []
+        if "reconnect" in self.scenarios:
+            incidents.append(Incident(at=outage, action="disconnect", watchers="affected"))
+        if "slow" in self.scenarios:
+            incidents.append(Incident(at=outage, action="slow", watchers="affected", read_rate=self.read_rate))
+        if "compaction" in self.scenarios:
+            incidents.append(Incident(at=middle, action="compaction"))
+        if "leader-change" in self.scenarios:
+            incidents.append(Incident(at=middle, action="leader-change"))
+        if self.scenarios:
+            incidents.append(Incident(at=middle, action="catch-up", watchers="affected"))
+        return tuple(incidents)
+
     @property
     def watcher_scenario(self) -> str:
         """The scenario that makes watchers fall behind, or "" if there is none."""
@@ -231,8 +309,8 @@ class Plan:
         return TlsConfig(self.ca_file, self.cert_file, self.key_file, self.insecure_skip_verify)
 
     def to_json(self) -> dict[str, Any]:
-        """Returns the settings as plain JSON values, without the user and the password."""
-        return {name: value for name, value in asdict(self).items() if name not in ("user", "password")}
+        """Returns the settings as plain JSON values, without the user, the password and the id of the run."""
+        return {name: value for name, value in asdict(self).items() if name not in ("user", "password", "run_id")}
 
     def worker_share(self, amount: int, index: int) -> int:
         """Returns worker `index`'s share of `amount`. The shares add up, and differ by at most one."""

@@ -16,7 +16,7 @@ import time
 from array import array
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -84,11 +84,13 @@ class Recorder:
         counts: The operations of the current second, by latency in µs. Each tick replaces the object.
         moved_bytes: The bytes transferred by all operations.
         trend: The latencies over time of an open loop, which sends for `sending_s`. None for a closed loop.
+        headline: The series that also count in this recorder.
     """
 
     def __init__(self, now: Callable[[], float] = time.perf_counter, *, sending_s: float = 0.0) -> None:
         self._now = now
         self._sending_s = sending_s
+        self.headline: Collection[str] = EVENT_SERIES
         self._parent: Recorder | None = None
         self._series: dict[str, Recorder] = {}
         self.begin()
@@ -112,7 +114,7 @@ class Recorder:
     def series(self, name: str) -> Recorder:
         """Returns the recorder for one kind of operation, such as WRITES. It begins and ticks with this recorder.
 
-        Its failures also count in this recorder. Its latencies do so only if it is one of EVENT_SERIES.
+        Its failures also count in this recorder. Its latencies do so only if it is in `headline`.
         """
         if name not in self._series:
             series = self._series[name] = Recorder(self._now)
@@ -145,7 +147,7 @@ class Recorder:
     def tick(self) -> None:
         """Flushes the counts since the last call to the histogram and the timeline. Call it once a second."""
         for name, series in self._series.items():
-            if name in EVENT_SERIES:
+            if name in self.headline:
                 self.counts.update(series.counts)
             series.tick()
 

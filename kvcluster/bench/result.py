@@ -191,11 +191,11 @@ def build_result(
     merge_extras = getattr(import_workload(plan.workload), "merge", None)
     if merge_extras is not None and workers:
         watch = merge_extras([worker.extra for worker in workers])
-    if watch is not None:
+    if watch is not None and watch.watchers:
         duration_s = watch.delivering_s or duration_s
         operations = watch.delivered
     if plan.rate:
-        sending_s = (watch.sent if watch else operations + merged.errors) / plan.rate
+        sending_s = (watch.sent if watch and watch.sent else operations + merged.errors) / plan.rate
         duration_s = open_loop_duration_s(duration_s, fastest_s=merged.latency_ms.min / 1e3, sending_s=sending_s)
 
     # The highest, because a backlog may affect only some workers, or only the events and not the puts.

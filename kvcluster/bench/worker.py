@@ -47,16 +47,16 @@ async def run_worker(plan: Plan, index: int, channel: WorkerChannel) -> WorkerRe
     recorder = Recorder(clock_of(plan), sending_s=plan.sending_s)
     context = WorkerContext(plan, index, count_processes(plan), recorder, lambda data: channel.send("broadcast", data))
     workload: BenchWorkload = import_workload(plan.workload).make(context)
+    go: asyncio.Future[float] = asyncio.get_running_loop().create_future()
+    listener = asyncio.ensure_future(
+        _listen(channel, context, go)
+    )  # the workers of a watch test talk while they prepare
     try:
         await workload.prepare()
         channel.send("ready")
-        go: asyncio.Future[float] = asyncio.get_running_loop().create_future()
-        listener = asyncio.ensure_future(_listen(channel, context, go))
-        try:
-            return await _measure(workload, context, channel, await go)
-        finally:
-            listener.cancel()
+        return await _measure(workload, context, channel, await go)
     finally:
+        listener.cancel()
         await workload.close()
 
 

@@ -29,6 +29,7 @@ from multiprocessing.connection import Connection
 from typing import Any, NamedTuple
 
 from kvcluster.bench.connections import LoadError
+from kvcluster.bench.engine.preparation import DRIVERS, prepared
 from kvcluster.bench.environment import describe_host, find_server_version, metrics_sources
 from kvcluster.bench.leader import target_leader
 from kvcluster.bench.plan import Plan
@@ -47,6 +48,8 @@ PREPARE_S = 120.0
 
 That requires about 8,000 puts per second. With a slower server, the run fails.
 """
+MIN_PRELOAD_RATE = 20
+"""A model gets a further second for this many preloaded writes or watchers. That is far below any API server's rate."""
 LEAD_S = 0.05
 """Delay between "go" and the start, so that all worker processes start together.
 
@@ -101,16 +104,16 @@ async def run_plan(plan: Plan, on_progress: OnProgress | None = None, *, stop: a
     Raises:
         LoadError: The run cannot start, or was stopped before it started.
     """
-    plan = await target_leader(plan)
-    run = BenchRun(plan, on_progress or (lambda progress: None), stop)
-    processes = [_ProcessWorker(plan, index) for index in range(count_processes(plan))]
-    for worker in processes:
-        receive_in_thread(worker.pipe, partial(run.on_message, worker), partial(_report_exit, run, worker))
-    try:
-        return await run.run_until_done(processes)
-    finally:
+    async with prepared(await target_leader(plan)) as prepared_plan:
+        run = BenchRun(prepared_plan, on_progress or (lambda progress: None), stop)
+        processes = [_ProcessWorker(prepared_plan, index) for index in range(count_processes(plan))]
         for worker in processes:
-            worker.shut_down()
+            receive_in_thread(worker.pipe, partial(run.on_message, worker), partial(_report_exit, run, worker))
+        try:
+            return await run.run_until_done(processes)
+        finally:
+            for worker in processes:
+                worker.shut_down()
 
 
 class Worker(ABC):
@@ -135,7 +138,7 @@ class _ProcessWorker(Worker):
         # the type stubs know the result only for a literal argument
         context: Any = multiprocessing.get_context(START_METHOD)
         if START_METHOD == "forkserver":
-            context.set_forkserver_preload([__name__])
+            context.set_forkserver_preload([__name__, "kvcluster.bench.engine.workload", DRIVERS["etcd"]])
         self.pipe, child_pipe = context.Pipe()
         self.process = context.Process(target=_main, args=(plan, index, child_pipe), daemon=True)
         self.process.start()
@@ -147,11 +150,8 @@ class _ProcessWorker(Worker):
             self.pipe.send((kind, data))
 
     def shut_down(self) -> None:
-        self.process.terminate()
-        self.process.join(2)
-        if self.process.is_alive():
-            self.process.kill()
-            self.process.join()
+        self.process.kill()
+        self.process.join()
 
 
 def _report_exit(run: BenchRun, worker: _ProcessWorker) -> None:
@@ -205,6 +205,9 @@ class BenchRun:
         plan = self._plan
         started_at = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
         timeout_s = PREPARE_S * max(plan.key_space_size / 1e6, plan.streams * plan.watch_per_stream / 1e5, 1)
+        if plan.model is not None:
+            timeout_s += (plan.model.data.preloaded + plan.model.data.history) / MIN_PRELOAD_RATE
+            timeout_s += sum(group.count for group in plan.model.watchers) / MIN_PRELOAD_RATE
         try:
             async with asyncio.timeout(timeout_s):
                 await self._wait_until(lambda: all(worker.is_ready for worker in self._workers))
@@ -346,7 +349,9 @@ class _PipeChannel:
 
 
 def _main(plan: Plan, index: int, pipe: Connection) -> None:
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C also reaches the parent, which sends "stop"
+    # A signal to the process group also reaches the parent, which sends "stop", collects the results and cleans up.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
     GcTuner().start()  # collections would cost CPU time, and their pauses would count as latency
     with asyncio.Runner(loop_factory=new_fastest_loop) as runner:
         runner.run(_report(plan, index, pipe))
@@ -358,4 +363,4 @@ async def _report(plan: Plan, index: int, pipe: Connection) -> None:
         channel.send("result", await run_worker(plan, index, channel))
     except (KvClusterError, OSError) as error:
         channel.send("failed", str(error))
-    await asyncio.Event().wait()  # the coordinator terminates this process after it has read its CPU time
+    await asyncio.Event().wait()  # the coordinator kills this process after it has read its CPU time

@@ -153,6 +153,10 @@ KUBE: dict[str, Flag] = {
     "token_file": (str, "", "File with a bearer token."),
     "ca_file": (str, "", "CA file for verifying the server's certificate."),
 }
+MODEL: dict[str, Flag] = {
+    "file": (Path | None, None, "YAML file that describes the data set, writers, readers, watchers and incidents."),
+    "yes": (bool, False, "Allow what can harm other users of the server, such as a compaction of their keys."),
+}
 _UNARY = {**COMMON, **ETCD, **TIMED}
 WORKLOADS: dict[str, tuple[str, dict[str, Flag]]] = {
     "put": ("Measure writes.", {**_UNARY, **KEYS}),
@@ -167,15 +171,23 @@ WORKLOADS: dict[str, tuple[str, dict[str, Flag]]] = {
     ),
     "watch": (
         "Measure how many events per second reach watchers.",
-        {**COMMON, **ETCD, **WRITER, **STREAMS, **WATCHES, **SCENARIOS},
+        {**COMMON, **ETCD, **WRITER, **STREAMS, **WATCHES, **SCENARIOS, **MODEL},
     ),
     "watch-latency": ("Measure the time from a write to its event.", {**COMMON, **ETCD, **WRITER, **STREAMS}),
     "lease": ("Measure keep-alives of leases.", {**_UNARY, "leases": (int, 100, "Number of leases.")}),
-    "kube-watch": ("Measure watches of a Kubernetes API server.", {**COMMON, **WRITER, **KUBE}),
+    "kube-watch": ("Measure watches of a Kubernetes API server.", {**COMMON, **WRITER, **KUBE, **MODEL}),
 }
 
 OWN_KEYS = ("prefix", "key_size", "val_size", "key_space_size", "sequential_keys", "range_keys", "seed", "delete")
 """The flags about the keys that a test writes. `range KEY` writes none."""
+
+REPLACED_BY_FILE = ("clients", "conns", *STREAMS, *WATCHES, *SCENARIOS, "resource", "objects", "informers")
+"""The flags that describe a model. With --file, the file does that."""
+CLEANUP_S = 600.0
+"""After Ctrl-C or SIGTERM, the command has this long to report and to clean up. A second signal ends it at once.
+
+An API server deletes about 100 objects per second, so this is enough for a large test.
+"""
 
 OutputFile = Path | None
 OUTPUT: dict[str, Flag] = {
@@ -253,15 +265,18 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
         return fail(str(error), 2)
 
     async def run() -> int:
-        runs, code = await _run_repeatedly(plan, output)
-        if not runs:
+        stop = asyncio.Event()
+        runs, code = await _run_repeatedly(plan, output, stop)
+        if not runs:  # a run that is stopped while it prepares may have written keys already
+            if stop.is_set():
+                await clean_up(plan, should_delete=output["delete"], is_interrupted=True)
             return code
         code = max(code, _write(runs, output))
         gate_code = report_verdicts([condition.verdict(runs) for condition in conditions])
-        delete_code = await delete_test_keys(plan) if output["delete"] else 0
+        delete_code = await clean_up(plan, should_delete=output["delete"], is_interrupted=bool(runs[-1].interrupted))
         return code or delete_code or gate_code
 
-    return run_command(run, KvClusterError, OSError)
+    return run_command(run, KvClusterError, OSError, stop_s=CLEANUP_S)
 
 
 def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any]) -> Any:
@@ -275,6 +290,8 @@ def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any])
         raise ConfigError(f"{_flag_name(unused[0])} has no effect with KEY, because the run then writes no keys")
     if watchers := values.pop("watchers", 0):
         values.update(_divide_watchers(watchers, values, given))
+    if file := values.pop("file", None):
+        values.update(_read_file(file, workload, given))
     if "connection" in values:
         values.update(read_connection(values.pop("connection")))
     endpoints = split_endpoints(values.pop("endpoints"))
@@ -284,6 +301,21 @@ def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any])
     for note in _describe_overridden_flags(plan, given):
         echo(f"kvcluster: note: {note}", file=sys.stderr)
     return plan
+
+
+def _read_file(file: Path, workload: str, given: Collection[str]) -> dict[str, Any]:
+    """Returns the fields of Plan that --file sets. A flag on the command line overrides the file. Raises ConfigError."""
+    from kvcluster.bench import read_model_file
+
+    for name in REPLACED_BY_FILE:
+        if name in given:
+            raise ConfigError(f"{_flag_name(name)} cannot be combined with --file; put that setting into the file")
+    settings = read_model_file(file)
+    if settings["workload"] != workload:
+        raise ConfigError(f"{file} has the protocol {settings['model'].protocol}; run it with {settings['workload']}")
+    if "put_total" in given:
+        settings.pop("duration_s", None)
+    return {name: value for name, value in settings.items() if name not in given}
 
 
 def _divide_watchers(watchers: int, values: Mapping[str, Any], given: Collection[str]) -> dict[str, int]:
@@ -303,10 +335,12 @@ def _divide_watchers(watchers: int, values: Mapping[str, Any], given: Collection
 
 def _describe_overridden_flags(plan: Any, given: Collection[str]) -> Iterator[str]:
     """Yields a note for each flag of a bench.Plan that has another effect than in etcd's `benchmark`."""
-    from kvcluster.bench.watching.value_header import HEADER_BYTES
+    from kvcluster.bench.etcd.codec import HEADER_BYTES
 
     is_watch = plan.workload in ("watch", "watch-latency")
     keys = {"watch": plan.watched_keys, "watch-latency": 1}.get(plan.workload, plan.key_space_size)
+    if plan.model is not None:
+        keys = plan.model.data.keys
     key_bytes = len(plan.prefix.encode()) + len(str(keys - 1))
     if "clients" in given and plan.rate:
         yield "--clients has no effect with --rate, which sends requests without waiting for responses"
@@ -338,15 +372,24 @@ def split_endpoints(urls: str) -> list[str]:
     return [url.strip() for url in urls.split(",") if url.strip()]
 
 
-async def delete_test_keys(plan: Any) -> int:
-    """Deletes the keys of a bench.Plan, and returns the exit code."""
-    from kvcluster.bench import LoadError, delete_keys
+async def clean_up(plan: Any, *, should_delete: bool, is_interrupted: bool) -> int:
+    """Deletes the keys of a bench.Plan if that was asked for, even after a signal. Returns the exit code.
 
-    try:
-        echo(f"Deleted {await delete_keys(plan):,} keys.")
-    except LoadError as error:
-        return fail(str(error), 1)
-    return 0
+    If the keys of an interrupted run stay, or the deletion fails, it prints the command that removes them.
+    """
+    from kvcluster.bench import LoadError, delete_keys
+    from kvcluster.bench.cleanup import describe_removal
+
+    code = 0
+    if should_delete:
+        try:
+            echo(f"Deleted {await _stop_on_signal(delete_keys(plan), asyncio.Event()):,} keys.")
+            return 0
+        except LoadError as error:
+            code = fail(str(error), 1)
+    if (code or is_interrupted) and (removal := describe_removal(plan)):
+        echo(removal, file=sys.stderr)
+    return code
 
 
 def read_connection(flags: ConnectionFlags) -> dict[str, Any]:
@@ -372,7 +415,7 @@ def check_files(output: Mapping[str, Any]) -> None:
         require_matplotlib()
 
 
-async def _run_repeatedly(plan: Any, output: Mapping[str, Any]) -> tuple[list[Result], int]:
+async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Event) -> tuple[list[Result], int]:
     """Runs a bench.Plan --runs times, or until a run fails. Returns the results so far, and the exit code."""
     from kvcluster.bench import progress_display, run_on_dask, run_plan
 
@@ -381,7 +424,6 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any]) -> tuple[list[Re
         try:
             with progress_display(plan, quiet=output["no_progress"]) as on_progress:
                 run = partial(run_on_dask, address=output["dask"]) if output["dask"] else run_plan
-                stop = asyncio.Event()
                 result = await _stop_on_signal(run(plan, on_progress=on_progress, stop=stop), stop)
         except (KvClusterError, OSError) as error:
             return runs, fail(str(error) or type(error).__name__, 1)

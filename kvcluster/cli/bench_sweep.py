@@ -20,6 +20,7 @@ import click
 
 from kvcluster.cli import help_sections
 from kvcluster.cli.bench import (
+    CLEANUP_S,
     OUTPUT,
     WORKLOADS,
     Flag,
@@ -28,7 +29,7 @@ from kvcluster.cli.bench import (
     build_option,
     build_plan,
     check_files,
-    delete_test_keys,
+    clean_up,
     split_endpoints,
 )
 from kvcluster.cli.bench_compare import INCONCLUSIVE
@@ -113,7 +114,7 @@ def run_sweeps(workload: str, values: dict[str, Any]) -> int:
     except ConfigError as error:
         return fail(str(error), 2)
     report = SweepReport(workload=workload, vary=settings.vary, slo=settings.slo)
-    return run_command(partial(_run, plans, settings, report, output), KvClusterError, OSError)
+    return run_command(partial(_run, plans, settings, report, output), KvClusterError, OSError, stop_s=CLEANUP_S)
 
 
 def _build_plans(workload: str, values: dict[str, Any], output: Mapping[str, Any]) -> list[tuple[str, Any]]:
@@ -148,8 +149,10 @@ async def _run(plans: list[tuple[str, Any]], settings: Any, report: SweepReport,
     names = _name_curves(plans, curves)
     report = replace(report, curves=list(zip(names, curves, strict=True)))
     codes = [_write(report, output), *map(_exit_code, curves)]
-    if output["delete"]:
-        codes += [await delete_test_keys(plan) for (_, plan), curve in zip(plans, curves, strict=False) if curve.steps]
+    for (_, plan), curve in zip(plans, curves, strict=False):
+        if curve.steps or curve.interrupted == STOPPED_BY_USER:
+            is_stopped = curve.interrupted == STOPPED_BY_USER
+            codes.append(await clean_up(plan, should_delete=output["delete"], is_interrupted=is_stopped))
     return min(filter(None, codes), default=0)
 
 

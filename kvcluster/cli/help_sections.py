@@ -35,14 +35,14 @@ SERVE = {
 }
 
 BENCH = {
-    "Common options": "endpoints kubeconfig clients conns rate duration total put-total warm-up help",
+    "Common options": "endpoints kubeconfig file clients conns rate duration total put-total warm-up help",
     "Sweep": "slo vary start max precision max-steps",
     "Workload": """
         mode txn-ops read-ratio consistency range-keys range-limit count-only keys-only leases
         watchers streams watch-per-stream watched watched-keys prev-kv progress-notify
         resource namespace objects informers
     """,
-    "Scenarios": "scenario affected-streams outage read-rate",
+    "Scenarios": "scenario affected-streams outage read-rate yes",
     "Test data": "prefix key-size val-size key-space-size sequential-keys seed delete",
     "Results": "json csv html png runs fail-if server-pid no-server-metrics no-progress",
     "Load generator": "workers dask target-leader timeout",

@@ -1,1 +1,14 @@
-"""The engine of watch tests."""
+"""Runs the model of a watch test (model.py) through a driver (driver.py). It knows no protocol.
+
+preparation   the coordinator's part: the id of the run, and the driver's set-up and cleanup
+roles         divides the model between the worker processes
+workload      one worker: preload, warm-up, measurement; peers has its messages to the others
+clients       writers and readers; pacing has their closed and open loops
+incidents     runs the incidents, and times a failover; catch_up measures the recovery of the watchers
+group         the watchers of one worker
+deliveries    records what they receive, as the tuples of events.py
+history       what they must receive; checker compares the two
+results       merges the reports of the workers
+
+Upstream: etcd's tools/benchmark/cmd/watch.go.
+"""

@@ -15,6 +15,7 @@ from array import array
 from collections.abc import Callable, Sequence
 
 from kvcluster.bench.engine.events import DELETE, Event
+from kvcluster.bench.measurements import HEALTHY_EVENTS
 from kvcluster.bench.recorder import PRECISION_BITS, Recorder
 
 MAX_CACHE_ENTRIES = 2048
@@ -62,9 +63,21 @@ class Watcher:
         since: The watcher must receive the events after this revision. 0 until that is known.
         revision: The revision up to which the server claims to have sent all events. The watcher resumes after it.
         is_confirmed: Whether the server has confirmed the current watch.
+        gaps: The revision after which the watcher has continued, for each announced gap.
     """
 
-    __slots__ = ("number", "keys", "since", "revision", "is_confirmed", "_touched", "_record", "_start", "_stop")
+    __slots__ = (
+        "number",
+        "keys",
+        "since",
+        "revision",
+        "is_confirmed",
+        "gaps",
+        "_touched",
+        "_record",
+        "_start",
+        "_stop",
+    )
 
     def __init__(self, number: int, keys: range, deliveries: Deliveries) -> None:
         self.number = number
@@ -72,6 +85,7 @@ class Watcher:
         self.since = 0
         self.revision = 0
         self.is_confirmed = False
+        self.gaps: tuple[int, ...] = ()
         self._touched = deliveries.touched
         self._record = array("q")
         """Pairs of (start, stop) on the tape, (PROGRESS, revision) or (GAP, revision)."""
@@ -112,6 +126,7 @@ class Watcher:
 
     def skip_to(self, revision: int) -> None:
         """Records a gap that the server has announced, by a compaction or a 410. The watcher continues after `revision`."""
+        self.gaps += (revision,)
         self._mark(GAP, revision)
 
     def record(self) -> array[int]:
@@ -136,8 +151,10 @@ class Deliveries:
         recorder: Gets the latency of each delivery.
         now_ns: The run's clock.
         keeps_stamps: As in `Driver`. An event that only repeats the stamp of its key then has no latency.
+        series: The recorder's series for the latencies. Only those of healthy watchers can show a backlog of the server.
 
     Attributes:
+        strays: The number of calls of `reject`.
         preloaded_ns: Events with a stamp up to this one were written before the test, and have no latency.
         parses: The number of messages that were parsed, because they were not in the cache.
         events: The number of deliveries of events since `begin`.
@@ -146,7 +163,13 @@ class Deliveries:
         sampling: Revisions that are divisible by it are sampled. It doubles when there are too many samples.
     """
 
-    def __init__(self, recorder: Recorder, now_ns: Callable[[], int], *, keeps_stamps: bool = False) -> None:
+    def __init__(
+        self, recorder: Recorder, now_ns: Callable[[], int], *, keeps_stamps: bool = False, series: str = HEALTHY_EVENTS
+    ) -> None:
+        self.strays = 0
+        self.first_stray = ""
+        self._series = recorder.series(series)
+        self._is_healthy = series == HEALTHY_EVENTS
         self.tape: list[Event] = []
         self.touched: list[Batch] = []
         self.preloaded_ns = 0
@@ -176,6 +199,11 @@ class Deliveries:
     def record_sync(self, seconds: float) -> None:
         """Records how long a watcher has needed to read the whole state, at its start or in a relist."""
         self.syncs_us.append(round(seconds * 1e6))
+
+    def reject(self, description: str) -> None:
+        """Counts a message as wrong that belongs to no watcher, or that cannot be decoded."""
+        self.strays += 1
+        self.first_stray = self.first_stray or description
 
     def find(self, body: bytes, parse: Callable[[bytes], Sequence[Event] | None]) -> Batch | None:
         """Returns the batch for the bytes of a message. `parse` is called only if these bytes are not in the cache.
@@ -235,7 +263,7 @@ class Deliveries:
         if not self.first_seen_ns:
             self.first_seen_ns = now_ns
         recorder, lags, highest, sampling = self._recorder, self.lags, self._highest, self.sampling
-        counts = recorder.counts
+        counts = self._series.counts
         responses = events = moved_bytes = measured = sum_us = 0
         for batch in touched:
             deliveries, batch.pending = batch.pending, 0
@@ -259,7 +287,7 @@ class Deliveries:
         self.responses += responses
         self.events += events
         recorder.moved_bytes += moved_bytes
-        if recorder.trend is not None and measured:
+        if recorder.trend is not None and measured and self._is_healthy:
             latency_s = sum_us / measured / 1e6
             recorder.trend.add(now_ns / 1e9 - latency_s, latency_s, measured)
 

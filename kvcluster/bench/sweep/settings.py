@@ -82,7 +82,7 @@ def build_search(plan: Plan, sweep: Sweep) -> Search:
         planned = round(offered_rate(plan))
     elif sweep.vary == "val-size" and plan.workload != "lease" and not plan.range_key:
         planned = plan.val_size
-    elif sweep.vary == "watchers" and plan.workload in WATCH_WORKLOADS:
+    elif sweep.vary == "watchers" and plan.workload in WATCH_WORKLOADS and plan.build_model().watchers:
         planned, granularity = count_watchers(plan), _watchers_per_stream(plan)
     else:
         raise PlanError(f"the workload {plan.workload} has no {sweep.vary} to vary")
@@ -101,6 +101,9 @@ def build_step_plan(plan: Plan, sweep: Sweep, load: int) -> Plan:
     plan = replace(plan, total=0, duration_s=plan.duration_s or DEFAULT_STEP_S, rate=rate)
     if sweep.vary == "val-size":
         return replace(plan, val_size=load)
+    if sweep.vary == "watchers" and plan.model is not None:
+        first, *others = plan.model.watchers
+        return replace(plan, model=replace(plan.model, watchers=(replace(first, count=load), *others)))
     if sweep.vary == "watchers" and plan.workload == "kube-watch":
         return replace(plan, informers=load)
     if sweep.vary == "watchers":
@@ -114,8 +117,11 @@ def offered_rate(plan: Plan) -> float:
 
 
 def count_watchers(plan: Plan) -> int:
+    """Returns the number of watchers that a sweep varies: all of them, or the first group of a model."""
+    if plan.model is not None:
+        return plan.model.watchers[0].count
     return plan.informers if plan.workload == "kube-watch" else plan.streams * _watchers_per_stream(plan)
 
 
 def _watchers_per_stream(plan: Plan) -> int:
-    return 1 if plan.workload == "kube-watch" else plan.watch_per_stream
+    return plan.build_model().watchers[0].per_stream

@@ -70,7 +70,7 @@ def evaluate_step(load: int, result: Result, slo: Sequence[FailCondition]) -> St
 
 
 def _count_completed(result: Result) -> int:
-    return result.watch.puts if result.watch else result.operations
+    return result.watch.puts if result.watch and result.plan.build_model().writers else result.operations
 
 
 def _achieved_rate(result: Result) -> float:

@@ -22,8 +22,5 @@ from kvcluster.bench.watching.deliveries import Deliveries, Watchers
 from kvcluster.bench.watching.metrics import merge, reader_partial_result
 from kvcluster.bench.watching.phases import WriteReport, run_reader_phases, wait_for_readers
 from kvcluster.bench.watching.reader import EventReader, Reader
-from kvcluster.bench.watching.scenario import ScenarioRunner
-from kvcluster.bench.watching.scenario_reader import AFFECTED_READERS, UnaffectedReader
-from kvcluster.bench.watching.selection import KeySelection
-from kvcluster.bench.watching.value_header import encode_value, format_header, parse_header
+from kvcluster.bench.watching.value_header import format_header, parse_header
 from kvcluster.bench.watching.writer import Done, TimestampWriter

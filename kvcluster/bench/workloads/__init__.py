@@ -66,7 +66,7 @@ class BenchWorkload(ABC):
     unit = "events"
     """Name of the operations, in the plural: "puts"."""
     is_timed = False
-    """Whether the plan's warm-up and duration apply. If not, the workload stops by itself (watching/phases.py)."""
+    """Whether the plan's warm-up and duration apply. If not, the workload stops by itself (engine/workload.py)."""
 
     @abstractmethod
     async def prepare(self) -> None:
@@ -87,8 +87,8 @@ class BenchWorkload(ABC):
         """Returns the time of the last measured operation, if `run` does other work after it."""
         return math.inf
 
-    def extra(self) -> dict[str, Any]:
-        """Returns data to add to the recorder's partial result, as plain JSON."""
+    def extra(self) -> Any:
+        """Returns what the module's `merge` needs from this worker. It must be picklable."""
         return {}
 
     @abstractmethod

@@ -10,7 +10,6 @@ from kvcluster.bench.kube import Informers, ObjectWriter
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.watching import merge
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.bench.workloads.watch import shard_range
 
 __all__ = ["make", "merge", "processes"]
 
@@ -24,4 +23,4 @@ def make(context: WorkerContext) -> BenchWorkload:
     readers = context.processes - 1
     if context.index == readers:
         return ObjectWriter(context, readers)
-    return Informers(context, shard_range(context.plan.informers, readers, context.index))
+    return Informers(context, range(context.index, context.plan.informers, readers))

@@ -7,12 +7,14 @@ import selectors
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import count
 from types import SimpleNamespace
 from typing import Any, TypeVar
 from unittest import mock
 
 from kvcluster import pb
 from kvcluster.bench import Plan, Result, build_result
+from kvcluster.bench.engine.preparation import prepared
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workloads import count_processes
 from kvcluster.wire.method import BIDI, UNARY, RpcMethod, ServiceCall
@@ -62,12 +64,12 @@ class Stub:
     def __init__(self, requests: Queue, events: Queue | None = None) -> None:
         self._requests, self._events = requests, events
         self._revision = 1
+        self._watch_ids = count()
         self._watchers: list[tuple[ServiceCall, int]] = []
         header = pb.ResponseHeader(revision=1)
-        hit = pb.RangeResponse(header=header, kvs=[pb.KeyValue(key=b"k")])
         self._methods = {
             b"/etcdserverpb.KV/Put": RpcMethod(UNARY, self._put),
-            b"/etcdserverpb.KV/Range": RpcMethod(UNARY, partial(self._respond, hit)),
+            b"/etcdserverpb.KV/Range": RpcMethod(UNARY, self._range),
             b"/etcdserverpb.KV/Txn": RpcMethod(UNARY, partial(self._respond, pb.TxnResponse(header=header, succeeded=True))),
             b"/etcdserverpb.Lease/LeaseGrant": RpcMethod(UNARY, partial(self._respond, pb.LeaseGrantResponse(ID=1))),
             b"/etcdserverpb.Lease/LeaseKeepAlive": RpcMethod(BIDI, partial(_stream, self._keep_alive)),
@@ -81,11 +83,15 @@ class Stub:
     def _respond(self, response: Any, call: ServiceCall, payload: bytes) -> None:
         self._requests.add(partial(call.respond, response.SerializeToString()))
 
+    def _range(self, call: ServiceCall, payload: bytes) -> None:
+        header = pb.ResponseHeader(revision=self._revision)
+        self._respond(pb.RangeResponse(header=header, kvs=[pb.KeyValue(key=b"k")]), call, payload)
+
     def _keep_alive(self, call: ServiceCall, payload: bytes) -> None:
         self._requests.add(partial(call.send, pb.LeaseKeepAliveResponse(TTL=1).SerializeToString()))
 
     def _watch(self, call: ServiceCall, payload: bytes) -> None:
-        watch_id = pb.WatchRequest.FromString(payload).create_request.watch_id
+        watch_id = next(self._watch_ids)
         self._watchers = [(call, watch_id), *(watcher for watcher in self._watchers if watcher[0].is_active)]
         header = pb.ResponseHeader(revision=self._revision)
         call.send(pb.WatchResponse(header=header, watch_id=watch_id, created=True).SerializeToString())
@@ -192,7 +198,7 @@ class LocalChannel:
     def send(self, kind: str, data: Any = None) -> None:
         if kind == "progress":
             self.progress.append(data)
-        self.is_ready = True
+        self.is_ready = self.is_ready or kind == "ready"
         for peer in self._peers:
             if kind == "broadcast" and peer is not self:
                 peer._inbox.put_nowait(("message", data))
@@ -207,5 +213,6 @@ async def run_workers(plan: Plan, channels: list[LocalChannel] | None = None) ->
     """Like `run_plan`, with all workers in this event loop. Their share of its CPU time means nothing, and is left out."""
     channels = [] if channels is None else channels
     channels += [LocalChannel(channels) for _ in range(count_processes(plan))]
-    results = await asyncio.gather(*(run_worker(plan, index, channel) for index, channel in enumerate(channels)))
+    async with prepared(plan) as ready:
+        results = await asyncio.gather(*(run_worker(ready, index, channel) for index, channel in enumerate(channels)))
     return build_result(plan, [replace(result, cpu_share=0.0, waited_share=0.0) for result in results])

@@ -165,7 +165,8 @@ def test_the_flags_match_the_fields_of_the_plan():
     for workload, (_, fields) in WORKLOADS.items():
         plan = Plan(workload=workload)
         for name, (_, default, _) in fields.items():
-            value = 0 if name == "watchers" else getattr(plan, name)  # it sets streams and watch_per_stream
+            # --watchers sets streams and watch_per_stream, and --file sets the model.
+            value = 0 if name == "watchers" else getattr(plan, "model" if name == "file" else name)
             if name == "endpoints":
                 value = "" if workload == "kube-watch" else ",".join(value)
             assert value == default, (workload, name)

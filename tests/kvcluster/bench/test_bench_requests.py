@@ -25,7 +25,7 @@ CAS = pb.TxnRequest(
     compare=[pb.Compare(key=b"k0/0", target=pb.Compare.MOD, mod_revision=100)],
     success=[pb.RequestOp(request_put=pb.PutRequest(key=b"k0/0"))],
 )
-WATCH = pb.WatchCreateRequest(key=b"k", range_end=b"l", watch_id=1, prev_kv=True, progress_notify=True)
+WATCH = pb.WatchCreateRequest(key=b"k", range_end=b"l", start_revision=2, prev_kv=True, progress_notify=True)
 
 CASES: dict[str, tuple[dict[str, Any], list[tuple[Message, Any]]]] = {
     "put": ({}, [(PUT, 100)]),
@@ -48,7 +48,7 @@ CASES: dict[str, tuple[dict[str, Any], list[tuple[Message, Any]]]] = {
     ),
     "watch": (
         {"streams": 3, "watch_per_stream": 2, "prev_kv": True, "progress_notify": True},
-        [(pb.WatchRequest(create_request=WATCH), 3)],
+        [(pb.WatchRequest(create_request=WATCH), 6)],
     ),
     "lease": ({"leases": 7}, [(pb.LeaseGrantRequest(TTL=600), 7)]),
 }

@@ -13,12 +13,8 @@ from kvcluster import AsyncCluster, pb
 from kvcluster.bench import LoadError, Plan, PlanError, Result, run_plan
 from kvcluster.bench.connections import BenchChannel
 from kvcluster.bench.report import build_html, build_text, parse_condition
-from kvcluster.bench.watching import KeySelection, WriteReport, phases
-from kvcluster.bench.watching.history import History
-from kvcluster.bench.watching.value_header import decode_header
-from kvcluster.bench.worker import run_worker
 from kvcluster.client import connect
-from tests.kvcluster.bench.stub import LocalChannel, run_workers
+from tests.kvcluster.bench.stub import run_workers
 from tests.processes import run_etcd
 from tests.waiting import WAIT_S
 
@@ -128,12 +124,12 @@ async def test_leader_change_of_a_single_member_is_rejected_before_the_run():
     async with AsyncCluster(members=1) as cluster:
         plan = replace(PLAN, endpoints=[await cluster.listen()], scenarios=["leader-change"])
         with pytest.raises(LoadError, match="needs the leader and another voting member"):
-            await run_worker(plan, 1, LocalChannel([]))
+            await run_plan(plan)
 
 
 async def test_failed_step_interrupts_the_run_without_lost_events(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("kvcluster.bench.watching.scenario.COMPACT", "/etcdserverpb.KV/Unknown")
-    monkeypatch.setattr(phases, "STOPPED_QUIET_S", 0.0)
+    monkeypatch.setattr("kvcluster.bench.etcd.driver.COMPACT", "/etcdserverpb.KV/Unknown")
+    monkeypatch.setattr("kvcluster.bench.engine.group.STOPPED_QUIET_S", 0.0)
     async with AsyncCluster(members=1) as cluster:
         result = await run([await cluster.listen()], scenarios=["old-revision", "compaction"])
     assert result["interrupted"].startswith("the compaction failed at ")
@@ -160,11 +156,12 @@ def test_invalid_scenarios_are_rejected(settings: dict[str, Any], message: str):
 
 
 class FaultyServer:
-    """Alters the events that one watcher receives. Each fault affects the first event that it can, once."""
+    """Alters the events that one watcher receives. Each fault affects the first event from revision `skip`, once."""
 
     def __init__(self, fault: str, skip: int, monkeypatch: pytest.MonkeyPatch) -> None:
         self._fault = fault
         self._skip = skip
+        self._watch_id: int | None = None
         self._delayed: pb.Event | None = None
         open_stream = BenchChannel.open_stream
 
@@ -175,19 +172,24 @@ class FaultyServer:
 
     def _deliver(self, payload: bytes, on_message: Callable[[bytes], object]) -> None:
         response = pb.WatchResponse.FromString(payload)
-        if response.watch_id != 1 or not response.events:
+        if response.events and self._watch_id is None:  # the server assigns the ids
+            self._watch_id = response.watch_id
+        if response.watch_id != self._watch_id or not response.events:
             on_message(payload)
             return
         for event in response.events:
             for altered in self._alter(event):
-                on_message(pb.WatchResponse(header=response.header, watch_id=1, events=[altered]).SerializeToString())
+                on_message(
+                    pb.WatchResponse(
+                        header=response.header, watch_id=self._watch_id, events=[altered]
+                    ).SerializeToString()
+                )
 
     def _alter(self, event: pb.Event) -> list[pb.Event]:
         if self._delayed is not None:
             delayed, self._delayed = self._delayed, None
             return [event, delayed]
-        header = decode_header(event.kv.value)
-        if header is None or header[1] < self._skip or not self._fault:
+        if event.kv.mod_revision < self._skip or not self._fault:
             return [event]
         fault, self._fault = self._fault, ""
         self._delayed = event if fault == "reorder" else None
@@ -197,27 +199,14 @@ class FaultyServer:
 @pytest.mark.parametrize("scenarios", SCENARIOS, ids="+".join)
 async def test_lost_duplicate_and_reordered_events_are_detected(scenarios: list[str], monkeypatch: pytest.MonkeyPatch):
     """The faults hit the backlog of the outage, or the first event after the compacted revisions."""
-    wait_for_missing_events = phases._wait_for_missing_events
-
-    async def wait_for_all_but_the_lost(context: Any, deliveries: Any, missing: Callable[[], int]) -> None:
-        await wait_for_missing_events(context, deliveries, lambda: max(missing() - expected[0], 0))
-
     async with AsyncCluster(members=3 if "leader-change" in scenarios else 1) as cluster:
         members = range(3 if "leader-change" in scenarios else 1)
         urls = [await cluster.listen(member=member) for member in members]
         async with await connect(urls, timeout_s=WAIT_S) as client:
             for fault, expected in {"lose": (1, 0, 0), "duplicate": (0, 1, 0), "reorder": (0, 0, 1)}.items():
-                await client.get(b"elected")
+                revision = (await client.range(b"elected")).revision
                 with monkeypatch.context() as patch:
-                    patch.setattr(phases, "_wait_for_missing_events", wait_for_all_but_the_lost)
-                    FaultyServer(fault, PUTS * 3 // 8, patch)
+                    FaultyServer(fault, revision + PUTS * 3 // 8, patch)
                     result = await run(urls, scenarios=scenarios, streams=1, conns=1)
                 assert faults_of(result) == expected
                 assert result["watch"]["compacted"] == (3 if len(scenarios) == 2 else 0)
-
-
-def test_failed_put_that_was_applied_does_not_hide_a_lost_event():
-    history = History(KeySelection(b"k", "prefix", 1), WriteReport(4, [1, 3], True, (10, 0, 12)))
-    assert history.expect(0) == 2
-    history.resolve_failed_puts(lambda key: [10, 11])
-    assert history.expect(0) == 3 and history.count(0, range(11, 13)) == 2

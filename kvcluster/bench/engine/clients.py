@@ -1,0 +1,180 @@
+"""The writers and the readers of one worker. They choose what to send; pacing.py chooses when, and the driver sends it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Sequence
+from itertools import count, cycle
+
+from kvcluster.bench.driver import Driver, Failure, Read, Write
+from kvcluster.bench.engine.events import CREATE, DELETE, PUT, UPDATE
+from kvcluster.bench.engine.history import AMBIGUOUS, REJECTED, WriteLog
+from kvcluster.bench.engine.pacing import Pacer
+from kvcluster.bench.model import Readers, Writers
+from kvcluster.bench.recorder import Recorder
+from kvcluster.bench.workloads import WorkerContext
+
+MAX_CONFLICTS = 5
+"""A write is retried after this many conflicts, and then fails. One conflict is usual for a key that an earlier run has left."""
+MAX_WRITES = 10_000_000
+"""The most writes of one worker, after which the run ends. The check needs about 600 bytes for each write and group."""
+
+
+class Writer:
+    """Puts its keys, one after the other, and logs each write.
+
+    Args:
+        keys: The keys to write.
+        turn: (i, n) for the i-th of the run's n writers. Its stamps are i modulo n, so no two writers have the same.
+
+    Attributes:
+        log: All writes so far. A write's ticket is its index.
+        highest_revision: The highest revision that was acknowledged.
+        on_success: If set, it is called with the ticket of each successful write.
+    """
+
+    def __init__(
+        self,
+        context: WorkerContext,
+        recorder: Recorder,
+        settings: Writers,
+        keys: range,
+        turn: tuple[int, int] = (0, 1),
+        offset_s: float = 0.0,
+    ) -> None:
+        self.log = WriteLog([], [], [], [])
+        self.highest_revision = 0
+        self.on_success: Callable[[int], object] | None = None
+        self.pacer = Pacer(
+            context, recorder, self._send, rate=settings.rate, clients=settings.clients, offset_s=offset_s
+        )
+        self._context = context
+        self._settings = settings
+        self._keys = keys
+        self._next_key = cycle(keys).__next__
+        self._remainder, self._modulus = turn
+        self._last_stamp = 0
+        self._write: Write
+
+    async def connect(self, driver: Driver, preload: WriteLog) -> None:
+        """Opens the connections. `preload` has the writes that have happened before the test."""
+        self._last_stamp = max(preload.stamps, default=0)
+        self._write = await driver.open_writer(self._settings, self._on_done)
+
+    def _send(self, due_ns: int) -> None:
+        self._start(PUT, self._next_key(), due_ns, 0)
+
+    def _start(self, verb: int, key: int, due_ns: int, revision: int) -> None:
+        stamp = due_ns if due_ns > self._last_stamp else self._last_stamp + 1
+        stamp = self._last_stamp = stamp + (self._remainder - stamp) % self._modulus
+        revisions, keys, verbs, stamps = self.log
+        ticket = len(keys)
+        revisions.append(AMBIGUOUS)
+        keys.append(key)
+        verbs.append(verb)
+        stamps.append(stamp)
+        if ticket == MAX_WRITES:
+            self._context.interrupt(f"a worker has made {MAX_WRITES:,} writes, the most that it can check")
+        self._write(ticket, verb, key, stamp, revision)
+
+    def _on_done(self, ticket: int, revision: int, failure: Failure | None) -> None:
+        if failure is not None:
+            if not failure.may_be_applied:
+                self.log.revisions[ticket] = REJECTED
+            self.pacer.fail(failure.message)
+            return
+        self.log.revisions[ticket] = revision
+        if revision > self.highest_revision:  # noqa: PLR1730 - `max` is a call
+            self.highest_revision = revision
+        if self.on_success is not None:
+            self.on_success(ticket)
+        self.pacer.succeed(self.log.stamps[ticket])
+
+
+class ConditionalWriter(Writer):
+    """Creates, updates and deletes its keys, with at most one write of each key in flight.
+
+    It knows the state of each key from its own writes. If that state is wrong, for example after a write that failed but
+    was applied, the server reports a conflict with the true state, and the write is retried. An API server does the same.
+    """
+
+    async def connect(self, driver: Driver, preload: WriteLog) -> None:
+        self._idle = deque(self._keys)
+        self._waiting: deque[int] = deque()
+        """The due times of the writes that wait for an idle key. They count as in flight, which bounds their number."""
+        self._revisions = dict(zip(preload.keys, preload.revisions, strict=True))
+        """The revision of each key that exists."""
+        # Preloaded keys begin at different ages, so that their deletions do not come in waves.
+        lifetime = (self._settings.delete_after or 0) + 1
+        self._updates = {key: key % lifetime for key in self._revisions}
+        self._conflicts: dict[int, int] = {}
+        await super().connect(driver, preload)
+
+    def _send(self, due_ns: int) -> None:
+        if not self._idle:
+            self._waiting.append(due_ns)
+            return
+        key = self._idle.popleft()
+        self._start(self._choose_verb(key), key, due_ns, self._revisions.get(key, 0))
+
+    def _choose_verb(self, key: int) -> int:
+        if not self._revisions.get(key):
+            return CREATE
+        delete_after = self._settings.delete_after
+        if delete_after is not None and self._updates.get(key, 0) >= delete_after:
+            return DELETE
+        return UPDATE
+
+    def _on_done(self, ticket: int, revision: int, failure: Failure | None) -> None:
+        if self.pacer.is_abandoned:  # the watchers already have the log, so no write may follow
+            return
+        key, verb = self.log.keys[ticket], self.log.verbs[ticket]
+        conflicts = self._conflicts.pop(ticket, 0)
+        if failure is None:
+            self._revisions[key] = 0 if verb == DELETE else revision
+            self._updates[key] = self._updates.get(key, 0) + 1 if verb == UPDATE else 0
+        elif failure.current_revision is not None:
+            self._revisions[key] = failure.current_revision
+            if conflicts < MAX_CONFLICTS:
+                self._conflicts[ticket] = conflicts + 1
+                verb = self.log.verbs[ticket] = self._choose_verb(key)
+                self._write(ticket, verb, key, self.log.stamps[ticket], failure.current_revision)
+                return
+        self._idle.append(key)
+        if self._waiting and failure is None:
+            self._send(self._waiting.popleft())
+        elif self._waiting:  # not directly: writes that fail at once would recurse
+            asyncio.get_running_loop().call_soon(self._send, self._waiting.popleft())
+        super()._on_done(ticket, revision, failure)
+
+
+class Reader:
+    """Reads its keys one after the other, or lists them. The responses are timed, and their contents are not checked."""
+
+    def __init__(
+        self, context: WorkerContext, recorder: Recorder, settings: Readers, keys: Sequence[int], offset_s: float = 0.0
+    ) -> None:
+        self.pacer = Pacer(
+            context, recorder, self._send, rate=settings.rate, clients=settings.clients, offset_s=offset_s
+        )
+        self._settings = settings
+        self._keys = cycle(keys)
+        self._tickets = count()
+        self._due_ns: dict[int, int] = {}
+        self._read: Read
+
+    async def connect(self, driver: Driver) -> None:
+        self._read = await driver.open_reader(self._settings, self._on_done)
+
+    def _send(self, due_ns: int) -> None:
+        ticket = next(self._tickets)
+        self._due_ns[ticket] = due_ns
+        self._read(ticket, next(self._keys))
+
+    def _on_done(self, ticket: int, error: str | None) -> None:
+        due_ns = self._due_ns.pop(ticket)
+        if error is None:
+            self.pacer.succeed(due_ns)
+        else:
+            self.pacer.fail(error)

@@ -1,0 +1,250 @@
+"""What the server must have sent, according to the logs of all writers; and whether the contents of each event are right.
+
+A write that was acknowledged has its revision in the log, so its event is known in full. Three kinds of changes are known only
+from their events:
+
+    a failed write that was applied nevertheless    It is recognized by its stamp, or for a deletion by its key.
+    a deletion whose response had no revision       It is recognized by its key. It must lie between the key's other writes.
+    a change by another client                      It has a revision that none of our writes has.
+
+Once one watcher has received such an event, all watchers of its key in the same worker must receive it. This module is pure.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from itertools import chain
+from typing import NamedTuple
+
+from kvcluster.bench.engine.events import CREATE, DAMAGED, DELETE, FOREIGN, PUT, UPDATE, VERB_NAMES, Event
+
+# What a log has instead of a revision.
+APPLIED = 0
+"""The write has succeeded, but its response had no revision."""
+AMBIGUOUS = -1
+"""The write has failed or has no response yet, and the server may have applied it."""
+REJECTED = -2
+"""The write certainly had no effect."""
+
+Change = tuple[int, int, int, int]
+"""(revision, key, verb, stamp)"""
+
+
+class WriteLog(NamedTuple):
+    """The writes of one writer, in the order in which they were sent. Entry i of each list belongs to write i."""
+
+    revisions: list[int]
+    keys: list[int]
+    verbs: list[int]
+    stamps: list[int]
+
+
+@dataclass
+class UnplacedDeletion:
+    """A deletion whose revision is only known to be above `after` and below `before`."""
+
+    key: int
+    is_certain: bool
+    after: int
+    before: float = math.inf
+
+
+@dataclass(frozen=True, kw_only=True)
+class Rules:
+    """What is known about the server and the watchers.
+
+    Attributes:
+        has_prev_kv: Whether the watchers have asked for the previous value.
+        keeps_stamps: As in `Driver`.
+        compacted: The highest revision of a compaction or of an announced gap. Up to it, etcd may omit `prev_kv`.
+        newest: The server's revision after the last delivery, if it is known.
+    """
+
+    has_prev_kv: bool = False
+    keeps_stamps: bool = False
+    compacted: int = 0
+    newest: float = math.inf
+
+
+@dataclass
+class Judgement:
+    """The events of a tape that are not simply right, by their positions.
+
+    Attributes:
+        wrong: What is wrong with each of these events.
+        foreign: The changes by other clients.
+    """
+
+    wrong: dict[int, str] = field(default_factory=dict)
+    foreign: set[int] = field(default_factory=set)
+
+
+class History:
+    """All changes of the data set, and the judgement on the events of one tape.
+
+    Attributes:
+        unplaced: The deletions that have succeeded, but that no watcher has received.
+    """
+
+    def __init__(self, logs: Sequence[WriteLog], tape: Sequence[Event], rules: Rules) -> None:
+        self.tape = tape
+        self.rules = rules
+        self.judgement = Judgement()
+        self.tape_revisions = [event[0] for event in tape]
+        self._own: dict[int, Change] = {}
+        self._pending_by_stamp: dict[int, Change] = {}
+        self._pending_deletions: dict[int, list[UnplacedDeletion]] = {}
+        self._foreign: dict[tuple[int, int], Change] = {}
+        self._revisions_by_key: dict[int, list[int]] = {}
+        self._due: dict[range, list[int]] = {}
+        self._revisions_by_stamp: dict[int, tuple[int, int]] | None = None
+
+        self._read_logs(logs)
+        for position, revision in enumerate(self.tape_revisions):
+            if revision not in self._own:
+                self._explain(position)
+        self._check_contents()
+        deletions = chain.from_iterable(self._pending_deletions.values())
+        self.unplaced = [deletion for deletion in deletions if deletion.is_certain]
+
+    def due(self, keys: range) -> list[int]:
+        """Returns the revisions of all changes of these keys, in ascending order."""
+        if keys not in self._due:
+            by_key = self._revisions_by_key
+            self._due[keys] = sorted(chain.from_iterable(by_key.get(key, ()) for key in keys))
+        return self._due[keys]
+
+    def key_at(self, revision: int) -> int | None:
+        """Returns the key that this run has changed at a revision."""
+        change = self._own.get(revision)
+        return None if change is None else change[1]
+
+    def _read_logs(self, logs: Sequence[WriteLog]) -> None:
+        changes = list(chain.from_iterable(zip(*log, strict=True) for log in logs))
+        self._own = {change[0]: change for change in changes if change[0] > 0}
+        if len(self._own) == len(changes):
+            return
+        # Only one writer deletes a key, and it has one write of that key in flight. So its log has the order of the server.
+        last_revisions: dict[int, int] = {}
+        for change in changes:
+            revision, key, verb, stamp = change
+            if revision > 0:
+                last_revisions[key] = revision
+                for deletion in reversed(self._pending_deletions.get(key, ())):
+                    if deletion.is_certain and deletion.before < revision:
+                        break
+                    if deletion.is_certain:
+                        deletion.before = revision
+            elif revision != REJECTED and verb == DELETE:
+                deletion = UnplacedDeletion(key, revision == APPLIED, last_revisions.get(key, 0))
+                self._pending_deletions.setdefault(key, []).append(deletion)
+            elif revision != REJECTED:
+                self._pending_by_stamp[stamp] = change
+
+    def _explain(self, position: int) -> None:
+        """Decides where an event comes from whose revision is in no log."""
+        revision, key, verb, stamp = self.tape[position][:4]
+        wrong = self.judgement.wrong
+        if revision > self.rules.newest:
+            wrong[position] = f"the server has only reached revision {self.rules.newest}"
+        elif stamp == DAMAGED:
+            wrong[position] = "no write has this key and value"
+        elif isinstance(key, str):
+            if stamp == FOREIGN or self.rules.keeps_stamps:
+                self.judgement.foreign.add(position)
+            else:
+                wrong[position] = "this run has never written this key"
+        elif verb == DELETE and self._claim_deletion(key, revision):
+            self._own[revision] = (revision, key, DELETE, FOREIGN)
+        elif verb != DELETE and stamp in self._pending_by_stamp:
+            self._own[revision] = (revision, *self._pending_by_stamp.pop(stamp)[1:])
+        elif stamp == FOREIGN or (self.rules.keeps_stamps and self._was_written_before(stamp, key, revision)):
+            self.judgement.foreign.add(position)
+            self._foreign[revision, key] = (revision, key, verb, stamp)
+        else:
+            wrong[position] = "no write of this value was applied at this revision"
+
+    def _claim_deletion(self, key: int, revision: int) -> bool:
+        deletions = self._pending_deletions.get(key, [])
+        candidates = [deletion for deletion in deletions if deletion.after < revision < deletion.before]
+        if not candidates:
+            return False
+        deletions.remove(max(candidates, key=lambda deletion: deletion.is_certain))
+        return True
+
+    def _was_written_before(self, stamp: int, key: int, revision: int) -> bool:
+        if stamp in self._pending_by_stamp:
+            return True
+        if self._revisions_by_stamp is None or stamp not in self._revisions_by_stamp:
+            self._revisions_by_stamp = {change[3]: change[:2] for change in self._own.values()}
+        written_revision, written_key = self._revisions_by_stamp.setdefault(stamp, (0, -1))
+        return written_key == key and written_revision < revision
+
+    def _check_contents(self) -> None:
+        """Compares the event at each of our revisions with its write, and with the change of the key before it."""
+        has_prev_kv = self.rules.has_prev_kv
+        usual: set[Event] = set()
+        earlier: dict[int, Change | None] = {}
+        latest: dict[int, Change] = {}
+        for change in sorted(chain(self._own.values(), self._foreign.values())):
+            revision, key, verb, stamp = change
+            before = earlier[revision] = latest.get(key)
+            latest[key] = change
+            if before is None:
+                self._revisions_by_key[key] = [revision]
+                continue
+            self._revisions_by_key[key].append(revision)
+            # Nearly every event is an update that follows a known value. Other events get the detailed comparison.
+            if verb in (PUT, UPDATE) and before[2] != DELETE:
+                if has_prev_kv:
+                    usual.add((revision, key, UPDATE, stamp, before[0], before[3]))
+                else:
+                    usual.add((revision, key, UPDATE, stamp, 0, 0))
+
+        delivered = set(self.tape_revisions)
+        for position, event in enumerate(self.tape):
+            if event in usual or event[0] not in self._own:
+                continue
+            before = earlier[event[0]]
+            # If the change before it was delivered, and no gap lies between them, then no unknown change does either.
+            is_adjacent = before is not None and before[0] in delivered and before[0] >= self.rules.compacted
+            problem = _compare(event, self._own[event[0]], before if is_adjacent else None)
+            if problem is None and has_prev_kv:
+                problem = self._compare_prev_kv(event, before, is_adjacent=is_adjacent)
+            if problem is not None:
+                self.judgement.wrong[position] = problem
+
+    def _compare_prev_kv(self, event: Event, before: Change | None, *, is_adjacent: bool) -> str | None:
+        revision, _, verb, _, previous_revision, previous_stamp = event
+        if verb == CREATE:
+            return "it creates its key, but has a prev_kv" if previous_revision else None
+        if not previous_revision:
+            return "its prev_kv is missing" if revision > self.rules.compacted else None
+        if before is not None and (previous_revision, previous_stamp) == (before[0], before[3]):
+            return None
+        # The previous value may be one that no watcher has seen: from before the run, or from within a gap.
+        known_revision = 0 if before is None else before[0]
+        is_unseen = known_revision < previous_revision < revision and previous_revision not in self._own
+        if is_unseen and not is_adjacent and (previous_stamp == FOREIGN or previous_stamp in self._pending_by_stamp):
+            return None
+        return "its prev_kv is not the previous value of the key"
+
+
+def _compare(event: Event, change: Change, before: Change | None) -> str | None:
+    """Returns how an event differs from the write at its revision. `before` is the key's previous change, if certain."""
+    _, key, verb, stamp = event[:4]
+    _, written_key, written_verb, written_stamp = change
+    if key != written_key:
+        return f"the write at this revision was for key {written_key}"
+    if written_verb == PUT and before is not None:
+        written_verb = CREATE if before[2] == DELETE else UPDATE
+    if verb != written_verb and (written_verb != PUT or verb == DELETE):
+        return f"its type is {VERB_NAMES[verb]}, but that of the write was {VERB_NAMES[written_verb]}"
+    if verb != DELETE:
+        return None if stamp == written_stamp else "its value is not the one that was written"
+    # A deletion in Kubernetes carries the last value.
+    if stamp == DAMAGED or (stamp != FOREIGN and before is not None and stamp != before[3]):
+        return "its value is not the last one of the key"
+    return None

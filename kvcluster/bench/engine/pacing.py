@@ -1,0 +1,205 @@
+"""Decides when the requests of a writer or a reader are sent, one phase at a time.
+
+closed loop   `clients` callers, each with one request in flight; a request is due when it is sent
+open loop     request i is due at start + i / rate, so its latency shows when the server stalls
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+
+from kvcluster.bench.arrivals import MIN_TIMER_S, NO_RESPONSE, NOT_SENT
+from kvcluster.bench.backlog import open_loop_duration_s
+from kvcluster.bench.recorder import PRECISION_BITS, Recorder
+from kvcluster.bench.workloads import WorkerContext
+
+MAX_IN_FLIGHT = 10_000
+"""The open loop's limit on requests in flight. At the limit, due requests are not sent and count as failed.
+
+It bounds the memory if the server stalls: ten seconds of 1,000 requests per second.
+"""
+MAX_PER_TURN = 256
+"""The most requests that an open loop sends in one turn of the event loop. They take about a millisecond.
+
+A loop that is behind sends the others in the next turns, and reads responses in between.
+"""
+STOP_GRACE_S = 1.0
+"""The grace period for responses after the run was stopped. It must be well below STOP_S (workers.py)."""
+TREND_SAMPLES_PER_S = 1000
+"""Above this rate, only some requests count for the growth of the latency. That is still 300 for each slice of a sweep's step."""
+
+
+class Pacer:
+    """Calls `send(due_ns)` for each request. The sender reports the end of each one with `succeed` or `fail`.
+
+    Args:
+        recorder: Gets the latencies and the errors.
+        rate: The requests per second of an open loop, or 0 for a closed loop.
+        offset_s: The first request of an open loop is due after this time, so that workers take turns.
+
+    Attributes:
+        sent: The number of requests of the current phase, including those that have failed.
+        first_ns: When the first request of the phase was due.
+        last_ns: When the last successful response of the phase arrived.
+        is_abandoned: Whether the run has ended without some responses. They are ignored if they still arrive.
+    """
+
+    def __init__(
+        self,
+        context: WorkerContext,
+        recorder: Recorder,
+        send: Callable[[int], object],
+        *,
+        rate: float = 0.0,
+        clients: int = 1,
+        offset_s: float = 0.0,
+    ) -> None:
+        self.sent = self.failed = self.in_flight = 0
+        self.first_ns = self.last_ns = 0
+        self._context = context
+        self._now_ns = context.now_ns
+        self._recorder = recorder
+        self._send = send
+        self._rate = rate
+        self._clients = clients
+        self._offset_s = offset_s
+        self._trend_interval = max(int(rate / TREND_SAMPLES_PER_S), 1) if rate else 0
+        self._limit: float = 0
+        self._deadline_ns: float = 0
+        self._fastest_ns: float = math.inf
+        self.is_abandoned = False
+        self._until_failure = False
+        self._timer: asyncio.Handle | None = None
+        self._finished = asyncio.Event()
+        self._milestone: float = math.inf
+        self._milestone_reached = asyncio.Event()
+
+    async def run(self, *, total: float = math.inf, seconds: float = math.inf, until_failure: bool = False) -> None:
+        """Sends requests until one of the limits is reached, `finish` is called or the run stops. Waits for the responses."""
+        context = self._context
+        self.sent = self.failed = self.last_ns = 0
+        self._until_failure = until_failure
+        now_ns = self._now_ns()
+        self.first_ns = now_ns + round(self._offset_s * 1e9)
+        self._limit = total
+        self._deadline_ns = now_ns + seconds * 1e9
+        self._fastest_ns = math.inf
+        self._finished.clear()
+        if context.stop.is_set():
+            return
+        if self._rate:
+            self._send_due()
+        else:
+            for _ in range(self._clients):
+                self._send_next()
+
+        finishing = asyncio.ensure_future(self._finished.wait())
+        stopping = asyncio.ensure_future(context.stop.wait())
+        try:
+            while not finishing.done() and not context.stop.is_set():
+                was_waiting, completed = self.in_flight > 0, self.sent - self.in_flight
+                timeout_s = context.plan.timeout_s
+                await asyncio.wait((finishing, stopping), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+                if was_waiting and self.sent - self.in_flight == completed and not context.stop.is_set():
+                    context.interrupt(f"no response for {timeout_s:g} s")
+            self.finish()
+            await asyncio.wait((finishing,), timeout=STOP_GRACE_S)
+        finally:
+            finishing.cancel()
+            stopping.cancel()
+            self.finish()
+        for _ in range(self.in_flight):
+            self.fail(NO_RESPONSE)
+            self.is_abandoned = not self.in_flight
+
+    def finish(self) -> None:
+        """Sends no more requests in this phase."""
+        self._limit = 0
+        self._milestone_reached.set()
+        if self._timer is not None:
+            self._timer.cancel()
+        if not self.in_flight:
+            self._finished.set()
+
+    async def wait_until_sent(self, count: int) -> None:
+        """Returns when a closed loop has sent this many requests in the current phase, or has ended."""
+        if self.sent < count and self.sent < self._limit:
+            self._milestone = count
+            self._milestone_reached.clear()
+            await self._milestone_reached.wait()
+
+    def succeed(self, due_ns: int) -> None:
+        """Counts a response. It is on the hot path, so it updates the recorder directly."""
+        if self.is_abandoned:
+            return
+        self.in_flight -= 1
+        now_ns = self.last_ns = self._now_ns()
+        latency_ns = now_ns - due_ns
+        latency_us = latency_ns // 1000
+        if latency_us >> PRECISION_BITS > 0:
+            latency_us &= -1 << (latency_us.bit_length() - PRECISION_BITS)
+        counts = self._recorder.counts
+        counts[latency_us] = counts.get(latency_us, 0) + 1
+        if not self._rate:
+            self._send_next()
+            return
+        if latency_ns < self._fastest_ns:  # noqa: PLR1730 - `min` is a call
+            self._fastest_ns = latency_ns
+        if not (self.sent - self.in_flight) % self._trend_interval and self._context.recorder.trend is not None:
+            self._context.recorder.trend.add(due_ns / 1e9, latency_ns / 1e9)
+        if not self.in_flight and not self._limit:
+            self._finished.set()
+
+    def fail(self, message: str) -> None:
+        """Counts a request that has failed."""
+        if self.is_abandoned:
+            return
+        self.in_flight -= 1
+        self.failed += 1
+        self._recorder.fail(message)
+        if not self._limit or self._until_failure:
+            self.finish()
+        elif not self._rate:
+            asyncio.get_running_loop().call_soon(self._send_next)  # a request that fails at once would recurse
+
+    def duration_s(self) -> float:
+        """Returns the seconds that the server has needed for the requests of the phase."""
+        span_s = max(self.last_ns - self.first_ns, 0) / 1e9
+        if self._rate:
+            return open_loop_duration_s(span_s, fastest_s=self._fastest_ns / 1e9, sending_s=self.sent / self._rate)
+        return span_s
+
+    def _send_next(self) -> None:
+        now_ns = self._now_ns()
+        if self.sent >= self._limit or now_ns >= self._deadline_ns or self._context.stop.is_set():
+            self.finish()
+            return
+        self.sent += 1
+        self.in_flight += 1
+        if self.sent == self._milestone:
+            self._milestone_reached.set()
+        self._send(now_ns)
+
+    def _send_due(self) -> None:
+        """Sends the requests of an open loop that are due, and schedules its next call."""
+        loop, now_ns, interval_ns = asyncio.get_running_loop(), self._now_ns(), 1e9 / self._rate
+        for _ in range(MAX_PER_TURN):
+            due_ns = self.first_ns + round(self.sent * interval_ns)
+            if self.sent >= self._limit or due_ns >= self._deadline_ns:
+                self.finish()
+                return
+            if due_ns > now_ns:
+                self._timer = loop.call_later(max((due_ns - now_ns) / 1e9, MIN_TIMER_S), self._send_due)
+                return
+            self.sent += 1
+            self.in_flight += 1
+            if self.in_flight <= MAX_IN_FLIGHT:
+                self._send(due_ns)
+            else:
+                self.fail(NOT_SENT)
+        if now_ns >= self._deadline_ns:  # a generator that is behind does not prolong the run
+            self.finish()
+        else:
+            self._timer = loop.call_soon(self._send_due)

@@ -1,0 +1,101 @@
+"""Divides a model between worker processes. It is pure.
+
+Each entry of the model gets up to `plan.workers` processes of its own. So the catch-up of one group of watchers does not delay
+another group within the load tester. The watchers come first, then the readers, then the writers.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from kvcluster.bench.model import Model, Readers, Watchers, Writers
+from kvcluster.bench.plan import Plan
+
+
+@dataclass(frozen=True, kw_only=True)
+class Role:
+    """The work of one process. The rates, clients and connections of `writers` and `readers` are this process's share.
+
+    Attributes:
+        watcher_numbers: The watchers of `group` that this process runs.
+        keys: The keys that `writers` write.
+        total: The number of measured writes, if the plan has no duration.
+        offset_s: The delay of the first request of an open loop, so that the processes take turns.
+    """
+
+    group: Watchers | None = None
+    watcher_numbers: range = range(0)
+    readers: tuple[Readers, ...] = ()
+    writers: Writers | None = None
+    keys: range = range(0)
+    total: int = 0
+    offset_s: float = 0.0
+
+    @property
+    def is_writer(self) -> bool:
+        """Whether the process has neither watchers nor readers. The first such process preloads, and runs the incidents."""
+        return self.group is None and not self.readers
+
+
+def assign_roles(plan: Plan, model: Model) -> list[Role]:
+    """Returns the role of each process. There is always a writer, even if it has nothing to write."""
+    roles = []
+    for group in model.watchers:
+        count = min(plan.workers, group.streams)
+        sharing = [readers for readers in model.readers if readers.connections_of == group.name]
+        for index in range(count):
+            first, stop = index * group.streams // count, (index + 1) * group.streams // count
+            numbers = range(first * group.per_stream, stop * group.per_stream)
+            shares = [_share_of_readers(readers, count, index) for readers in sharing]
+            roles.append(Role(group=group, watcher_numbers=numbers, readers=tuple(filter(None, shares))))
+    for readers in model.readers:
+        if not readers.connections_of:
+            for index in range(plan.workers):
+                if share := _share_of_readers(readers, plan.workers, index):
+                    roles.append(Role(readers=(share,), offset_s=index / readers.rate if readers.rate else 0.0))
+    for writers in model.writers:
+        roles += _divide_writers(plan, model, writers)
+    if not model.writers:
+        roles.append(Role())
+    return roles
+
+
+def _divide_writers(plan: Plan, model: Model, writers: Writers) -> list[Role]:
+    keys = writers.key_range(model.data)
+    count = plan.workers
+    if not writers.rate:
+        count = min(count, writers.clients)
+    if not plan.duration_s:
+        count = min(count, plan.put_total)
+    if model.is_conditional(writers):  # each key has one writer
+        count = min(count, len(keys))
+    roles = []
+    for index in range(count):
+        share = replace(
+            writers,
+            rate=writers.rate / count,
+            clients=max(_share(writers.clients, count, index), 1),
+            conns=max(_share(writers.conns, count, index), 1) if writers.conns else 0,
+        )
+        roles.append(
+            Role(
+                writers=share,
+                keys=keys[index::count] if len(keys) >= count else keys,
+                total=_share(plan.put_total, count, index),
+                offset_s=index / writers.rate if writers.rate else 0.0,
+            )
+        )
+    return roles
+
+
+def _share_of_readers(readers: Readers, count: int, index: int) -> Readers | None:
+    clients = _share(readers.clients, count, index)
+    if not clients and not readers.rate:
+        return None
+    conns = _share(readers.conns, count, index)
+    return replace(readers, rate=readers.rate / count, clients=max(clients, 1), conns=max(conns, 1))
+
+
+def _share(amount: int, count: int, index: int) -> int:
+    """Returns share `index` of `count`. The shares add up to `amount`, and differ by at most one."""
+    return len(range(index, amount, count))

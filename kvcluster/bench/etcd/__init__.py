@@ -1,0 +1,7 @@
+"""The driver of watch tests for etcd v3 servers (driver.py in the parent package has the interface).
+
+driver      writes, reads, compactions and leader changes
+codec       keys, values, requests and events as bytes
+watchers    the connections of a group of watchers; stream has one gRPC stream
+failover    finds another member when one fails
+"""

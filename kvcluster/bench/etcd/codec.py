@@ -1,0 +1,107 @@
+"""The keys, values, requests and events of a watch test on etcd.
+
+    key     the prefix and a number, padded with zeros
+    value   | stamp, 8 bytes | id of the run, 8 bytes | padding |      big endian; never shorter than 16 bytes
+
+Upstream for the transactions: Kubernetes' storage/etcd3/store.go, and etcd's client/v3/kubernetes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from google.protobuf.message import DecodeError
+
+from kvcluster import pb
+from kvcluster.bench.driver import CREATE, DAMAGED, DELETE, FOREIGN, UPDATE, Event
+from kvcluster.bench.plan import Plan
+from kvcluster.client import prefix_end
+from kvcluster.support.encoding.varints import encode_varint
+
+STAMP_BYTES = 8
+HEADER_BYTES = 16
+_DELETE_EVENT = 1
+
+
+class Codec:
+    """Translates between the numbers of the model and the bytes of etcd.
+
+    Attributes:
+        keys: The key for each number.
+    """
+
+    def __init__(self, plan: Plan, key_count: int) -> None:
+        self.prefix = plan.prefix.encode()
+        digits = max(plan.key_size - len(self.prefix), len(str(key_count - 1)))
+        self.keys = [b"%s%0*d" % (self.prefix, digits, number) for number in range(key_count)]
+        self._numbers = {key: number for number, key in enumerate(self.keys)}
+        self._run_id = bytes.fromhex(plan.run_id)
+        self.value_tail = self._run_id.ljust(plan.val_size - STAMP_BYTES, b"x")
+        # All puts have the same layout, so one is serialized by joining its pieces.
+        self._before_key = b"\x0a" + encode_varint(len(self.keys[0]))
+        self._before_value = b"\x12" + encode_varint(STAMP_BYTES + len(self.value_tail))
+
+    def key_range(self, keys: range, *, is_prefix: bool = False) -> tuple[bytes, bytes]:
+        """Returns the (key, range_end) of a request for adjacent keys, or for the whole prefix."""
+        if is_prefix:
+            return self.prefix, prefix_end(self.prefix)
+        if len(keys) == 1:
+            return self.keys[keys[0]], b""
+        return self.keys[keys[0]], self.keys[keys[-1]] + b"\0"
+
+    def put(self, key: int, stamp: int) -> bytes:
+        """Returns a serialized PutRequest."""
+        return b"".join((self._before_key, self.keys[key], self._before_value, stamp.to_bytes(8), self.value_tail))
+
+    def transaction(self, verb: int, key: int, stamp: int, revision: int) -> bytes:
+        """Returns the serialized TxnRequest that an API server sends: it changes the key only if it has this revision."""
+        name = self.keys[key]
+        if verb == DELETE:
+            change = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=name))
+        else:
+            value = stamp.to_bytes(STAMP_BYTES) + self.value_tail
+            change = pb.RequestOp(request_put=pb.PutRequest(key=name, value=value))
+        # A create reads nothing if it fails. kine recognizes each kind of write by such details.
+        failure = [] if verb == CREATE else [pb.RequestOp(request_range=pb.RangeRequest(key=name))]
+        compare = pb.Compare(key=name, target=pb.Compare.MOD, result=pb.Compare.EQUAL, mod_revision=revision)
+        return pb.TxnRequest(compare=[compare], success=[change], failure=failure).SerializeToString()
+
+    def parse_events(self, body: bytes) -> list[Event] | None:
+        """Parses the end of a WatchResponse. Returns None if it contains anything but events."""
+        try:
+            response = pb.WatchResponse.FromString(body)
+        except DecodeError:
+            return None
+        if len(response.ListFields()) != 1:
+            return None
+        return self.convert(response.events)
+
+    def convert(self, events: Sequence[Any]) -> list[Event]:
+        """Converts protobuf events."""
+        converted: list[Event] = []
+        for event in events:
+            kv = event.kv
+            name, revision, value = kv.key, kv.mod_revision, kv.value
+            key: int | str | None = self._numbers.get(name)
+            if event.type == _DELETE_EVENT:
+                verb, stamp = DELETE, DAMAGED if value else FOREIGN
+            else:
+                verb = CREATE if kv.create_revision == revision else UPDATE
+                stamp = self._read_stamp(value)
+            if key is None:
+                key = name.decode(errors="backslashreplace")
+                if not name.startswith(self.prefix):  # no watcher has asked for it
+                    stamp = DAMAGED
+            previous_revision = previous_stamp = 0
+            if event.HasField("prev_kv"):
+                previous = event.prev_kv
+                previous_revision = previous.mod_revision
+                previous_stamp = self._read_stamp(previous.value) if previous.key == name else DAMAGED
+            converted.append((revision, key, verb, stamp, previous_revision, previous_stamp))
+        return converted
+
+    def _read_stamp(self, value: bytes) -> int:
+        if value[STAMP_BYTES:] == self.value_tail:
+            return int.from_bytes(value[:STAMP_BYTES]) or DAMAGED
+        return DAMAGED if value[STAMP_BYTES:HEADER_BYTES] == self._run_id else FOREIGN

@@ -1,0 +1,171 @@
+"""The driver.Driver for etcd."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Sequence
+from functools import partial
+
+from kvcluster import pb
+from kvcluster.bench.cleanup import find_other_key
+from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
+from kvcluster.bench.driver import Deliveries, DriverContext, Read, ReadDone, Watcher, Write, WriteDone
+from kvcluster.bench.environment import STATUS
+from kvcluster.bench.etcd.codec import Codec
+from kvcluster.bench.etcd.failover import find_other_endpoint
+from kvcluster.bench.etcd.watchers import EtcdWatchers
+from kvcluster.bench.etcd.writing import EtcdWriter
+from kvcluster.bench.model import Readers, Watchers, Writers
+from kvcluster.bench.permissions import check_permissions
+from kvcluster.bench.workloads.unary import RANGE
+from kvcluster.client import prefix_end
+from kvcluster.wire import Outcome
+
+MOVE_LEADER = "/etcdserverpb.Maintenance/MoveLeader"
+COMPACT = "/etcdserverpb.KV/Compact"
+
+
+def make_driver(context: DriverContext) -> EtcdDriver:
+    return EtcdDriver(context)
+
+
+class EtcdDriver:
+    """Each administrative request has a new connection, because an older one's auth token may have expired."""
+
+    keeps_stamps = False
+    transport = ""
+
+    def __init__(self, context: DriverContext) -> None:
+        self._context = context
+        self._plan = context.plan
+        self._codec = Codec(context.plan, context.model.data.keys)
+        self._writers: list[EtcdWriter] = []
+        self._watchers: EtcdWatchers | None = None
+        self._read_channels: list[BenchChannel] = []
+
+    async def set_up(self) -> None:
+        await check_permissions(self._plan)
+        actions = {incident.action for incident in self._context.model.incidents}
+        if "compaction" in actions and not self._plan.yes and (other := await find_other_key(self._plan)):
+            raise LoadError(f"a compaction discards the history of all keys, and {other}; pass --yes to compact it")
+        if "leader-change" in actions:
+            async with self._connect_to_all() as channels:
+                await self._find_transfer(channels)
+
+    async def open_writer(self, writers: Writers, done: WriteDone) -> Write:
+        writer = EtcdWriter(self._context, writers, self._codec, done)
+        self._writers.append(writer)
+        await writer.connect()
+        return writer.write
+
+    async def open_reader(self, readers: Readers, done: ReadDone) -> Read:
+        if readers.connections_of:
+            assert self._watchers is not None
+            channels = list(self._watchers.channels.values())
+        else:
+            channels = await open_channels(self._plan, readers.conns)
+            self._read_channels += channels
+            for channel in channels:
+                channel.channel.on_lost = self._context.interrupt
+
+        def send(ticket: int, request: pb.RangeRequest) -> None:
+            connection = channels[ticket % len(channels)].connection
+            connection.call_unary(RANGE, request.SerializeToString(), partial(on_response, ticket, request))
+
+        def on_response(ticket: int, request: pb.RangeRequest, outcome: Outcome) -> None:
+            if outcome.code:
+                done(ticket, f"{outcome.details or 'no message'} (code {outcome.code})")
+            elif request.limit and (page := pb.RangeResponse.FromString(outcome.payload)).more and page.kvs:
+                # As in an API server, the next page begins after the last key, at the revision of the first page.
+                request.key = page.kvs[-1].key + b"\0"
+                request.revision = request.revision or page.header.revision
+                send(ticket, request)
+            else:
+                done(ticket, None)
+
+        def read(ticket: int, key: int) -> None:
+            request = pb.RangeRequest(key=self._codec.keys[key], serializable=not readers.consistent)
+            if readers.request == "list":
+                request.key = self._codec.prefix
+                request.range_end = prefix_end(self._codec.prefix)
+                request.limit = readers.page_size
+            send(ticket, request)
+
+        return read
+
+    def open_watchers(self, group: Watchers, watchers: Sequence[Watcher], deliveries: Deliveries) -> EtcdWatchers:
+        self._watchers = EtcdWatchers(self._context, group, watchers, deliveries, self._codec, self.revision)
+        return self._watchers
+
+    async def revision(self) -> int:
+        # A read gives the revision to every user; in etcd 3.6 a status request requires the root role.
+        request = pb.RangeRequest(key=self._codec.keys[0]).SerializeToString()
+        async with self._connect() as channel:
+            response = await self._call(channel, RANGE, request, "reading the revision")
+        return int(pb.RangeResponse.FromString(response).header.revision)
+
+    async def compact(self) -> int:
+        """Also waits until the server has removed the old revisions."""
+        revision = await self.revision()
+        request = pb.CompactionRequest(revision=revision, physical=True).SerializeToString()
+        async with self._connect() as channel:
+            await self._call(channel, COMPACT, request, "the compaction")
+        return revision
+
+    async def change_leader(self) -> None:
+        async with self._connect_to_all() as channels:
+            leader, transferee_id = await self._find_transfer(channels)
+            request = pb.MoveLeaderRequest(targetID=transferee_id).SerializeToString()
+            await self._call(leader, MOVE_LEADER, request, "the leader change")
+
+    async def clean_up(self) -> None:
+        """Does nothing: as with every etcd workload, the keys stay unless the user passes `--delete` (cleanup.py)."""
+
+    async def close(self) -> None:
+        for writer in self._writers:
+            await writer.close()
+        for channel in self._read_channels:
+            channel.close()
+
+    @contextlib.asynccontextmanager
+    async def _connect(self) -> AsyncIterator[BenchChannel]:
+        """Connects to the first endpoint, or to another one if the first has failed."""
+        try:
+            (channel,) = await open_channels(self._plan, 1)
+        except LoadError:
+            if len(self._plan.endpoints) == 1:
+                raise
+            _, channel = await find_other_endpoint(self._plan, 0)
+        with contextlib.closing(channel):
+            yield channel
+
+    @contextlib.asynccontextmanager
+    async def _connect_to_all(self) -> AsyncIterator[list[BenchChannel]]:
+        channels = await open_channels(self._plan, len(self._plan.endpoints))
+        try:
+            yield channels
+        finally:
+            for channel in channels:
+                channel.close()
+
+    async def _find_transfer(self, channels: Sequence[BenchChannel]) -> tuple[BenchChannel, int]:
+        """Returns the channel to the leader, and the ID of another voting member among the endpoints."""
+        statuses = []
+        for channel in channels:
+            statuses.append(pb.StatusResponse.FromString(await self._call(channel, STATUS, b"", "a status request")))
+        for channel, status in zip(channels, statuses, strict=True):
+            if status.header.member_id == status.leader:
+                for other in statuses:
+                    if other.header.member_id != status.leader and not other.isLearner:
+                        return channel, other.header.member_id
+        raise LoadError(
+            "the scenario leader-change needs the leader and another voting member among the endpoints: "
+            "list all members of a cluster that has several"
+        )
+
+    async def _call(self, channel: BenchChannel, path: str, request: bytes, description: str) -> bytes:
+        outcome = await channel.call(path, request, self._plan.timeout_s)
+        if not outcome.ok:
+            endpoint = channel.channel.endpoint
+            raise LoadError(f"{description} failed at {endpoint}: {outcome.details} (code {outcome.code})")
+        return outcome.payload

@@ -1,0 +1,178 @@
+"""The connections of one worker's watchers. If a member fails, its streams move to another one."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from functools import partial
+
+from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
+from kvcluster.bench.driver import Deliveries, DriverContext, Watcher
+from kvcluster.bench.etcd.codec import Codec
+from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint
+from kvcluster.bench.etcd.stream import StreamContext, WatchStream
+from kvcluster.bench.model import Watchers
+from kvcluster.support.process.tasks import Tasks
+from kvcluster.wire import CLIENT_LIMITS, Outcome, codes
+
+SLOW_WINDOW_BYTES = 256 * 1024
+"""The HTTP/2 window of a slow stream. It is small, so that the backlog is in the server and not in the load tester."""
+CONFIRMATIONS_PER_S = 1000
+"""A server may take longer than the plan's timeout for many watchers, if it confirms at least this many in a second."""
+
+
+class EtcdWatchers:
+    """A driver.WatchGroup. `read_revision` returns the server's current revision.
+
+    Attributes:
+        channels: The open connections, by their number in the whole group.
+    """
+
+    def __init__(
+        self,
+        context: DriverContext,
+        group: Watchers,
+        watchers: Sequence[Watcher],
+        deliveries: Deliveries,
+        codec: Codec,
+        read_revision: Callable[[], Awaitable[int]],
+    ) -> None:
+        self.channels: dict[int, BenchChannel] = {}
+        self._context = context
+        self._group = group
+        self._watchers = watchers
+        self._read_revision = read_revision
+        self._shared = StreamContext(
+            group=group, codec=codec, deliveries=deliveries, on_confirmed=self._on_confirmed, on_error=self._on_error
+        )
+        self._layout: dict[int, list[Sequence[Watcher]]] = {}
+        """The watchers of each stream, by the number of its connection."""
+        for first in range(0, len(watchers), group.per_stream):
+            stream_number = watchers[first].number // group.per_stream
+            number = stream_number * min(group.conns, group.streams) // group.streams
+            self._layout.setdefault(number, []).append(watchers[first : first + group.per_stream])
+        self._streams: dict[int, list[WatchStream]] = {}
+        self._moved: set[int] = set()
+        self._read_rate: float | None = None
+        self._tasks = Tasks()
+        self._confirmed: asyncio.Future[None] | None = None
+        """It exists while `connect` waits for the confirmations."""
+
+    async def connect(self) -> None:
+        plan = self._context.plan
+        # The watchers name their first revision, because the header of a proxy's confirmation need not have the store's.
+        if not self._watchers[0].revision:
+            revision = await self._read_revision()
+            for watcher in self._watchers:
+                watcher.start_after(revision)
+        actions = {incident.action for incident in self._context.model.incidents if incident.affects(self._group)}
+        limits = CLIENT_LIMITS
+        if self._group.read_rate is not None or "slow" in actions:
+            limits = replace(CLIENT_LIMITS, stream_window_bytes=SLOW_WINDOW_BYTES)
+
+        async def open_connection(number: int) -> None:
+            (channel,) = await open_channels(plan, 1, offset=number, limits=limits)
+            self._open_streams(number, channel)
+
+        self._confirmed = confirmed = asyncio.get_running_loop().create_future()
+        try:
+            async with asyncio.TaskGroup() as connecting:
+                for number in self._layout:
+                    connecting.create_task(open_connection(number))
+        except* LoadError as failures:
+            confirmed.cancel()
+            raise failures.exceptions[0] from None
+        if self._group.progress_request_s:
+            self._tasks.start(self._request_progress())
+        if self._read_rate is not None:  # a slow stream reads its confirmations slowly, too
+            confirmed.cancel()
+            return
+        try:
+            async with asyncio.timeout(max(plan.timeout_s, len(self._watchers) / CONFIRMATIONS_PER_S)):
+                await confirmed
+        except TimeoutError:
+            count = sum(watcher.is_confirmed for watcher in self._watchers)
+            raise LoadError(f"{count} of {len(self._watchers)} watchers were confirmed in time") from None
+
+    def disconnect(self, *, relist: bool = False) -> None:
+        for task in list(self._tasks):
+            task.cancel()
+        for number in list(self.channels):
+            self._close_connection(number)
+
+    def throttle(self, read_rate: float | None) -> None:
+        self._read_rate = read_rate
+        for stream in self._all_streams():
+            stream.throttle(read_rate)
+
+    def _all_streams(self) -> list[WatchStream]:
+        return [stream for streams in self._streams.values() for stream in streams]
+
+    def _open_streams(self, number: int, channel: BenchChannel) -> None:
+        self.channels[number] = channel
+        channel.channel.after_read = self._shared.deliveries.end_turn
+        channel.channel.on_lost = partial(self._on_lost, number)
+        streams = self._streams[number] = []
+        for watchers in self._layout[number]:
+            try:
+                streams.append(WatchStream(self._shared, channel, watchers, partial(self._on_end, number)))
+            except ConnectionError as error:
+                raise LoadError(f"{channel.channel.endpoint}: {error}") from error
+            streams[-1].throttle(self._read_rate)
+
+    def _close_connection(self, number: int) -> None:
+        for stream in self._streams.pop(number):
+            stream.close()
+        self.channels.pop(number).close()
+
+    async def _request_progress(self) -> None:
+        while True:
+            await asyncio.sleep(self._group.progress_request_s)
+            for stream in self._all_streams():
+                stream.request_progress()
+
+    def _on_confirmed(self) -> None:
+        if self._confirmed is None or self._confirmed.done():
+            return
+        if all(watcher.is_confirmed for watcher in reversed(self._watchers)):
+            self._confirmed.set_result(None)
+
+    def _fail_connect(self, message: str) -> bool:
+        """Lets `connect` fail, if it is waiting. Returns whether it was."""
+        if self._confirmed is None or self._confirmed.done():
+            return False
+        self._confirmed.set_exception(LoadError(message))
+        return True
+
+    def _on_error(self, message: str) -> None:
+        if not self._fail_connect(message):
+            self._context.fail(message)
+
+    def _on_end(self, number: int, outcome: Outcome) -> None:
+        reason = f"a watch stream ended: {outcome.details} (code {outcome.code})"
+        if outcome.code == codes.UNAVAILABLE:
+            self._on_lost(number, reason)
+        elif not self._fail_connect(reason):
+            self._context.interrupt(reason)
+
+    def _on_lost(self, number: int, reason: str) -> None:
+        if number not in self.channels or self._fail_connect(reason):
+            return
+        if not can_fail_over(self._context) or number in self._moved:
+            self._context.interrupt(reason)
+            return
+        self._moved.add(number)
+        self._close_connection(number)
+        for watchers in self._layout[number]:
+            for watcher in watchers:
+                watcher.is_confirmed = False
+        self._context.member_failed(number % len(self._context.plan.endpoints), reason)
+        self._tasks.start(self._move(number))
+
+    async def _move(self, number: int) -> None:
+        try:
+            _, channel = await find_other_endpoint(self._context.plan, number)
+            self._open_streams(number, channel)
+        except LoadError as error:
+            self._context.interrupt(str(error))

@@ -90,6 +90,9 @@ class Cache:
     Args:
         adds_topology_labels: Whether a binding copies the node's zone and region labels to the pod (the gate
             PodTopologyLabelsAdmission). An assumed pod must equal the bound pod, or its node changes twice.
+        records_all_changes: Whether every new version of a node or a pod invalidates the cached results for its node. That is
+            needed for a third-party plugin with `sign`, which may read any field. Otherwise only the fields count that the
+            built-in plugins read.
 
     Attributes:
         nodes: Immutable NodeInfos, by name.
@@ -102,7 +105,8 @@ class Cache:
         nominated: The nominated pods of each node.
     """
 
-    def __init__(self, *, adds_topology_labels: bool = True) -> None:
+    def __init__(self, *, adds_topology_labels: bool = True, records_all_changes: bool = False) -> None:
+        self._records_all_changes = records_all_changes
         self._adds_topology_labels = adds_topology_labels
         self.nodes: dict[str, NodeInfo] = {}
         self.index = NodeIndex()
@@ -120,7 +124,7 @@ class Cache:
     # ---- nodes ----
 
     def set_node(self, node: dict[str, Any]) -> bool:
-        """Adds or updates a node. Returns False if no change is relevant to a plugin."""
+        """Adds or updates a node. Returns False if no change is a reason to retry unschedulable pods."""
         name = node["metadata"]["name"]
         known = self.nodes.get(name)
         info = self.nodes[name] = NodeInfo(node, known)
@@ -133,6 +137,8 @@ class Cache:
         slot = self.index.replace(info, is_same_node=is_same)
         if not is_same:
             self._record_node_change(name, slot)
+        elif self._records_all_changes:
+            self.invalidate_node(name)
         return not is_same
 
     def invalidate_node(self, name: str) -> None:
@@ -217,7 +223,7 @@ class Cache:
     def refresh(self, key: PodKey, pod: dict[str, Any]) -> bool:
         """Stores a new version of a pod if nothing that plugins use has changed. Otherwise returns False."""
         known = self.pods.all.get(key)
-        if known is None or not known.refresh(pod):
+        if known is None or self._records_all_changes or not known.refresh(pod):
             return False
         self._assumed.pop(key, None)
         return True

@@ -131,6 +131,7 @@ class Attempt:
         feasible: The nodes on which the pod fits.
         rejected: The other nodes that were filtered, by status.
         sampled: The number of nodes that were examined to find a sample of the feasible nodes, or 0 without sampling.
+        scores: For each plugin, the feasible nodes by their weighted score. None if the nodes were not scored.
     """
 
     def __init__(self) -> None:
@@ -143,6 +144,7 @@ class Attempt:
         self.feasible: NodeSet = 0
         self.rejected: dict[Status, NodeSet] = {}
         self.sampled = 0
+        self.scores: dict[str, dict[int, NodeSet]] | None = None
 
     @property
     def local_key(self) -> Hashable:
@@ -161,9 +163,9 @@ class SchedulingCycle:
         self._pick = pick
         self._plugins = PluginTable(profile, cache)
         self._has_node_affinity = any(name == "NodeAffinity" for name, _ in profile.points["pre_filter"])
-        # The position in `in_zone_order` at which the next sample starts, and at which the last one started.
+        # The position in `in_zone_order` at which the next sample starts.
         self._sample_start = 0
-        self._last_sample_start = 0
+        self._last_attempt = Attempt()
         self._last_prepared: list[Hashable] = []
         # The last result for each node with nominated pods, for the pods with one `local_key`.
         self._nominated_key: Hashable = None
@@ -218,7 +220,7 @@ class SchedulingCycle:
                 None, {}, "no nodes available to schedule pods", tuple(self._profile.weights), equivalence_key=()
             )
         attempt = self._search(pod, self._sample_start)
-        self._last_sample_start = self._sample_start
+        self._last_attempt = attempt
         self._sample_start = (self._sample_start + attempt.sampled) % len(nodes)
         if not attempt.feasible:
             return self._reject(attempt, pod)
@@ -226,7 +228,8 @@ class SchedulingCycle:
         nominated = self._cache.nominated_node(pod.key)
         if attempt.feasible & index.set_of(nominated):
             return ScheduleResult(nominated, attempt.state)
-        best = find_best(attempt.feasible, self._score(attempt, pod).values())
+        attempt.scores = self._score(attempt, pod)
+        best = find_best(attempt.feasible, attempt.scores.values())
         slot = nth_slot(best, self._pick(best.bit_count()))
         return ScheduleResult(index.node_at(slot).name, attempt.state)
 
@@ -236,8 +239,11 @@ class SchedulingCycle:
         If an uncached plugin scores the nodes, all feasible nodes are returned. Raises PluginFailure.
         """
         index = self._cache.index
-        attempt = self._search(pod, self._last_sample_start)
-        by_plugin = self._score(attempt, pod)
+        # The plugins are not called again, because one with a state of its own could contradict the decision.
+        attempt = self._last_attempt
+        if attempt.scores is None:  # the nominated node was chosen without scoring
+            attempt.scores = self._score(attempt, pod)
+        by_plugin = attempt.scores
         slots = [index.slots[node_name]]
         others = attempt.feasible & ~index.set_of(node_name)
         if self._profile.uncached["score"]:
@@ -287,6 +293,8 @@ class SchedulingCycle:
 
         for plugin in self._plugins.cached:
             signature = call_plugin(plugin.name, plugin.sign, pod)
+            if not plugin.is_built_in:
+                call_plugin(plugin.name, hash, signature)  # so that the error for a list or a dict names the plugin
             if plugin.reads_cluster:
                 signature = signature, identity
             elif not plugin.is_built_in:

@@ -44,6 +44,8 @@ def find_problems(plugin: object) -> Iterator[str]:
             yield f"has an async method {name!r}, which must be synchronous; do I/O in 'prepare'"
         if name in PREREQUISITES and not hasattr(plugin, PREREQUISITES[name]):
             yield f"has a method {name!r}, which is never called without {PREREQUISITES[name]!r}"
+    if "pre_score" in present and "sign" in present:
+        yield "has a method 'pre_score', which is never called together with 'sign'; remove one of them"
     if EXTENSION_POINTS.keys().isdisjoint(present) and not isinstance(plugin, ClusterPlugin):
         yield f"implements no extension point; expected one of: {', '.join(EXTENSION_POINTS)}"
 

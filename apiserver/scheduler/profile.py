@@ -64,6 +64,7 @@ class SchedulingProfile:
         uncached: The same for the plugins without `sign`, whose results are not cached.
         order: The names of the plugins at the extension points for which an order is given.
         is_built_in: Whether there are no third-party plugins.
+        caches_third_party_results: Whether a third-party plugin has `sign`.
     """
 
     def __init__(
@@ -84,6 +85,9 @@ class SchedulingProfile:
         self.weights: dict[str, int] = {}
         self.normalizers: dict[str, Callable[..., None]] = {}
         self.is_built_in = all(is_built_in(plugin) for plugin, _ in self.plugins)
+        self.caches_third_party_results = any(
+            hasattr(plugin, "sign") and not is_built_in(plugin) for plugin, _ in self.plugins
+        )
         for plugin, weight in self.plugins:
             self._add(plugin, weight)
         for point, names in self.order.items():

@@ -99,7 +99,10 @@ class Scheduler:
         first = next(iter(self.profiles.values()))
         if any(p.points["sort_key"][0][0] != first.points["sort_key"][0][0] for p in self.profiles.values()):
             raise PluginError("all profiles share one queue, so they need the same sort_key plugin")
-        self.cache = Cache(adds_topology_labels=self._features.enabled["PodTopologyLabelsAdmission"])
+        self.cache = Cache(
+            adds_topology_labels=self._features.enabled["PodTopologyLabelsAdmission"],
+            records_all_changes=any(profile.caches_third_party_results for profile in self.profiles.values()),
+        )
         self.queue = SchedulingQueue(
             self._clock,
             self._sort_key,

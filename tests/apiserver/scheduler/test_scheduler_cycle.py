@@ -108,7 +108,7 @@ class HighScore:
     [
         (Raising(), "plugin Raising: RuntimeError: boom"),
         (NoStatus(), "plugin NoStatus: filter returned None, which is not a Status"),
-        (Unhashable(), "TypeError: unhashable type: 'list'"),
+        (Unhashable(), "plugin Unhashable: TypeError: unhashable type: 'list'"),
         (HighScore(), "plugin HighScore: score 1000 of node a is not between 0 and 100"),
     ],
     ids=lambda value: getattr(value, "name", ""),

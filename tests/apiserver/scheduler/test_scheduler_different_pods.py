@@ -22,6 +22,7 @@ from apiserver.scheduler import (
 from apiserver.scheduler.plugins import ImageLocality
 from tests import builders
 from tests.apiserver.scheduler.configurations import HEADER
+from tests.apiserver.scheduler.conftest import add_node, pod_with_cpu, unscheduled_because
 from tests.apiserver.scheduler.reference import HOSTNAME, PREFERRED, REQUIRED, ZONE
 from tests.call_counter import CountedCalls
 
@@ -273,3 +274,62 @@ def test_node_names_are_not_enforced_without_node_affinity():
     pod = make_pod("p", affinity={"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": [term]}}})
     (placement,) = simulate(make_nodes(1), [pod], SchedulerConfig((ProfileConfig(disabled=("NodeAffinity",)),)))
     assert placement.node == "n0"
+
+
+class AvoidsMarkedNodes:
+    """Rejects a node if the word "marked" occurs in any field of the node or of its pods."""
+
+    name = "AvoidsMarkedNodes"
+
+    def sign(self, pod):
+        return None
+
+    def filter(self, state, pod, node):
+        objects = [node.node, *(other.pod for other in node.pods.values())]
+        return unschedulable("the node is marked") if "'marked'" in repr(objects) else SUCCESS
+
+
+class RejectsAllPods:
+    """Runs after AvoidsMarkedNodes, so that its result stays cached: no pod changes the node."""
+
+    name = "RejectsAllPods"
+
+    def filter(self, state, pod, node):
+        return unschedulable("the node is not marked")
+
+
+@pytest.mark.parametrize(
+    ("resource", "name", "patch", "subresource"),
+    [
+        ("nodes", "a", {"status": {"nodeInfo": {"kernelVersion": "marked"}}}, "status"),
+        ("pods", "bound", {"metadata": {"annotations": {"note": "marked"}}}, ""),
+        ("pods", "bound", {"status": {"reason": "marked"}}, "status"),
+    ],
+)
+async def test_a_third_party_plugin_sees_changes_that_no_built_in_plugin_reads(
+    api, client, run, eventually, resource: str, name: str, patch: Object, subresource: str
+):
+    await add_node(client, "a")
+    await client.create("pods", pod_with_cpu("bound", nodeName="a"))
+    scheduler = run(AvoidsMarkedNodes(), RejectsAllPods())
+    await client.create("pods", pod_with_cpu("first"))
+    await eventually(lambda: "the node is not marked" in unscheduled_because(api, "first"))
+
+    namespace = "default" if resource == "pods" else ""
+    await client.patch(resource, name, patch, namespace=namespace, subresource=subresource)
+    await eventually(lambda: not AvoidsMarkedNodes().filter({}, None, scheduler.cache.nodes["a"]).ok)
+    await client.create("pods", pod_with_cpu("second"))
+    await eventually(lambda: unscheduled_because(api, "second"))
+    assert "the node is marked" in unscheduled_because(api, "second")
+
+
+def test_a_simulation_explains_a_decision_with_the_scores_that_made_it():
+    class Countdown:
+        name = "Countdown"
+        remaining = [100, 0]
+
+        def score(self, state, pod, node):
+            return self.remaining.pop()
+
+    [placement] = simulate(make_nodes(2), [make_pod("web")], SchedulerConfig(plugins=[Countdown]))
+    assert placement.why == "better than n0: Countdown +100"

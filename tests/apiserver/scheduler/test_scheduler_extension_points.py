@@ -59,6 +59,7 @@ def test_helper_methods_are_accepted(helper: str):
         ({"sign": succeed, "close": succeed_later}, "implements no extension point"),
         ({"filter": succeed_later}, "async method 'filter', which must be synchronous"),
         ({"track": succeed}, "'track', which is never called without 'sign'"),
+        ({"sign": succeed, "pre_score": succeed}, "'pre_score', which is never called together with 'sign'"),
         ({"filter": succeed, "normalize_scores": succeed}, "never called without 'score'"),
     ],
 )

@@ -96,7 +96,7 @@ class Codec:
             previous_revision = previous_stamp = 0
             if event.HasField("prev_kv"):
                 previous = event.prev_kv
-                previous_revision = previous.mod_revision
+                previous_revision = previous.mod_revision or -1  # 0 would mean that there is no prev_kv
                 previous_stamp = self._read_stamp(previous.value) if previous.key == name else DAMAGED
             converted.append((revision, key, verb, stamp, previous_revision, previous_stamp))
         return converted

@@ -1,0 +1,46 @@
+"""A proxy makes one random change to a watch stream of etcd. The run fails if, and only if, the change breaks a guarantee."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from kvcluster import AsyncCluster
+from kvcluster.bench import Plan
+from kvcluster.bench.model import DataSet, Model, Watchers, Writers
+from tests.kvcluster.bench.lies import Liar
+from tests.kvcluster.bench.lying_etcd import ETCD, lying_etcd
+from tests.kvcluster.bench.lying_runs import SEEDS, WRITES, check_all_changes, run_with
+
+pytestmark = pytest.mark.integration
+
+
+async def run_behind_a_liar(liar: Liar, random: Random) -> str | None:
+    count = random.choice([1, 2, 4])
+    transactions = random.random() < 0.5
+    delete_after = random.choice([None, 1]) if transactions else None
+    model = Model(
+        data=DataSet(keys=5, preloaded=random.choice([0, 5])),
+        writers=(Writers(clients=random.choice([1, 4]), transactions=transactions, delete_after=delete_after),),
+        watchers=(
+            Watchers(
+                count=count,
+                per_stream=random.choice([1, count]),
+                prev_kv="prev_kv" in liar.change or random.random() < 0.5,
+            ),
+        ),
+    )
+    async with (
+        AsyncCluster(members=1) as cluster,
+        lying_etcd(await cluster.listen(), liar, victim=random.randrange(count)) as url,
+    ):
+        plan = Plan(
+            workload="watch", endpoints=[url], model=model, put_total=WRITES, val_size=random.choice([8, 64, 500])
+        )
+        return await run_with(liar, plan)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_every_lie_is_reported_and_no_honest_run_fails(seed: int):
+    await check_all_changes(ETCD, seed, run_behind_a_liar)

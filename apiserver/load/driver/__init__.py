@@ -1,0 +1,15 @@
+"""The load tester's driver for Kubernetes: it runs the model of kvcluster/bench/model.py against any API server.
+
+    driver      sets a run up, and cleans up after it       servers     addresses, credentials and requests
+    objects     the objects of a run, and their selectors   pods        keeps the pods of a run off real nodes
+    requests    writes and reads, through bounded pools     reflector   watchers that behave like client-go's
+    contents    checks the object of an event               stream      the connection of one watch
+    encodings   JSON and protobuf
+
+kvcluster/bench loads this package by name, and only for a test of Kubernetes.
+"""
+
+from apiserver.load.driver.driver import KubernetesDriver as make_driver
+from apiserver.load.driver.servers import fetch_text
+
+__all__ = ["fetch_text", "make_driver"]

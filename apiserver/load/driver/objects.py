@@ -1,0 +1,118 @@
+"""The objects of a run. All are made from one manifest, and key k of the model is the object `bench-<run>-<k>`.
+
+The id of the run is in each name, so a run never touches an object that it has not created. It is also in a label, by which
+the objects are deleted. An annotation holds the stamp of the last write. An update is a merge patch of that annotation, which
+works for every kind.
+"""
+
+from __future__ import annotations
+
+from copy import deepcopy
+from typing import Any
+
+from apiserver.client import Object
+from apiserver.load.driver.pods import keep_off_nodes, unreal_node_name
+from kvcluster.bench import LoadError
+from kvcluster.bench.model import Model, Watched
+
+RUN_LABEL = "kvcluster-load"
+SHARD_LABEL = "kvcluster/shard"
+STAMP_ANNOTATION = "kvcluster/written"
+PADDING_ANNOTATION = "kvcluster/padding"
+
+BUILT_IN_MANIFESTS: dict[str, Object] = {
+    "configmaps": {"apiVersion": "v1", "kind": "ConfigMap"},
+    "secrets": {"apiVersion": "v1", "kind": "Secret"},
+    "leases": {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "spec": {}},
+    "pods": {"apiVersion": "v1", "kind": "Pod", "spec": {"containers": [{"name": "none", "image": "none"}]}},
+}
+
+
+class RunObjects:
+    """Builds the objects of one run, and the selectors for them. Raises LoadError if the data set is invalid.
+
+    Attributes:
+        template: What all objects have in common.
+        field_path: The field that has the shard of an object, or [] if no watcher selects by a field.
+    """
+
+    def __init__(self, model: Model, run_id: str, padding_bytes: int) -> None:
+        data = model.data
+        if data.manifest is None and data.resource not in BUILT_IN_MANIFESTS:
+            names = ", ".join(BUILT_IN_MANIFESTS)
+            raise LoadError(f"resource must be one of {names}, not {data.resource!r}; any other kind needs a manifest")
+        self.template = _build_template(data.manifest or BUILT_IN_MANIFESTS[data.resource], run_id, padding_bytes)
+        self.run_selector = f"{RUN_LABEL}={run_id}"
+        self.field_path: list[str] = []
+        if any(group.watched == "field" for group in model.watchers):
+            self.field_path = data.field_path.split(".")
+            if self.field_path[0] in ("metadata", "status"):
+                raise LoadError(f"field_path must not be in the {self.field_path[0]}; `watched: key` selects by name")
+        self._data = data
+        self._prefix = f"bench-{run_id[:8]}-"
+
+    def name(self, key: int) -> str:
+        return f"{self._prefix}{key}"
+
+    def find_key(self, name: str) -> int | None:
+        """Returns the key of an object of this run, and None for any other name."""
+        number = name.removeprefix(self._prefix)
+        if not (number.isascii() and number.isdigit() and len(number) < 20):
+            return None
+        key = int(number)
+        return key if key < self._data.keys and self.name(key) == name else None
+
+    def build(self, key: int, stamp: int) -> Object:
+        """Returns the object to create. It shares its unchanged parts with the template."""
+        shard = key % self._data.shards
+        obj = _with_field(self.template, ["metadata", "name"], self.name(key))
+        obj = _with_field(obj, ["metadata", "labels", SHARD_LABEL], str(shard))
+        obj = _with_field(obj, ["metadata", "annotations", STAMP_ANNOTATION], str(stamp))
+        if self.field_path:
+            obj = _with_field(obj, self.field_path, _field_value(shard))
+        return obj
+
+    @staticmethod
+    def build_patch(stamp: int) -> Object:
+        return {"metadata": {"annotations": {STAMP_ANNOTATION: str(stamp)}}}
+
+    def selector(self, watched: Watched, keys: range) -> dict[str, str]:
+        """Returns the query parameters that select the keys of a watcher."""
+        if watched == "key":
+            return {"fieldSelector": f"metadata.name={self.name(keys.start)}"}
+        if watched == "label":
+            return {"labelSelector": f"{SHARD_LABEL}={keys.start}"}
+        if watched == "field":
+            return {"fieldSelector": f"{self._data.field_path}={_field_value(keys.start)}"}
+        return {}
+
+
+def _field_value(shard: int) -> str:
+    """The field is usually spec.nodeName, so its value is never the name of a real node, whatever the field is."""
+    return unreal_node_name(str(shard))
+
+
+def _build_template(manifest: Object, run_id: str, padding_bytes: int) -> Object:
+    """Of the manifest's metadata, only labels and annotations are kept. Owners or finalizers would hinder the cleanup."""
+    template = deepcopy(manifest)
+    if not all(isinstance(template.get(name), str) and template[name] for name in ("apiVersion", "kind")):
+        raise LoadError("the manifest needs an apiVersion and a kind")
+    template.pop("status", None)
+    try:
+        metadata = template.get("metadata") or {}
+        template["metadata"] = {
+            "labels": {**(metadata.get("labels") or {}), RUN_LABEL: run_id},
+            "annotations": {**(metadata.get("annotations") or {}), PADDING_ANNOTATION: "x" * padding_bytes},
+        }
+        keep_off_nodes(template)
+    except (AttributeError, TypeError):
+        raise LoadError("the manifest's metadata, labels, annotations and nodeSelector must be mappings") from None
+    return template
+
+
+def _with_field(obj: Any, path: list[str], value: str) -> Object:
+    """Returns a copy of `obj` in which a field is set. Only the mappings on the path are copied."""
+    copy = dict(obj) if isinstance(obj, dict) else {}
+    name, *rest = path
+    copy[name] = _with_field(copy.get(name), rest, value) if rest else value
+    return copy

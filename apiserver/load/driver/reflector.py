@@ -1,0 +1,387 @@
+"""Watchers that behave like client-go's reflector, and report all that they receive to the engine.
+
+    SYNC ──▶ WATCH ──▶ the watch ends ──────────────────────────────────▶ WATCH from the last resourceVersion
+     ▲                    │ with an error such as 410, or within a second and without an event
+     └──── backoff ◀──────┘
+
+A sync is a consistent list in pages, or a watch that begins with the existing objects (watch-list). A watch that cannot be
+opened, or that is rejected with 429, is retried after a backoff, without a new sync.
+
+apiserver.client.Reflector does the same for one controller. It decodes each event for itself, and tells nobody about bookmarks,
+terminated watches or relists, so it can neither be checked nor be run 5,000 times in one process.
+
+Upstream: client-go's tools/cache/reflector.go and tools/pager.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from http import HTTPStatus
+
+from apiserver.client import INITIAL_EVENTS_END, LoopClock
+from apiserver.client.reflector import SHORT_WATCH_S, WATCH_TIMEOUT_S, ReflectorBackoff
+from apiserver.load.driver.contents import VERBS, EventParser
+from apiserver.load.driver.encodings import ENCODINGS, JSON, DecodeError, revision_of
+from apiserver.load.driver.requests import Collection
+from apiserver.load.driver.servers import RequestError
+from apiserver.load.driver.stream import StreamError, WatchConnection
+from kvcluster.bench import LoadError
+from kvcluster.bench.driver import Deliveries, DriverContext, Watcher
+from kvcluster.bench.model import Watchers
+from kvcluster.support.process.tasks import Tasks
+
+MAX_STARTING = 100
+"""The most watchers of a worker that start at the same time, before the test. The others wait, and are not timed meanwhile.
+
+Thousands of TLS handshakes at once would time out in the load generator. During the test, all watchers act at once.
+"""
+MAX_FRAME_BYTES = 64 * 1024 * 1024
+"""Many times the largest object that an API server stores. A watch with a larger frame is closed."""
+THROTTLE_TICK_S = 0.05
+"""Slow watchers read in steps of this length."""
+
+
+class Reflectors:
+    """The watchers of one group in one worker: the engine's `WatchGroup`."""
+
+    collection: Collection
+    parser: EventParser
+
+    def __init__(
+        self,
+        context: DriverContext,
+        group: Watchers,
+        watchers: Sequence[Watcher],
+        deliveries: Deliveries,
+        find_collection: Callable[[], Awaitable[Collection]],
+    ) -> None:
+        self.context = context
+        self.group = group
+        self.deliveries = deliveries
+        self.encoding = ENCODINGS[group.encoding]
+        self.read_rate: float | None = None
+        self.is_before_test = group.connected
+        self.tasks = Tasks()
+        self._watchers = watchers
+        self._find_collection = find_collection
+        self._reflectors: list[Reflector] = []
+        self._must_relist = False
+        self._throttle_timer: asyncio.TimerHandle | None = None
+
+    async def connect(self) -> None:
+        if not self._reflectors:
+            self.collection = await self._find_collection()
+            try:
+                admitted = await self.collection.try_create(self.encoding)
+            except DecodeError as error:
+                raise LoadError(str(error)) from error
+            self.parser = EventParser(self.collection.objects, self.encoding, admitted)
+            self._reflectors = [Reflector(self, watcher) for watcher in self._watchers]
+        slots = asyncio.Semaphore(MAX_STARTING if self.is_before_test else len(self._reflectors))
+
+        async def start(reflector: Reflector) -> None:
+            async with slots:
+                await reflector.start(must_relist=self._must_relist)
+
+        await asyncio.gather(*(self.tasks.start(start(reflector)) for reflector in self._reflectors))
+        self.is_before_test = False
+        self._must_relist = False
+
+    def disconnect(self, *, relist: bool = False) -> None:
+        self._must_relist = self._must_relist or relist
+        for task in self.tasks:
+            task.cancel()
+        for reflector in self._reflectors:
+            reflector.stop()
+
+    def throttle(self, read_rate: float | None) -> None:
+        self.read_rate = read_rate
+        if self._throttle_timer is not None:
+            self._throttle_timer.cancel()
+        if read_rate is None:
+            for reflector in self._reflectors:
+                reflector.read_backlog(None)
+        elif read_rate:
+            self._read_slowly(time.monotonic(), 0, read_rate)
+
+    def _read_slowly(self, since_s: float, granted: int, read_rate: float) -> None:
+        due = int((time.monotonic() - since_s) * read_rate)
+        if due > granted:
+            for reflector in self._reflectors:
+                reflector.read_backlog(due - granted)
+        loop = asyncio.get_running_loop()
+        self._throttle_timer = loop.call_later(THROTTLE_TICK_S, self._read_slowly, since_s, due, read_rate)
+
+    def begin_turn(self) -> None:
+        """Has the deliveries measured after all sockets that are ready now have been read: once, not once for each socket."""
+        asyncio.get_running_loop().call_soon(self.deliveries.end_turn, self.deliveries.now_ns())
+
+
+class Reflector:
+    """One watcher. Its task opens and closes the watches, and the event loop passes their bytes to `_on_body`."""
+
+    def __init__(self, shared: Reflectors, watcher: Watcher) -> None:
+        self._shared = shared
+        self._watcher = watcher
+        self._selector = shared.collection.objects.selector(shared.group.watched, watcher.keys)
+        self._backoff = ReflectorBackoff(LoopClock(), random.random)
+        self._established: asyncio.Future[None]
+        self._connection: WatchConnection | None = None
+        self._must_sync = False
+        self._sync_began_s = 0.0
+        self._absent: int | None = None
+        """A preloaded key that the first sync lacks."""
+        self._backlog: deque[bytes] = deque()
+        """The frames that a slow watcher has received but not read. The socket is not read until they are gone."""
+        self._backlog_read = asyncio.Event()
+
+        # The state of the current watch.
+        self._partial = b""
+        self._initial_names: list[str] | None = None
+        """The objects of a watch-list so far, or None after its initial events."""
+        self._error: RequestError | None = None
+
+    async def start(self, *, must_relist: bool) -> None:
+        """Returns when the first watch is established. Raises LoadError if that is not possible before the test."""
+        self._must_sync = self._must_sync or must_relist or not self._watcher.revision
+        self._established = asyncio.get_running_loop().create_future()
+        self._shared.tasks.start(self._run())
+        await self._established
+        if self._absent is not None:
+            await self._check_absent(self._absent, self._watcher.since)
+            self._absent = None
+
+    def stop(self) -> None:
+        self._watcher.is_confirmed = False
+        self._sync_began_s = 0.0
+        self._backlog.clear()
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    async def _run(self) -> None:
+        shared = self._shared
+        began_s = time.monotonic()
+        while True:
+            try:
+                if self._must_sync:
+                    await self._sync()
+                else:
+                    await self._watch()
+            except (RequestError, DecodeError) as error:
+                status = error.status if isinstance(error, RequestError) else 0
+                is_announced = status in (HTTPStatus.GONE, HTTPStatus.TOO_MANY_REQUESTS)
+                is_overdue = time.monotonic() - began_s > shared.context.plan.timeout_s
+                if shared.is_before_test and not self._established.done() and (is_overdue or not is_announced):
+                    self._established.set_exception(LoadError(f"watch {shared.collection.path}: {error}"))
+                    return
+                if not is_announced:
+                    shared.context.fail(f"a watcher failed: {error}")
+                if status not in (0, HTTPStatus.TOO_MANY_REQUESTS):
+                    self._must_sync = True
+                await self._backoff.wait()
+
+    async def _sync(self) -> None:
+        """Reads the whole state. With a watch-list, it returns only when that watch has ended."""
+        shared = self._shared
+        if not self._sync_began_s:  # the time to sync includes the retries
+            self._sync_began_s = time.monotonic()
+        if shared.group.sync == "watch-list":
+            await self._watch(with_initial_events=True)
+            return
+        try:
+            await self._list(shared.group.page_size)
+        except RequestError as error:
+            if error.status != HTTPStatus.GONE:
+                raise
+            await self._list(0)  # the snapshot of the first page has been compacted
+
+    async def _list(self, page_size: int) -> None:
+        shared = self._shared
+        names: list[str] = []
+        revision = 0
+        pages = shared.collection.list_pages(
+            self._selector, shared.encoding, page_size=page_size, server=self._watcher.number
+        )
+        async for page in pages:
+            names += page.names
+            revision = page.revision
+        self._finish_sync(names, revision)
+
+    def _finish_sync(self, names: list[str], revision: int) -> None:
+        shared, watcher = self._shared, self._watcher
+        shared.deliveries.record_sync(time.monotonic() - self._sync_began_s)
+        self._sync_began_s = 0.0
+        self._must_sync = False
+        if watcher.since:
+            shared.context.count("relists")
+            watcher.skip_to(revision)
+        else:
+            watcher.start_after(revision)
+        listed = self._check_listed(names)
+        # Only before the test is it known which objects must exist.
+        if shared.is_before_test:
+            preloaded = range(watcher.keys.start, min(watcher.keys.stop, shared.context.model.data.preloaded), watcher.keys.step)
+            self._absent = next((key for key in preloaded if key not in listed), None)
+
+    def _check_listed(self, names: list[str]) -> set[int]:
+        """Reports the objects that a sync has repeated, or that the watcher has not selected. Returns the listed keys."""
+        shared = self._shared
+        keys: set[int] = set()
+        for name in names:
+            key = shared.collection.objects.find_key(name)
+            if key is None:
+                continue
+            if key in keys:
+                shared.deliveries.reject(f"a list or a watch-list has the object {name} twice")
+            elif key not in self._watcher.keys:
+                shared.deliveries.reject(f"a list or a watch-list has the object {name}, which was not selected")
+            keys.add(key)
+        return keys
+
+    async def _check_absent(self, key: int, revision: int) -> None:
+        """Reports an object that a sync lacks, if the server has had it all along. Another client may have deleted it."""
+        servers, path, objects = self._shared.collection
+        with contextlib.suppress(RequestError, DecodeError):
+            metadata = JSON.decode_object(await servers.request("GET", f"{path}/{objects.name(key)}"))["metadata"]
+            if revision_of(metadata) <= revision:
+                self._shared.deliveries.reject(f"a list or a watch-list lacks the object {objects.name(key)}")
+
+    async def _watch(self, *, with_initial_events: bool = False) -> None:
+        """Runs one watch to its end. Raises RequestError if a backoff must follow."""
+        shared, watcher = self._shared, self._watcher
+        timeout_s = int(WATCH_TIMEOUT_S * (1.0 + random.random()))
+        query = {**self._selector, "watch": "true", "allowWatchBookmarks": "true", "timeoutSeconds": str(timeout_s)}
+        if with_initial_events:
+            query |= {"sendInitialEvents": "true", "resourceVersionMatch": "NotOlderThan"}
+        else:
+            query["resourceVersion"] = str(watcher.revision)
+        self._partial = b""
+        self._initial_names = [] if with_initial_events else None
+        self._error = None
+        opened_s = time.monotonic()
+        opened_revision = watcher.revision
+
+        connection = self._connection = await shared.collection.servers.open_watch(
+            shared.collection.path, query, self._on_body, accept=shared.encoding.media_type, server=watcher.number
+        )
+        if not with_initial_events:
+            self._confirm()
+        if self._error is not None:
+            connection.close()
+        await connection.closed
+        while self._backlog:
+            self._backlog_read.clear()
+            await self._backlog_read.wait()
+        self._connection = None
+        watcher.is_confirmed = False
+
+        lasted_s = time.monotonic() - opened_s
+        if lasted_s < timeout_s:
+            shared.context.count("terminated")
+        if self._error is not None:
+            raise self._error
+        if self._initial_names is not None:
+            raise RequestError("the watch-list ended before its initial events were complete")
+        if lasted_s < SHORT_WATCH_S and watcher.revision == opened_revision:
+            self._must_sync = True
+            await self._backoff.wait()
+
+    def _confirm(self) -> None:
+        self._watcher.confirm(self._watcher.revision)
+        if not self._established.done():
+            self._established.set_result(None)
+
+    def _on_body(self, data: bytes) -> None:
+        """Handles the bytes of one read of the socket. It runs for every delivery."""
+        shared = self._shared
+        if self._partial:
+            data = self._partial + data
+            if len(data) > MAX_FRAME_BYTES:
+                raise StreamError("a watch event is too large")
+        frames = shared.encoding.split(data)
+        self._partial = frames.pop()
+        if self._initial_names is not None:
+            frames = self._read_initial(frames, self._initial_names)
+        if shared.read_rate is None:
+            self._read(frames)
+        elif frames:
+            self._backlog.extend(frames)
+            if self._connection is not None:
+                self._connection.pause()
+
+    def _read(self, frames: list[bytes]) -> None:
+        shared = self._shared
+        deliveries = shared.deliveries
+        is_first_of_turn = not deliveries.touched
+        for frame in frames:
+            batch = deliveries.find(frame, shared.parser.parse)
+            if batch is None:
+                self._read_other(frame)
+            else:
+                self._watcher.deliver(batch)
+        if is_first_of_turn and deliveries.touched:
+            shared.begin_turn()
+
+    def read_backlog(self, count: int | None) -> None:
+        """Lets a slow watcher read this many frames. None: all."""
+        backlog = self._backlog
+        count = len(backlog) if count is None else min(count, len(backlog))
+        self._read([backlog.popleft() for _ in range(count)])
+        if not backlog:
+            self._backlog_read.set()
+            if self._connection is not None:
+                self._connection.resume()
+
+    def _read_initial(self, frames: list[bytes], names: list[str]) -> list[bytes]:
+        """Reads initial events of a watch-list. Returns the frames that follow the bookmark at their end."""
+        parser = self._shared.parser
+        for index, frame in enumerate(frames):
+            try:
+                name = parser.decode_added_name(frame)
+                if name is not None:
+                    names.append(name)
+                    continue
+                event_type, obj = parser.decode_frame(frame)
+                metadata = obj["metadata"]
+                if event_type == "BOOKMARK" and INITIAL_EVENTS_END in (metadata.get("annotations") or {}):
+                    self._finish_sync(names, revision_of(metadata))
+                    self._initial_names = None
+                    self._confirm()
+                    return frames[index + 1 :]
+                if event_type == "DELETED" and metadata.get("name") in names:
+                    names.remove(metadata["name"])
+                elif event_type == "ERROR":
+                    self._read_other(frame)
+            except DecodeError as error:
+                self._end_watch(RequestError(str(error)))
+        return []
+
+    def _read_other(self, frame: bytes) -> None:
+        """Handles a frame that is not an event."""
+        if not frame.strip():
+            return
+        try:
+            event_type, obj = self._shared.parser.decode_frame(frame)
+            if event_type == "ERROR":
+                code = obj.get("code")
+                status = code if isinstance(code, int) and code else HTTPStatus.INTERNAL_SERVER_ERROR.value
+                self._end_watch(RequestError(f"{status} {obj.get('message', '')}", status))
+                return
+            revision = revision_of(obj["metadata"])
+            if event_type == "BOOKMARK":
+                self._watcher.progress(revision)
+            elif event_type not in VERBS:
+                raise DecodeError(f"the server has sent an event of the type {event_type!r}")
+        except DecodeError as error:
+            self._shared.deliveries.reject(str(error))
+
+    def _end_watch(self, error: RequestError) -> None:
+        self._error = error
+        if self._connection is not None:
+            self._connection.close()

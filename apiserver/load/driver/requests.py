@@ -1,0 +1,180 @@
+"""The writes and the reads of a load test. Each group of clients has a bounded pool of connections.
+
+HTTP/1.1 has one request in flight on each connection. Without a bound, a server that lags would get a new connection, with a
+TLS handshake, for each further request, and would lag even more. A request that waits for the pool is still timed from the
+moment when it was due.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from http import HTTPStatus
+from typing import NamedTuple
+
+from apiserver.client import Object
+from apiserver.load.driver.encodings import ENCODINGS, JSON, DecodeError, Encoding, Page, revision_of
+from apiserver.load.driver.objects import RunObjects
+from apiserver.load.driver.servers import Query, RequestError, Servers
+from kvcluster.bench.driver import CREATE, UPDATE, DriverContext, Failure, ReadDone, WriteDone
+from kvcluster.bench.model import Readers, Writers
+from kvcluster.support.process.tasks import Tasks
+
+OPEN_LOOP_CONNECTIONS = 64
+"""The default pool of an open loop. It sustains 6,400 requests per second that take 10 ms each.
+
+It is well below kube-apiserver's default of 200 for --max-mutating-requests-inflight.
+"""
+DELETE_AT_ONCE: Query = {"gracePeriodSeconds": 0, "propagationPolicy": "Background"}
+"""No kubelet confirms the end of our pods. The default policy of some kinds, such as Job, would orphan their pods."""
+DELETE_POLL_S = 0.1
+"""A shorter interval adds load on the server; a longer one adds idle time to the run."""
+
+
+class Collection(NamedTuple):
+    """The resource of a run in its namespace, and how to reach it."""
+
+    servers: Servers
+    path: str
+    objects: RunObjects
+
+    async def list_pages(self, query: Query, encoding: Encoding, *, page_size: int, server: int) -> AsyncIterator[Page]:
+        """Yields the pages of one list. Raises RequestError and DecodeError."""
+        parameters = dict(query)
+        if page_size:
+            parameters["limit"] = page_size
+        while True:
+            body = await self.servers.request("GET", self.path, parameters, accept=encoding.media_type, server=server)
+            page = encoding.decode_page(body)
+            yield page
+            if not page.continue_token:
+                return
+            parameters.pop("resourceVersion", None)
+            parameters["continue"] = page.continue_token
+
+    async def try_create(self, encoding: Encoding) -> Object:
+        """Returns the object that the server would store for key 0, without storing it. Raises RequestError, DecodeError."""
+        obj = self.objects.build(0, 0)
+        obj["metadata"]["name"] += "-dry-run"  # key 0 may exist already
+        body = await self.servers.request("POST", self.path, {"dryRun": "All"}, obj, accept=encoding.media_type)
+        return encoding.decode_object(body)
+
+
+def _new_pool(settings: Writers | Readers) -> asyncio.Semaphore:
+    """Returns the limit on the requests in flight, which is also the limit on their connections."""
+    default = OPEN_LOOP_CONNECTIONS if settings.rate else settings.clients
+    return asyncio.Semaphore(settings.conns or default)
+
+
+class ObjectWriter:
+    """Creates, updates and deletes the objects. `write` is the engine's `Write`."""
+
+    def __init__(
+        self, context: DriverContext, collection: Collection, settings: Writers, done: WriteDone, tasks: Tasks
+    ) -> None:
+        self._context = context
+        self._collection = collection
+        self._pool = _new_pool(settings)
+        self._done = done
+        self._tasks = tasks
+
+    def write(self, ticket: int, verb: int, key: int, stamp: int, revision: int) -> None:
+        self._tasks.start(self._write(ticket, verb, key, stamp))
+
+    async def _write(self, ticket: int, verb: int, key: int, stamp: int) -> None:
+        try:
+            async with self._pool:
+                revision = await self._send(verb, key, stamp, server=ticket)
+        except DecodeError as error:
+            self._done(ticket, 0, Failure(str(error)))
+        except RequestError as error:
+            if error.is_unreachable:
+                self._context.interrupt(str(error))
+            self._done(ticket, 0, self._explain(error, verb, key))
+        else:
+            self._done(ticket, revision, None)
+
+    async def _send(self, verb: int, key: int, stamp: int, server: int) -> int:
+        """Returns the revision of the write, or 0 for a deletion, whose response does not reliably have it."""
+        servers, collection_path, objects = self._collection
+        path = f"{collection_path}/{objects.name(key)}"
+        if verb == CREATE:
+            body = await servers.request("POST", collection_path, body=objects.build(key, stamp), server=server)
+        elif verb == UPDATE:
+            body = await servers.request("PATCH", path, body=objects.build_patch(stamp), server=server)
+        else:
+            body = await servers.request("DELETE", path, DELETE_AT_ONCE, server=server)
+            if JSON.decode_object(body)["metadata"].get("finalizers"):
+                await self._wait_until_gone(path, server)
+            return 0
+        return revision_of(JSON.decode_object(body)["metadata"])
+
+    async def _wait_until_gone(self, path: str, server: int) -> None:
+        """A deletion has its event only when the object's controllers have removed their finalizers."""
+        try:
+            async with asyncio.timeout(self._context.plan.timeout_s / 2):  # the engine gives up after the whole timeout
+                while True:
+                    await self._collection.servers.request("GET", path, server=server)
+                    await asyncio.sleep(DELETE_POLL_S)
+        except TimeoutError:
+            raise RequestError("the object's finalizers were not removed") from None
+        except RequestError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise RequestError(str(error)) from error  # without a status: the deletion itself was not rejected
+
+    def _explain(self, error: RequestError, verb: int, key: int) -> Failure:
+        # Without the object's name, equal errors are counted together.
+        message = str(error).replace(self._collection.objects.name(key), "…")
+        if verb == CREATE and error.status == HTTPStatus.CONFLICT:
+            return Failure(message, may_be_applied=False, current_revision=1)
+        if verb != CREATE and error.status == HTTPStatus.NOT_FOUND:
+            return Failure(message, may_be_applied=False, current_revision=0)
+        is_rejected = error.is_unreachable or 400 <= error.status < 500
+        return Failure(message, may_be_applied=not is_rejected)
+
+
+class ObjectReader:
+    """Gets or lists the objects. `read` is the engine's `Read`."""
+
+    def __init__(
+        self, context: DriverContext, collection: Collection, settings: Readers, done: ReadDone, tasks: Tasks
+    ) -> None:
+        self._context = context
+        self._collection = collection
+        self._settings = settings
+        self._pool = _new_pool(settings)
+        self._done = done
+        self._tasks = tasks
+
+    def read(self, ticket: int, key: int) -> None:
+        self._tasks.start(self._read(ticket, key))
+
+    async def _read(self, ticket: int, key: int) -> None:
+        try:
+            async with self._pool:
+                await self._send(key, server=ticket)
+        except DecodeError as error:
+            self._done(ticket, str(error))
+        except RequestError as error:
+            if error.is_unreachable:
+                self._context.interrupt(str(error))
+            # As in etcd, the read of a key that does not exist at the moment is no error.
+            is_absent = self._settings.request == "get" and error.status == HTTPStatus.NOT_FOUND
+            self._done(ticket, None if is_absent else str(error))
+        else:
+            self._done(ticket, None)
+
+    async def _send(self, key: int, server: int) -> None:
+        settings = self._settings
+        servers, path, objects = self._collection
+        encoding = ENCODINGS[settings.encoding]
+        query = {} if settings.consistent else {"resourceVersion": "0"}
+        if settings.request == "get":
+            await servers.request(
+                "GET", f"{path}/{objects.name(key)}", query, accept=encoding.media_type, server=server
+            )
+        elif not settings.page_size:  # nothing of the response is needed, so it is not decoded
+            await servers.request("GET", path, query, accept=encoding.media_type, server=server)
+        else:
+            async for _ in self._collection.list_pages(query, encoding, page_size=settings.page_size, server=server):
+                pass

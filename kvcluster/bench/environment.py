@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import importlib
+import json
 import os
 import platform
 from collections.abc import AsyncIterator
 
 from kvcluster import pb
 from kvcluster.bench.connections import open_channels
+from kvcluster.bench.engine.preparation import DRIVERS
 from kvcluster.bench.measurements import Host
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.server_metrics import ReadMetrics, etcd_sources
@@ -48,8 +51,11 @@ async def find_server_version(plan: Plan) -> str:
 @contextlib.asynccontextmanager
 async def metrics_sources(plan: Plan) -> AsyncIterator[dict[str, ReadMetrics]]:
     """Yields a reader of /metrics for each server, or none if the plan does not ask for them."""
-    if not plan.server_metrics or plan.workload == "kube-watch":
+    if not plan.server_metrics:
         yield {}
+    elif plan.workload == "kube-watch":
+        async with _open_api_server_readers(plan, "/metrics") as readers:
+            yield readers
     else:
         yield etcd_sources(plan)
 
@@ -68,10 +74,16 @@ async def _store_version(plan: Plan) -> str:
 
 
 async def _kubernetes_version(plan: Plan) -> str:
-    from kvcluster.bench.kube.api import Api  # noqa: PLC0415 - aiohttp is slow to load
-
-    api = Api(plan)
+    async with _open_api_server_readers(plan, "/version") as readers:
+        text = await next(iter(readers.values()))()
     try:
-        return str((await api.request("GET", "/version")).get("gitVersion", ""))
-    finally:
-        await api.close()
+        return str(json.loads(text)["gitVersion"])
+    except (ValueError, KeyError, TypeError):
+        return ""
+
+
+def _open_api_server_readers(plan: Plan, path: str) -> contextlib.AbstractAsyncContextManager[dict[str, ReadMetrics]]:
+    """Returns a reader of `path` for each API server. Only the driver for Kubernetes knows their credentials."""
+    driver = importlib.import_module(DRIVERS["kubernetes"])
+    readers: contextlib.AbstractAsyncContextManager[dict[str, ReadMetrics]] = driver.open_readers(plan, path)
+    return readers

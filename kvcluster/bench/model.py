@@ -19,6 +19,7 @@ from kvcluster.errors import ConfigError
 ProtocolName = Literal["etcd", "kubernetes"]
 Watched = Literal["prefix", "key", "overlapping", "label", "field"]
 Action = Literal["disconnect", "slow", "catch-up", "drop", "relist", "compaction", "leader-change"]
+Sync = Literal["list", "watch-list"]
 Encoding = Literal["json", "protobuf"]
 
 SERVER_ACTIONS = ("compaction", "leader-change")
@@ -154,7 +155,7 @@ class Watchers:
     prev_kv: bool = field(default=False, metadata=ETCD_ONLY)
     progress_notify: bool = field(default=False, metadata=ETCD_ONLY)
     progress_request_s: float = field(default=0.0, metadata=ETCD_ONLY)
-    sync: Literal["list", "watch-list"] = field(default="list", metadata=KUBERNETES_ONLY)
+    sync: Sync = field(default="list", metadata=KUBERNETES_ONLY)
     page_size: int = field(default=500, metadata=KUBERNETES_ONLY)
     encoding: Encoding = field(default="json", metadata=KUBERNETES_ONLY)
 

@@ -20,6 +20,13 @@ PLAN_FIELDS = ("duration_s", "put_total", "warm_up_s", "val_size", "key_size", "
 _DESCRIPTIONS = {int: "a whole number", float: "a number", bool: "true or false", str: "a string", type(None): "null"}
 
 
+class _Loader(yaml.SafeLoader):
+    """Reads a timestamp as a string, as Kubernetes does. A manifest must remain JSON."""
+
+
+_Loader.add_constructor("tag:yaml.org,2002:timestamp", lambda loader, node: node.value)
+
+
 def read_model_file(path: str | Path) -> dict[str, Any]:
     """Reads the file of a watch test.
 
@@ -42,7 +49,7 @@ def read_model_file(path: str | Path) -> dict[str, Any]:
         _check_keys(content, [*get_type_hints(Model), *PLAN_FIELDS], "the file")
         data = content.get("data")
         if isinstance(data, dict) and isinstance(data.get("manifest"), str):
-            data["manifest"] = _load_yaml(path.parent / data["manifest"])
+            data["manifest"] = read_manifest(path.parent / data["manifest"])
         hints = get_type_hints(Plan)
         settings = {name: _convert(content.pop(name), hints[name], name) for name in PLAN_FIELDS if name in content}
         model: Model = _convert(content, Model, "")
@@ -54,9 +61,17 @@ def read_model_file(path: str | Path) -> dict[str, Any]:
     return {"workload": workload, "model": model, "rate": model.rate, **settings}
 
 
+def read_manifest(path: Path) -> dict[str, Any]:
+    """Reads a YAML or JSON file with one Kubernetes object. Raises PlanError."""
+    manifest = _load_yaml(path)
+    if not isinstance(manifest, dict) or "kind" not in manifest:
+        raise PlanError(f"{path} must contain one Kubernetes object")
+    return manifest
+
+
 def _load_yaml(path: Path) -> Any:
     try:
-        return yaml.safe_load(read_file(path))
+        return yaml.load(read_file(path), _Loader)
     except OSError as error:
         raise PlanError(f"{path}: {error.strerror or error}") from error
     except (yaml.YAMLError, RecursionError) as error:

@@ -9,7 +9,7 @@ import math
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Literal, get_args
 
-from kvcluster.bench.model import DataSet, Incident, Model, Watchers, Writers
+from kvcluster.bench.model import DataSet, Encoding, Incident, Model, Sync, Watchers, Writers
 from kvcluster.bench.model import PlanError as PlanError  # noqa: PLC0414 - it is part of this module's interface
 from kvcluster.client import TlsConfig
 
@@ -21,6 +21,7 @@ MAX_OUTAGE = 0.5
 """Outages end in the middle of a run."""
 
 WorkloadName = Literal["put", "range", "txn", "mixed", "watch", "watch-latency", "lease", "kube-watch"]
+Selector = Literal["none", "label", "field"]
 WATCH_WORKLOADS = ("watch", "watch-latency", "kube-watch")
 Consistency = Literal["l", "s"]
 TxnMode = Literal["create", "cas", "put"]
@@ -33,6 +34,9 @@ CHOICES = {
     "consistency": Consistency,
     "mode": TxnMode,
     "watched": Watched,
+    "selector": Selector,
+    "sync": Sync,
+    "encoding": Encoding,
     "clock": ClockName,
 }
 
@@ -136,6 +140,16 @@ class Plan:
     namespace: str = "bench"
     objects: int = 100
     informers: int = 10
+    # The object from which all objects are made, instead of `resource`; and whether all exist before the informers start.
+    manifest: dict[str, Any] | None = None
+    preload: bool = False
+    # Whether each informer selects its own share of the objects, by a "label" or by the "field" spec.nodeName.
+    selector: Selector = "none"
+    # How an informer reads the initial state, and in which encoding it receives all objects.
+    sync: Sync = "list"
+    encoding: Encoding = "json"
+    # The most connections for writes. 0: the driver's default.
+    max_conns: int = 0
     # Files with the API server's address and credentials.
     kubeconfig: str = ""
     token_file: str = ""
@@ -161,7 +175,7 @@ class Plan:
                      "watched_keys", "put_total", "leases", "objects", "informers", "txn_ops"):  # fmt: skip
             if getattr(self, name) < 1:
                 raise PlanError(f"{name} must be at least 1, not {getattr(self, name)}")
-        for name in ("total", "duration_s", "rate", "warm_up_s", "val_size", "range_keys", "range_limit"):
+        for name in ("total", "duration_s", "rate", "warm_up_s", "val_size", "range_keys", "range_limit", "max_conns"):
             if getattr(self, name) < 0:
                 raise PlanError(f"{name} must not be negative: {getattr(self, name)}")
             if not math.isfinite(getattr(self, name)):
@@ -235,12 +249,7 @@ class Plan:
         if self.model is not None:
             return self.model.with_rate(self.rate) if self.rate else self.model
         if self.workload == "kube-watch":
-            return Model(
-                protocol="kubernetes",
-                data=DataSet(keys=self.objects, resource=self.resource),
-                writers=(Writers(rate=self.rate, clients=self.clients, delete_after=2),),
-                watchers=(Watchers(count=self.informers),),
-            )
+            return self._build_kubernetes_model()
         is_one_key = self.workload == "watch-latency"
         watchers = Watchers(
             count=self.streams * self.watch_per_stream,
@@ -256,6 +265,23 @@ class Plan:
             watchers=self._divide_for_scenarios(watchers) if self.scenarios else (watchers,),
             incidents=self._list_incidents(),
         )
+
+    def _build_kubernetes_model(self) -> Model:
+        data = DataSet(
+            keys=self.objects,
+            preloaded=self.objects if self.preload else 0,
+            shards=1 if self.selector == "none" else self.informers,
+            resource=self.resource,
+            manifest=self.manifest,
+        )
+        writers = Writers(rate=self.rate, clients=self.clients, conns=self.max_conns, delete_after=2)
+        watchers = Watchers(
+            count=self.informers,
+            watched="prefix" if self.selector == "none" else self.selector,
+            sync=self.sync,
+            encoding=self.encoding,
+        )
+        return Model(protocol="kubernetes", data=data, writers=(writers,), watchers=(watchers,))
 
     def _divide_for_scenarios(self, watchers: Watchers) -> tuple[Watchers, ...]:
         streams = self.affected_streams or self.streams

@@ -143,10 +143,16 @@ SCENARIOS: dict[str, Flag] = {
     "read_rate": (float, 10.0, "Events per second that a slow watcher reads. 0: none."),
 }
 KUBE: dict[str, Flag] = {
-    "resource": (str, "configmaps", "Kind of object to list, watch and write."),
+    "resource": (str, "configmaps", "Kind of object to list, watch and write: configmaps, secrets, leases or pods."),
+    "manifest": (Path | None, None, "YAML file with one object of any kind, from which all objects are made."),
     "namespace": (str, "bench", "Namespace of the objects. It is created if it does not exist."),
     "objects": (int, 100, "Number of objects that are written."),
     "informers": (int, 10, "Number of informers. Each lists the objects and then watches them."),
+    "preload": (bool, False, "Create all objects before the informers start."),
+    "selector": (str, "none", "Give each informer a share of the objects: none, label, or field (spec.nodeName)."),
+    "sync": (str, "list", "How an informer reads the existing objects: list (in pages) or watch-list."),
+    "encoding": (str, "json", "Encoding of lists and watches: json or protobuf."),
+    "max_conns": (int, 0, "Maximum number of connections for writes. 0: --clients, or 64 with --rate."),
     "val_size": (int, 256, "Size of the data in each object in bytes."),
     "endpoints": (str, "", "URLs of the API servers, separated by commas. Default: the server of --kubeconfig."),
     "kubeconfig": (str, "", "File with the address and the credentials, as for kubectl."),
@@ -155,7 +161,11 @@ KUBE: dict[str, Flag] = {
 }
 MODEL: dict[str, Flag] = {
     "file": (Path | None, None, "YAML file that describes the data set, writers, readers, watchers and incidents."),
-    "yes": (bool, False, "Allow what can harm other users of the server, such as a compaction of their keys."),
+    "yes": (
+        bool,
+        False,
+        "Allow what can harm other users of the server, such as a compaction, or objects that create pods.",
+    ),
 }
 _UNARY = {**COMMON, **ETCD, **TIMED}
 WORKLOADS: dict[str, tuple[str, dict[str, Flag]]] = {
@@ -181,7 +191,22 @@ WORKLOADS: dict[str, tuple[str, dict[str, Flag]]] = {
 OWN_KEYS = ("prefix", "key_size", "val_size", "key_space_size", "sequential_keys", "range_keys", "seed", "delete")
 """The flags about the keys that a test writes. `range KEY` writes none."""
 
-REPLACED_BY_FILE = ("clients", "conns", *STREAMS, *WATCHES, *SCENARIOS, "resource", "objects", "informers")
+REPLACED_BY_FILE = (
+    "clients",
+    "conns",
+    *STREAMS,
+    *WATCHES,
+    *SCENARIOS,
+    "resource",
+    "manifest",
+    "objects",
+    "informers",
+    "preload",
+    "selector",
+    "sync",
+    "encoding",
+    "max_conns",
+)
 """The flags that describe a model. With --file, the file does that."""
 CLEANUP_S = 600.0
 """After Ctrl-C or SIGTERM, the command has this long to report and to clean up. A second signal ends it at once.
@@ -282,6 +307,7 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
 def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any]) -> Any:
     """Returns the bench.Plan for the values of a workload's flags. Raises ConfigError."""
     from kvcluster.bench import Plan
+    from kvcluster.bench.model_file import read_manifest
 
     context = click.get_current_context()
     given = {name for name in context.params if context.get_parameter_source(name) is click.ParameterSource.COMMANDLINE}
@@ -292,6 +318,10 @@ def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any])
         values.update(_divide_watchers(watchers, values, given))
     if file := values.pop("file", None):
         values.update(_read_file(file, workload, given))
+    if manifest := values.pop("manifest", None):
+        if "resource" in given:
+            raise ConfigError("--manifest and --resource exclude each other, because the manifest has the kind")
+        values["manifest"] = read_manifest(manifest)
     if "connection" in values:
         values.update(read_connection(values.pop("connection")))
     endpoints = split_endpoints(values.pop("endpoints"))

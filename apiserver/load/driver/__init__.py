@@ -10,6 +10,6 @@ kvcluster/bench loads this package by name, and only for a test of Kubernetes.
 """
 
 from apiserver.load.driver.driver import KubernetesDriver as make_driver
-from apiserver.load.driver.servers import fetch_text
+from apiserver.load.driver.servers import open_readers
 
-__all__ = ["fetch_text", "make_driver"]
+__all__ = ["open_readers", "make_driver"]

@@ -10,8 +10,7 @@ import time
 from collections.abc import Sequence
 from http import HTTPStatus
 
-from apiserver.client import Object, ResourceName
-from apiserver.client.resources import path_of
+from apiserver.client import Object, ResourceName, path_of
 from apiserver.load.driver.encodings import ENCODINGS, JSON, DecodeError
 from apiserver.load.driver.objects import RUN_LABEL, RunObjects
 from apiserver.load.driver.pods import find_way_to_node, may_create_pods

@@ -16,6 +16,7 @@ from typing import NamedTuple, Protocol
 import orjson
 
 from apiserver.client import Object
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects import protobuf
 from apiserver.objects.protobuf.wire import BYTES, read_length, skip
 from kvcluster.support.encoding.varints import read_varint
@@ -118,7 +119,7 @@ class Protobuf:
             metadata: Object = {}
             for number, value in _read_fields(protobuf.open_envelope(body).message):
                 if number == 1:
-                    metadata = protobuf.decode_message("meta.v1.ListMeta", value)
+                    metadata = self._decode_message("v1", "ListMeta", value)
                 elif number == 2:
                     names.append(self._read_name(value))
             return _build_page(names, metadata)
@@ -126,8 +127,22 @@ class Protobuf:
     def decode_object(self, body: bytes) -> Object:
         with _decoding("an object", body):
             api_version, kind, message = protobuf.open_envelope(body)
-            obj = protobuf.decode_message(_find_message(api_version, kind), message)
+            obj = self._decode_message(api_version, kind, message)
             return _with_metadata({"apiVersion": api_version, "kind": kind, **obj})
+
+    @staticmethod
+    def _decode_message(api_version: str, kind: str, message: bytes) -> Object:
+        """Decodes with the messages of our default version, whatever the server's is. Unknown fields are skipped.
+
+        Of a kind that this version does not have, only the metadata is decoded.
+        """
+        group, _, version = api_version.rpartition("/")
+        package = "meta" if kind in ("Status", "ListMeta") else group.partition(".")[0] or "core"
+        name = f"{package}.{version}.{kind}"
+        with using_features(find_features(DEFAULT_VERSION)):
+            if not protobuf.has_message(name):
+                name = "meta.v1.PartialObjectMetadata"
+            return protobuf.decode_message(name, message)
 
     @staticmethod
     def _open_frame(frame: bytes) -> tuple[str, bytes]:
@@ -136,9 +151,9 @@ class Protobuf:
 
     @staticmethod
     def _read_name(message: bytes) -> str:
-        """The metadata is the first field of every kind, and the name is the first field of the metadata."""
-        _, metadata = next(_read_fields(message))
-        _, name = next(_read_fields(metadata))
+        """The metadata is field 1 of every kind, and the name is field 1 of the metadata."""
+        metadata = next(value for number, value in _read_fields(message) if number == 1)
+        name = next(value for number, value in _read_fields(metadata) if number == 1)
         return name.decode()
 
 
@@ -172,15 +187,6 @@ def _build_page(names: list[str], metadata: Object) -> Page:
     return Page(names, revision_of(metadata), metadata.get("continue") or "")
 
 
-def _find_message(api_version: str, kind: str) -> str:
-    """Returns the name of a kind's message. Of a kind that we do not know, only the metadata is decoded."""
-    if kind == "Status":
-        return "meta.v1.Status"
-    group, _, version = api_version.rpartition("/")
-    name = f"{group.partition('.')[0] or 'core'}.{version}.{kind}"
-    return name if protobuf.has_message(name) else "meta.v1.PartialObjectMetadata"
-
-
 def _read_fields(message: bytes) -> Iterator[tuple[int, bytes]]:
     """Yields the number and the bytes of each length-delimited field of a protobuf message."""
     at = 0
@@ -197,9 +203,9 @@ def describe_failure(status: int, body: bytes) -> str:
     """Formats an error response: its HTTP status, and the message of its Status object or the start of its body."""
     try:
         if body.startswith(protobuf.MAGIC):
-            message = protobuf.decode_object("meta.v1.Status", body)["message"]
+            message = ENCODINGS["protobuf"].decode_object(body)["message"]
         else:
             message = orjson.loads(body)["message"]
-    except _MALFORMED:
+    except (*_MALFORMED, DecodeError):
         message = body[:200].decode("utf-8", "replace").strip()
     return f"{status} {message}".strip()

@@ -150,7 +150,7 @@ class Reflector:
         """Returns when the first watch is established. Raises LoadError if that is not possible before the test."""
         self._must_sync = self._must_sync or must_relist or not self._watcher.revision
         self._established = asyncio.get_running_loop().create_future()
-        self._shared.tasks.start(self._run())
+        self._shared.tasks.start(self._run()).add_done_callback(self._on_exit)
         await self._established
         if self._absent is not None:
             await self._check_absent(self._absent, self._watcher.since)
@@ -163,6 +163,13 @@ class Reflector:
         if self._connection is not None:
             self._connection.close()
             self._connection = None
+
+    def _on_exit(self, task: asyncio.Task[None]) -> None:
+        error = None if task.cancelled() else task.exception()
+        if error is not None and self._established.done():
+            self._shared.context.interrupt(f"a watcher has crashed: {error!r}")
+        elif error is not None:
+            self._established.set_exception(error)
 
     async def _run(self) -> None:
         shared = self._shared
@@ -178,8 +185,7 @@ class Reflector:
                 is_announced = status in (HTTPStatus.GONE, HTTPStatus.TOO_MANY_REQUESTS)
                 is_overdue = time.monotonic() - began_s > shared.context.plan.timeout_s
                 if shared.is_before_test and not self._established.done() and (is_overdue or not is_announced):
-                    self._established.set_exception(LoadError(f"watch {shared.collection.path}: {error}"))
-                    return
+                    raise LoadError(f"cannot watch {shared.collection.path}: {error}") from error
                 if not is_announced:
                     shared.context.fail(f"a watcher failed: {error}")
                 if status not in (0, HTTPStatus.TOO_MANY_REQUESTS):
@@ -226,7 +232,9 @@ class Reflector:
         listed = self._check_listed(names)
         # Only before the test is it known which objects must exist.
         if shared.is_before_test:
-            preloaded = range(watcher.keys.start, min(watcher.keys.stop, shared.context.model.data.preloaded), watcher.keys.step)
+            preloaded = range(
+                watcher.keys.start, min(watcher.keys.stop, shared.context.model.data.preloaded), watcher.keys.step
+            )
             self._absent = next((key for key in preloaded if key not in listed), None)
 
     def _check_listed(self, names: list[str]) -> set[int]:

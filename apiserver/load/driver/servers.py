@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 from urllib.parse import urlencode, urlsplit
 
@@ -161,10 +163,15 @@ def _describe_transport_error(url: str, error: BaseException) -> RequestError:
     return RequestError(message, is_unreachable=isinstance(error, ConnectionRefusedError))
 
 
-async def fetch_text(plan: Plan, path: str) -> str:
-    """Returns what the plan's first server responds to a GET of `path`, such as "/metrics". Raises LoadError."""
+@asynccontextmanager
+async def open_readers(plan: Plan, path: str) -> AsyncIterator[dict[str, Callable[[], Awaitable[str]]]]:
+    """Yields, by URL, a function that reads `path` from each server, such as "/metrics". All raise LoadError."""
     servers = Servers(plan)
+
+    async def read(server: int) -> str:
+        return (await servers.request("GET", path, accept="*/*", server=server)).decode("utf-8", "replace")
+
     try:
-        return (await servers.request("GET", path, accept="*/*")).decode("utf-8", "replace")
+        yield {url: partial(read, server) for server, url in enumerate(servers.urls)}
     finally:
         await servers.close()

@@ -106,6 +106,9 @@ class WatchConnection(asyncio.Protocol):
                 self.close()
         except StreamError as error:
             self.close(str(error))
+        except Exception as error:  # a bug of ours, which must not look like a watch that the server has terminated
+            self.closed.set_exception(error)
+            self.close()
 
     def _read_head(self, data: bytes) -> bytes:
         """Parses the status and the headers if they are complete. Returns the bytes that follow them."""

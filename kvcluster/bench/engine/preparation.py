@@ -47,7 +47,7 @@ async def prepared(plan: Plan) -> AsyncIterator[Plan]:
 
     A cancellation does not interrupt the cleanup. Raises LoadError.
     """
-    if plan.workload not in WATCH_WORKLOADS or plan.workload == "kube-watch":
+    if plan.workload not in WATCH_WORKLOADS:
         yield plan
         return
     plan = replace(plan, run_id=secrets.token_hex(8))

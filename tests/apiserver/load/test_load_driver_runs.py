@@ -1,0 +1,114 @@
+"""The workload kube-watch: complete load tests on our API server."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+
+from apiserver import AsyncLocalCluster
+from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
+from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.integration
+
+SMALL = Plan(
+    workload="kube-watch", clients=3, informers=5, workers=2, objects=4, put_total=40, val_size=20, warm_up_s=0.0,
+    timeout_s=WAIT_S,
+)  # fmt: skip
+
+
+@pytest.fixture
+async def url() -> AsyncIterator[str]:
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+        yield cluster.url
+
+
+async def check(plan: Plan) -> None:
+    """Runs the plan, and asserts that every informer got every event once."""
+    result = (await run_plan(plan)).to_json()
+    assert result["interrupted"] is None and result["error_messages"] == {}
+    watch = result["watch"]
+    assert watch["puts"] == plan.put_total
+    assert watch["delivered"] == watch["expected"] == plan.put_total * plan.informers == result["operations"]
+    assert watch["lost"] == watch["duplicates"] == watch["out_of_order"] == 0
+    assert watch["watchers"] == watch["fan_out"] == plan.informers
+    assert 0 < result["latency_ms"]["p50"] <= result["latency_ms"]["max"]
+
+
+@pytest.mark.parametrize("resource", ["configmaps", "secrets", "leases", "pods"])
+async def test_every_informer_gets_every_event(url: str, resource: str):
+    await check(replace(SMALL, endpoints=[url], resource=resource))
+
+
+async def test_kubeconfig_names_the_server_and_the_client_certificate(tmp_path: Path):
+    """The server uses TLS and RBAC, and rejects all other clients."""
+    path = tmp_path / "kubeconfig"
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, authorization="RBAC") as cluster:
+        path.write_text(json.dumps(cluster.kubeconfig()))
+        await check(replace(SMALL, endpoints=[], kubeconfig=str(path)))
+
+
+async def test_second_run_is_not_affected_by_the_objects_of_the_first(url: str):
+    plan = replace(SMALL, endpoints=[url], put_total=9)  # the last cycle is incomplete, so some objects remain
+    await check(plan)
+    await check(replace(plan, rate=500.0, warm_up_s=0.1))
+
+
+async def test_result_of_a_run_whose_server_stops_is_kept():
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+        stopping: list[asyncio.Task[None]] = []
+
+        def on_progress(progress: BenchProgress) -> None:
+            if progress.operations and not stopping:
+                stopping.append(asyncio.ensure_future(cluster.stop()))
+
+        result = await run_plan(replace(SMALL, endpoints=[cluster.url], duration_s=60.0), on_progress)
+        await stopping[0]
+    assert result.interrupted is not None
+    assert result.watch is not None and result.watch["delivered"] > 0
+    assert result.watch["duplicates"] == result.watch["out_of_order"] == 0
+
+
+@pytest.mark.parametrize(
+    ("change", "text"),
+    [
+        ({"endpoints": ["127.0.0.1:1"]}, "http://127.0.0.1:1: Connect"),
+        ({"resource": "nonsense"}, "resource must be one of configmaps, secrets, leases, pods"),
+        ({"kubeconfig": "/nowhere/config"}, "/nowhere/config: No such file"),
+        ({"token_file": "/nowhere/token"}, "token_file or ca_file: .*No such file"),
+    ],
+)
+async def test_run_that_cannot_start_raises_an_error_with_the_reason(change: dict[str, object], text: str):
+    with pytest.raises(LoadError, match=text):
+        await run_plan(replace(SMALL, **{"workers": 1, **change}))
+
+
+async def test_token_of_the_file_is_sent(tmp_path: Path):
+    """The server records the Authorization headers and rejects every request."""
+    tokens: list[str] = []
+
+    async def reject(request: web.Request) -> web.Response:
+        tokens.append(request.headers.get("Authorization", ""))
+        return web.json_response({"kind": "Status", "message": "Unauthorized"}, status=401)
+
+    app = web.Application()
+    app.router.add_route("*", "/{path:.*}", reject)
+    runner = web.AppRunner(app)
+    await runner.setup()
+    try:
+        site = web.TCPSite(runner, "127.0.0.1", 0)
+        await site.start()
+        host, port = runner.addresses[0][:2]
+        (tmp_path / "token").write_text("secret\n")
+        plan = replace(SMALL, endpoints=[f"http://{host}:{port}"], token_file=str(tmp_path / "token"))
+        with pytest.raises(LoadError, match="401 Unauthorized"):
+            await run_plan(plan)
+    finally:
+        await runner.cleanup()
+    assert set(tokens) == {"Bearer secret"}

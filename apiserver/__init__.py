@@ -36,6 +36,7 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
         Run,
         Step,
     )
+    from apiserver.load.client import ClientLoad, assert_sustained, run_client_load, sweep_client_load
     from apiserver.real_nodes.runtimes.cri import ArchiveError, BuildError, add_bare_image, build_image
     from apiserver.server import Credentials, User
     from apiserver.server.fault_injection import LoggedRequest
@@ -74,6 +75,7 @@ else:
                 "Run",
                 "Step",
             ],
+            "apiserver.load.client": ["ClientLoad", "assert_sustained", "run_client_load", "sweep_client_load"],
             "apiserver.real_nodes.runtimes.cri": ["ArchiveError", "BuildError", "add_bare_image", "build_image"],
             "apiserver.server": ["Credentials", "User"],
             "apiserver.server.fault_injection": ["LoggedRequest"],
@@ -104,6 +106,7 @@ __all__ = [
     "BuildError",
     "Check",
     "Client",
+    "ClientLoad",
     "ClusterSnapshot",
     "Credentials",
     "Device",
@@ -139,5 +142,8 @@ __all__ = [
     "WatchMatch",
     "WebhookEndpoint",
     "add_bare_image",
+    "assert_sustained",
     "build_image",
+    "run_client_load",
+    "sweep_client_load",
 ]

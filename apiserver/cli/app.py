@@ -362,6 +362,89 @@ def explore(
     sys.exit(run_explore(steps, setup, version=kubernetes_version, **options))
 
 
+@app.command(cls=CommandWithSections, sections=help_sections.LOAD, context_settings={"allow_interspersed_args": False})
+@click.argument(
+    "command",
+    nargs=-1,
+    required=True,
+    metavar="-- COMMAND...",
+    help="The client. KUBECONFIG names its credentials; {kubeconfig} becomes that path, and {port} a free port.",
+)
+@option("--sample", type=PATH, required=True, metavar="FILE", help="The manifest of one object, which is copied.")
+@option(
+    "--setup",
+    type=PATH,
+    multiple=True,
+    metavar="PATH",
+    help="Manifests to apply first: the CRDs, or an operator's whole installation. Can be repeated.",
+)
+@option("--objects", type=int, default=1000, help="Number of copies of the sample.")
+@option("--rate", type=float, default=100.0, help="Changes per second; with --sweep, those of the first step.")
+@option("--duration", metavar="DURATION", help="How long objects are changed. Default: 10s, or 3s for each step.")
+@option(
+    "--change",
+    default="",
+    metavar="FIELD=VALUES",
+    help="A field and the values that it takes in turn, such as spec.replicas=1,2. Default: only an annotation.",
+)
+@option(
+    "--incident",
+    "incidents",
+    multiple=True,
+    metavar="KIND[@SECONDS]",
+    help="drop breaks the client's watches, and expire ends them with 410; by default in mid-run. Can be repeated.",
+)
+@option(
+    "--deployment",
+    metavar="NAME",
+    help="The Deployment whose pod the command replaces, or none. Default: the only one that has RBAC rules.",
+)
+@option("--env", multiple=True, metavar="NAME=VALUE", help="Variable for the client. Can be repeated.")
+@option(
+    "--timeout",
+    default="2m",
+    metavar="DURATION",
+    help="Longest wait for the client to watch, to become idle and to catch up; a quarter of it if it does nothing.",
+)
+@option("--log", type=PATH, metavar="FILE", help="Write the client's output there.")
+@option(
+    "--fail-if",
+    multiple=True,
+    metavar="CONDITION",
+    help="Exit with code 1 if this is true, such as 'p99_ms > 500'. Can be repeated.",
+)
+@option("--json", "json_file", type=PATH, metavar="FILE", help="Write the result as JSON.")
+@option("--csv", "csv_file", type=PATH, metavar="FILE", help="Write the timeline, or the steps, as CSV.")
+@option("--html", "html_file", type=PATH, metavar="FILE", help="Write an HTML page with plots (needs matplotlib).")
+@option("--png", "png_file", type=PATH, metavar="FILE", help="Write the plots as a PNG file (needs matplotlib).")
+@option("--sweep", "is_sweep", is_flag=True, help="Raise the rate in steps, and find the highest that meets the SLO.")
+@option(
+    "--slo",
+    multiple=True,
+    metavar="CONDITION",
+    help="Upper limit that each step must meet. Default: 'p99_ms < 100'. Can be repeated.",
+)
+@option("--max", "maximum", type=int, default=0, help="Highest rate of a sweep. 0: no limit.")
+@option("--nodes", type=click.IntRange(0, 5000), default=0, help="Number of simulated nodes, with a scheduler.")
+@list_option("--controllers", default="", help="Built-in controllers to run, separated by commas, or *. Default: none.")
+@option(
+    "--kubernetes-version",
+    "version",
+    type=click_type(KubernetesVersion),
+    default=DEFAULT_VERSION,
+    help="Kubernetes version to serve.",
+)
+def load(**values: Any) -> None:
+    """Load-test a controller or any other client, on a fake cluster with many objects that keep changing.
+
+    Exit code 1 if the client exits or misses changes, or if --fail-if is true; 2 if the test could not run; 3 if the
+    result is inconclusive.
+    """
+    from apiserver.cli.client_load import run_load
+
+    sys.exit(run_load(**values))
+
+
 component_names_argument = click.argument(
     "names",
     nargs=-1,

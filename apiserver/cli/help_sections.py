@@ -7,7 +7,7 @@ ones come first.
 COMMANDS = {
     "Run a cluster": "up status down",
     "Observe a cluster": "why top watch history dashboard",
-    "Test manifests and operators": "try explore envtest",
+    "Test manifests and operators": "try explore load envtest",
     "Inject faults": "kill pause start",
     "Run a single component": "serve scheduler controllers nodes",
     "Credentials and images": "kubeconfig image",
@@ -66,5 +66,14 @@ EXPLORE = {
     "Properties": "properties all-fields",
     "Faults": "steps faults only skip list all-writes shard",
     "Results": "output accepted mask strict artifacts rbac",
+    "The cluster": "nodes controllers kubernetes-version",
+}
+
+LOAD = {
+    "Common options": "sample setup objects rate duration help",
+    "Changes and incidents": "change incident",
+    "The client": "deployment env timeout log",
+    "Results": "fail-if json csv html png",
+    "The highest rate": "sweep slo max",
     "The cluster": "nodes controllers kubernetes-version",
 }

@@ -74,3 +74,11 @@ async def lock_names(directory: str | Path, name_lock: ExitStack) -> None:
             name_lock.callback(os.close, lock)
             return
         await asyncio.sleep(LOCK_POLL_S)
+
+
+def parse_variable(text: str) -> tuple[str, str]:
+    """Parses a value of --env. Raises UsageError."""
+    name, equals, value = text.partition("=")
+    if not name or not equals:
+        raise running.UsageError("--env: expected NAME=VALUE")
+    return name, value

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 
-from apiserver.sandbox.host_pod_init import HostPodSpec
+from apiserver.sandbox.host_pod_init import DIAGNOSTICS, HostPodSpec
 from apiserver.sandbox.interpreter import python_command
 
 _COMMAND = python_command("from apiserver.sandbox.host_pod_init import main; os._exit(main())")
@@ -41,9 +41,13 @@ class HostPod:
     Args:
         spec: The pod.
         on_listener: Receives each index of `spec.listeners` with its listening socket, and must close that.
+
+    Attributes:
+        diagnostics: The socket with which a `SocketProbe` sees the pod's network; None if there is none.
     """
 
     def __init__(self, spec: HostPodSpec, on_listener: Callable[[int, socket.socket], object]) -> None:
+        self.diagnostics: socket.socket | None = None
         self._spec = spec
         self._on_listener = on_listener
         self._channel: socket.socket | None = None
@@ -74,6 +78,8 @@ class HostPod:
         asyncio.get_running_loop().remove_reader(self._channel)
         self._channel.close()
         self._channel = None
+        if self.diagnostics is not None:
+            self.diagnostics.close()
         while not self._sockets.empty():
             if unused := self._sockets.get_nowait():
                 unused.close()
@@ -92,5 +98,7 @@ class HostPod:
         received.setblocking(False)
         if message.isdigit():
             self._on_listener(int(message), received)
+        elif message == DIAGNOSTICS:
+            self.diagnostics = received
         else:
             self._sockets.put_nowait(received)

@@ -23,7 +23,10 @@ from typing import NamedTuple
 
 from apiserver.sandbox import kernel, netlink
 from kvcluster.support.process import guard
+from kvcluster.support.process.socket_probe import open_diagnostics
 
+DIAGNOSTICS = b"diagnostics"
+"""The message with which the host receives the socket of `open_diagnostics`."""
 HOST_ROOT = "/.host"
 HOST_TMP = "/.host-tmp"
 """The host's /tmp, read-only except for the `writable` paths. Programs take what is in /tmp for their own."""
@@ -84,6 +87,9 @@ def _set_up_network(spec: HostPodSpec, host: socket.socket) -> None:
     for index, (address, port) in enumerate(spec.listeners):
         with socket.create_server((address, port), backlog=socket.SOMAXCONN) as listener:
             socket.send_fds(host, [str(index).encode()], [listener.fileno()])
+    if (diagnostics := open_diagnostics()) is not None:
+        with diagnostics:
+            socket.send_fds(host, [DIAGNOSTICS], [diagnostics.fileno()])
 
 
 def _serve_sockets(host: socket.socket) -> None:

@@ -712,6 +712,11 @@ class AsyncLocalCluster:
         return await self._store.query_members()
 
     @property
+    def timers(self) -> TimerClock:
+        """The cluster's time and timers. Unlike `clock`, it also exists in real time, and it cannot be advanced."""
+        return self._clock
+
+    @property
     def clock(self) -> VirtualClock:
         """The virtual clock that all components share.
 

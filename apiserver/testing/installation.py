@@ -28,7 +28,7 @@ MONITORING_GROUPS = (
 """The API groups of scrape targets, alerts and dashboards."""
 
 
-class OperatorSetup(tuple[Path, ...]):
+class OperatorSetup(tuple[Path | Object, ...]):
     """Manifests for the argument `apply` that are meant for an operator, even if they have no CRD."""
 
     __slots__ = ()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import asdict, dataclass, field, replace
-from typing import Any, Literal, get_args
+from typing import Any, Final, Literal, get_args
 
 from kvcluster.bench.model import DataSet, Encoding, Incident, Model, Sync, Watchers, Writers
 from kvcluster.bench.model import PlanError as PlanError  # noqa: PLC0414 - it is part of this module's interface
@@ -22,6 +22,9 @@ MAX_OUTAGE = 0.5
 
 WorkloadName = Literal["put", "range", "txn", "mixed", "watch", "watch-latency", "lease", "kube-watch"]
 Selector = Literal["none", "label", "field"]
+CLIENT_WORKLOAD: Final = "client"
+"""The workload in the results of `apiserver load`. It has no workers, so `run_plan` cannot run it."""
+AnyWorkloadName = Literal[WorkloadName, "client"]
 WATCH_WORKLOADS = ("watch", "watch-latency", "kube-watch")
 Consistency = Literal["l", "s"]
 TxnMode = Literal["create", "cas", "put"]
@@ -30,7 +33,7 @@ Scenario = Literal["old-revision", "reconnect", "slow", "compaction", "leader-ch
 WATCHER_SCENARIOS = ("old-revision", "reconnect", "slow")
 ClockName = Literal["perf_counter", "time"]
 CHOICES = {
-    "workload": WorkloadName,
+    "workload": AnyWorkloadName,
     "consistency": Consistency,
     "mode": TxnMode,
     "watched": Watched,
@@ -57,7 +60,7 @@ class Plan:
     """
 
     # The workload, which determines the other fields that apply.
-    workload: WorkloadName
+    workload: AnyWorkloadName
     # The server URLs. May be empty if there is a kubeconfig. "host:port" means https if there are TLS settings.
     endpoints: list[str] = field(default_factory=lambda: ["127.0.0.1:2379"])
     # The TLS settings, as in TlsConfig. "kube-watch" uses only `ca_file`.

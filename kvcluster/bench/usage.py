@@ -94,6 +94,14 @@ class CpuUsage:
         return self._last[pid].cpu_s - self._first[pid].cpu_s
 
 
+def read_waited_s() -> float:
+    """Returns the seconds this thread has spent on the run queue, or 0 on systems that do not report it."""
+    try:
+        return int((PROC / "thread-self/schedstat").read_text().split()[1]) / 1e9
+    except (OSError, IndexError, ValueError):
+        return 0.0
+
+
 def _read(path: Path) -> str:
     """Returns a file of /proc, or "" if the process has exited or the system does not have the file."""
     try:

@@ -12,13 +12,13 @@ import asyncio
 import math
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any, Protocol
 
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.result import WorkerResult
+from kvcluster.bench.usage import read_waited_s
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext, clock_of, count_processes, import_workload
 
 TICK_S = 1.0
@@ -92,7 +92,7 @@ class GeneratorMeter:
         self.begun_s = self._context.now()
         self._delays = []
         self._cpu_s = time.process_time()
-        self._waited_s = _waited_s()
+        self._waited_s = read_waited_s()
 
     async def sample_lag(self) -> None:
         """Samples the event loop lag until it is cancelled."""
@@ -113,17 +113,9 @@ class GeneratorMeter:
         return {
             "cpu_s": cpu_s,
             "cpu_share": cpu_s / span_s,
-            "waited_share": (_waited_s() - self._waited_s) / span_s,
+            "waited_share": (read_waited_s() - self._waited_s) / span_s,
             "longest_delay_s": max(delays_s, default=0.0),
         }
-
-
-def _waited_s() -> float:
-    """Returns the seconds this process has spent on the run queue, or 0 on systems that do not report it."""
-    try:
-        return int(Path("/proc/self/schedstat").read_text().split()[1]) / 1e9
-    except (OSError, IndexError, ValueError):
-        return 0.0
 
 
 async def _measure(

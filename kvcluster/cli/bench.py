@@ -413,7 +413,7 @@ async def clean_up(plan: Any, *, should_delete: bool, is_interrupted: bool) -> i
     code = 0
     if should_delete:
         try:
-            echo(f"Deleted {await _stop_on_signal(delete_keys(plan), asyncio.Event()):,} keys.")
+            echo(f"Deleted {await stop_on_signal(delete_keys(plan), asyncio.Event()):,} keys.")
             return 0
         except LoadError as error:
             code = fail(str(error), 1)
@@ -454,7 +454,7 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Ev
         try:
             with progress_display(plan, quiet=output["no_progress"]) as on_progress:
                 run = partial(run_on_dask, address=output["dask"]) if output["dask"] else run_plan
-                result = await _stop_on_signal(run(plan, on_progress=on_progress, stop=stop), stop)
+                result = await stop_on_signal(run(plan, on_progress=on_progress, stop=stop), stop)
         except (KvClusterError, OSError) as error:
             return runs, fail(str(error) or type(error).__name__, 1)
         runs.append(result)
@@ -469,7 +469,7 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Ev
     return runs, 0
 
 
-async def _stop_on_signal(run: Awaitable[Any], stop: asyncio.Event) -> Any:
+async def stop_on_signal(run: Awaitable[Any], stop: asyncio.Event) -> Any:
     """Awaits a run. Ctrl-C and SIGTERM cancel the command; that only sets `stop`, so that the run has a result."""
     task = asyncio.ensure_future(run)
     try:
@@ -481,7 +481,7 @@ async def _stop_on_signal(run: Awaitable[Any], stop: asyncio.Event) -> Any:
 
 def _write(runs: list[Result], output: Mapping[str, Any]) -> int:
     """Writes the report to stdout, and the requested files. With several runs, only the JSON file has them all."""
-    from kvcluster.bench.report import build_csv, build_html, build_text, draw_png, encode_json, median_run, spread_text
+    from kvcluster.bench.report import build_text, median_run, spread_text
 
     result = median_run(runs)
     if len(runs) > 1 and not result.interrupted and not (result.watch and result.watch.violations):
@@ -489,9 +489,16 @@ def _write(runs: list[Result], output: Mapping[str, Any]) -> int:
     echo(build_text(result), end="")
     if len(runs) > 1:
         echo(f"\n{spread_text(runs)}", end="")
+    return write_files(result, runs if output["runs"] > 1 else result, output)
+
+
+def write_files(result: Result, for_json: Result | list[Result], output: Mapping[str, Any]) -> int:
+    """Writes the files that `output` names, and returns the exit code."""
+    from kvcluster.bench.report import build_csv, build_html, draw_png, encode_json
+
     try:
         if output["json_file"]:
-            output["json_file"].write_text(encode_json(runs if output["runs"] > 1 else result))
+            output["json_file"].write_text(encode_json(for_json))
         if output["csv_file"]:
             output["csv_file"].write_text(build_csv(result))
         if output["html_file"]:

@@ -63,12 +63,14 @@ def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) ->
     return report_verdicts(gate)
 
 
-def report_verdicts(verdicts: Sequence[Any]) -> int:
+def report_verdicts(verdicts: Sequence[Any], prog: str = "kvcluster") -> int:
     """Prints the Verdict on each --fail-if condition, and returns the exit code. One failure decides."""
     codes = set()
     for outcome, message in verdicts:
         if outcome == "Passed":
             echo(f"Passed: {message}.")
+        elif outcome == "Failed":
+            codes.add(fail(message, 1, prog))
         else:
-            codes.add(fail(message, 1) if outcome == "Failed" else fail(f"inconclusive: {message}", INCONCLUSIVE))
+            codes.add(fail(f"inconclusive: {message}", INCONCLUSIVE, prog))
     return min(codes, default=0)

@@ -148,7 +148,7 @@ async def _run(plans: list[tuple[str, Any]], settings: Any, report: SweepReport,
             break
     names = _name_curves(plans, curves)
     report = replace(report, curves=list(zip(names, curves, strict=True)))
-    codes = [_write(report, output), *map(_exit_code, curves)]
+    codes = [write_sweep(report, output), *map(find_exit_code, curves)]
     for (_, plan), curve in zip(plans, curves, strict=False):
         if curve.steps or curve.interrupted == STOPPED_BY_USER:
             is_stopped = curve.interrupted == STOPPED_BY_USER
@@ -156,7 +156,7 @@ async def _run(plans: list[tuple[str, Any]], settings: Any, report: SweepReport,
     return min(filter(None, codes), default=0)
 
 
-def _exit_code(curve: Any) -> int:
+def find_exit_code(curve: Any) -> int:
     if curve.limit is not None and curve.limit.verdict == "inconclusive" and not curve.interrupted:
         return INCONCLUSIVE
     return int(curve.knee is None or bool(curve.interrupted))
@@ -216,7 +216,7 @@ def _name_curves(plans: list[tuple[str, Any]], curves: list[Any]) -> list[str]:
     ]
 
 
-def _write(report: SweepReport, output: Mapping[str, Any]) -> int:
+def write_sweep(report: SweepReport, output: Mapping[str, Any]) -> int:
     """Writes the knees to stdout, and the requested files."""
     from kvcluster.bench.report import (
         build_sweep_csv,

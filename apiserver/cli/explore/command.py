@@ -14,7 +14,7 @@ from typing import Any
 from apiserver.cli.clients import KNOWN_ERRORS
 from apiserver.cli.exit_codes import INVALID, NOT_RUN
 from apiserver.cli.explore.formats import FORMATS, PLAN_FORMATS
-from apiserver.cli.running import fail
+from apiserver.cli.running import fail, parse_variable
 from apiserver.client import ManifestError
 from apiserver.explore.rbac import format_roles
 from apiserver.explore.reporting.report import find_outcome
@@ -90,7 +90,7 @@ def run_explore(
     try:
         if steps is None and options["samples"] is None:
             raise UsageError("expected --sample, --steps, or both")
-        scenario, variables = None if steps is None else read_scenario(steps), dict(map(_parse_variable, env))
+        scenario, variables = None if steps is None else read_scenario(steps), dict(map(parse_variable, env))
         budget_s = None if budget is None else parse_duration("budget", budget)
         options |= {"env": variables, "budget_s": budget_s, "shard": _parse_shard(shard), "list_only": list_only}
         if list_only and (rbac is not None or output not in PLAN_FORMATS):
@@ -141,10 +141,3 @@ def _check_rbac_path(path: Path) -> None:
             raise UsageError(f"--rbac {path}: the directory is not writable") from None
     elif not os.access(path, os.W_OK):
         raise UsageError(f"--rbac {path}: the file is not writable")
-
-
-def _parse_variable(text: str) -> tuple[str, str]:
-    name, equals, value = text.partition("=")
-    if not name or not equals:
-        raise UsageError("--env: expected NAME=VALUE")
-    return name, value

@@ -218,6 +218,7 @@ class Exchange:
             url=message.path,
         )
         request.is_from_pod = connection.is_from_pod
+        request.transport = connection.transport
         self._is_long_running = request.info.is_long_running
         if self._shared.switch.pipeline.auditor is not None:
             request.address = connection.address

@@ -10,6 +10,7 @@ Upstream: apiserver/pkg/endpoints/request/requestinfo.go.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import NamedTuple
 from urllib.parse import quote, urlencode
@@ -118,13 +119,14 @@ class Request:
         warnings: The warnings for the client.
         annotations: The audit annotations from admission.
         address: The client's address, for the audit log; "" for an in-process caller.
+        transport: The client's connection; None for an in-process caller.
         shares_objects: Whether a watch may yield the server's own objects instead of lines to an in-process caller.
     """
 
     __slots__ = (
         "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "auth", "info", "faults",
         "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "is_from_component", "process",
-        "_url",
+        "transport", "_url",
     )  # fmt: skip
 
     def __init__(
@@ -157,6 +159,7 @@ class Request:
         self.warnings: list[str] = []
         self.annotations: dict[str, str] = {}
         self.address = ""
+        self.transport: asyncio.Transport | None = None
         self.shares_objects = False
         self._url = url
 

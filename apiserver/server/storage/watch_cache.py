@@ -122,7 +122,8 @@ class WatchCache:
         """Whether the cache has the objects. `subscribe` fails between the loss of the store watch and the next list."""
         self.events_sent = 0
         self.watches = WatchGroups()
-        self._limits = limits
+        self.limits = limits
+        """The limits. Those of the ring may be changed at any time."""
         self._keeps_decoded = keeps_decoded
         self._prefix = store.prefix.encode()
         # A SortedDict would take five times as many objects, and most caches stay empty.
@@ -505,7 +506,7 @@ class WatchCache:
             self._check_history(position)
 
         group = self.watches.join(key, accepts, render, terms)
-        subscriber = Subscriber(self._limits, group, after, is_first, missed)
+        subscriber = Subscriber(self.limits, group, after, is_first, missed)
         # Members all get the same bytes. This watch cannot yet: its first event is encoded differently, or it must skip
         # the events up to `after`.
         if subscriber.is_first or after > self.revision:
@@ -518,7 +519,7 @@ class WatchCache:
         """Returns a subscriber that is notified of future changes, without their content. Raises 410 if not `is_listed`."""
         self._check_history(self.revision)
         group = self.watches.join(NullRenderer.key, None, NullRenderer())
-        subscriber = Subscriber(self._limits, group, self.revision, is_first=False)
+        subscriber = Subscriber(self.limits, group, self.revision, is_first=False)
         group.members[subscriber] = None
         return subscriber
 
@@ -584,7 +585,7 @@ class WatchCache:
         self._append_to_ring(change)
 
     def _append_to_ring(self, change: CacheEvent) -> None:
-        ring, limits = self._ring, self._limits
+        ring, limits = self._ring, self.limits
         ring.append(change)
         if change.before is not None:
             change.before.drop_decoded()

@@ -6,6 +6,7 @@ watch only  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p
             write_p50_ms  write_p99_ms, and the same for read, healthy and slow
 scenarios   backlog  catch_up_p50_ms  catch_up_ms  not_caught_up  unaffected_p99_ms  compaction_ms  leader_change_ms
             failover_ms
+clients     those of CLIENT_METRICS
 """
 
 from __future__ import annotations
@@ -64,6 +65,27 @@ SCENARIO_METRICS: dict[str, Metric] = {
     "leader_change_ms": Metric("duration of the leader change", "ms", "less"),
     "failover_ms": Metric("time until a put succeeded again", "ms", "less"),
 }
+CLIENT_METRICS: dict[str, Metric] = {
+    "idle_ms": Metric("time until it was idle", "ms", "less"),
+    "cpu_us_per_object": Metric("CPU time per object", "µs", "less"),
+    "kb_per_object": Metric("memory per object", "KB", "less"),
+    "changes": Metric("changes", "", ""),
+    "busy_after_ms": Metric("work after the last event was read", "ms", "less"),
+    "resumes": Metric("resumed watches", "", "less"),
+    "cpu_us_per_change": Metric("CPU time per change", "µs", "less"),
+    "peak_rss_mb": Metric("highest resident memory", "MB", "less"),
+    "requests_per_change": Metric("requests per change", "", "less"),
+    "reaction_p50_ms": Metric("time from a change to a write, p50", "ms", "less"),
+    "reaction_p99_ms": Metric("time from a change to a write, p99", "ms", "less"),
+    "reaction_max_ms": Metric("time from a change to a write, highest", "ms", "less"),
+    "unanswered": Metric("changed objects without a write", "", "less"),
+    "merged": Metric("changes before the write for the last one", "", "less"),
+    "conflicts": Metric("writes with a conflict", "", "less"),
+    "rejected_writes": Metric("other writes that failed", "", "less"),
+    "our_sync_cpu_ms": Metric("the fake cluster's CPU time until the sync", "ms", ""),
+    "our_cpu_us_per_change": Metric("the fake cluster's CPU time per change", "µs", ""),
+}
+"""The metrics that only `apiserver load` has. They describe the client under test."""
 METRICS: dict[str, Metric] = {
     "throughput": Metric("throughput", "/s", "more"),
     "mb_per_s": Metric("bytes moved", "MB/s", "more"),
@@ -98,6 +120,7 @@ METRICS: dict[str, Metric] = {
     "compacted": Metric("watchers cancelled by compaction", "", "less"),
     "compacted_events": Metric("events missed due to compaction", "", "less"),
     **SCENARIO_METRICS,
+    **CLIENT_METRICS,
 }
 
 

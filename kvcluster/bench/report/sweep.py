@@ -13,7 +13,7 @@ from html import escape
 from typing import TYPE_CHECKING, Any
 
 from kvcluster.bench.doubts import explain_doubts, find_doubts
-from kvcluster.bench.plan import WATCH_WORKLOADS
+from kvcluster.bench.plan import CLIENT_WORKLOAD, WATCH_WORKLOADS
 from kvcluster.bench.report.html import build_page
 from kvcluster.bench.report.metrics import describe_host, format_number
 from kvcluster.bench.result import Result
@@ -43,6 +43,8 @@ class SweepReport:
 
 def load_unit(report: SweepReport) -> str:
     """Returns the unit of the varied load, such as "writes/s"."""
+    if report.workload == CLIENT_WORKLOAD:
+        return "changes/s"
     if report.vary == "rate":
         return "writes/s" if report.workload in WATCH_WORKLOADS else "requests/s"
     return "watchers" if report.vary == "watchers" else "bytes"
@@ -59,6 +61,8 @@ def describe_workload(report: SweepReport) -> str:
         "rate": f"{format_number(plan.rate)} {load_unit(replace(report, vary='rate'))}",
         "val-size": f"values of {plan.val_size:,} bytes" if report.workload != "lease" else "",
     }
+    if report.workload == CLIENT_WORKLOAD:
+        fixed["val-size"] = f"{plan.objects:,} {plan.resource} of {plan.val_size:,} bytes"
     phrases = [phrase for name, phrase in fixed.items() if phrase and name != report.vary]
     phrases.append(f"steps of {plan.duration_s:g} s")
     return f"{report.workload}: {', '.join(phrases)}"

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from types import ModuleType
 from typing import Any
 
-from kvcluster.bench.plan import Plan
+from kvcluster.bench.plan import CLIENT_WORKLOAD, Plan, PlanError
 from kvcluster.bench.recorder import Recorder
 
 
@@ -97,6 +97,8 @@ class BenchWorkload(ABC):
 
 def import_workload(workload: str) -> ModuleType:
     """Imports the module of a Plan's workload, which defines `make(context) -> BenchWorkload`."""
+    if workload == CLIENT_WORKLOAD:
+        raise PlanError("the workload client has no workers; apiserver.run_client_load runs it")
     return importlib.import_module(f"kvcluster.bench.workloads.{workload.replace('-', '_')}")
 
 

@@ -87,11 +87,15 @@ class GroupCompressor(Generic[AnyRecord]):
         plain_bytes: How many bytes of the newest values stay uncompressed; 0 compresses every value. Otherwise the
             records must allow weak references, so that unused ones are freed at once.
         share: Called with each record and its compressed value.
+
+    Attributes:
+        is_enabled: Whether records that are added from now on are compressed.
     """
 
-    __slots__ = ("_plain_bytes", "_share", "_plain", "_size_bytes", "_old", "_old_bytes", "_skip")
+    __slots__ = ("is_enabled", "_plain_bytes", "_share", "_plain", "_size_bytes", "_old", "_old_bytes", "_skip")
 
     def __init__(self, plain_bytes: int = 0, share: Callable[[AnyRecord, Packed], object] | None = None) -> None:
+        self.is_enabled = True
         self._plain_bytes = plain_bytes
         self._share = share
         self._plain: deque[tuple[ref[AnyRecord], int]] = deque()  # the records, with the sizes of their values
@@ -108,6 +112,8 @@ class GroupCompressor(Generic[AnyRecord]):
 
     def add(self, record: AnyRecord) -> None:
         """Queues a record for later compression, unless it is already compressed."""
+        if not self.is_enabled:
+            return
         if not self._plain_bytes:
             self._collect(record)
             return

@@ -49,6 +49,7 @@ from apiserver.testing.operator.pod.process import OperatorProcess
 from apiserver.testing.operator.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, PodServices
 from apiserver.testing.operator.pod.volumes import Mount, PodVolumes
 from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.socket_probe import Address, SocketProbe, open_diagnostics
 from kvcluster.support.process.tasks import cancel_tasks
 
 if TYPE_CHECKING:
@@ -119,6 +120,8 @@ class OperatorPod:
         self._address = LOCALHOST
         self._services: PodServices | None = None
         self._namespaces: HostPod | None = None
+        self._forwarded: dict[Address, tuple[Address, Address]] = {}  # by the host's side; its ports bound the size
+        self._diagnostics: socket.socket | None = None
         self._volumes: PodVolumes | None = None
         self._changes_at_start = 0
         self._tasks: list[asyncio.Task[None]] = []  # those of the present process
@@ -156,7 +159,7 @@ class OperatorPod:
                 raise OperatorStartError(f"the operator's pod cannot start: {error.message}") from None
         self.has_webhooks = await self.serves_webhooks()
         self.process = OperatorProcess(
-            command, env, kubeconfig, self._directory, self.log, clock=clock, now_s=self._cluster.clock.now_s(),
+            command, env, kubeconfig, self._directory, self.log, clock=clock, now_s=self._cluster.timers.now_s(),
             container_env=variables, namespaces=self._namespaces,
         )  # fmt: skip
         self.webhook_problem = "its webhooks have not been called yet" if self.has_webhooks else ""
@@ -198,7 +201,7 @@ class OperatorPod:
             host_address = (pod.get("status") or {}).get("hostIP") or LOCALHOST
             self._downward = DownwardApiSource(pod, self._address, host_address, allocatable)
             self._volumes = PodVolumes(
-                self._client, self._cluster.clock, self._downward, choose_container(pod), self._directory / "volumes"
+                self._client, self._cluster.timers, self._downward, choose_container(pod), self._directory / "volumes"
             )
             self._cleanup.push_async_callback(self._volumes.close)
         self._services = PodServices(self._cluster, pod, self._address, self._dial)
@@ -279,7 +282,7 @@ class OperatorPod:
         targets = list(routes.values())
         addresses = sorted({self._address, api_address} - {LOCALHOST})
         spec = HostPodSpec(hostname_of(pod), addresses, list(routes), mounts, writable)
-        self._namespaces = HostPod(spec, lambda index, listener: self._spawn(_forward(listener, *targets[index])))
+        self._namespaces = HostPod(spec, lambda index, listener: self._spawn(self._forward(listener, *targets[index])))
         return {
             "HOSTNAME": spec.hostname,
             "TMPDIR": TEMPORARY_DIR,
@@ -299,6 +302,36 @@ class OperatorPod:
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         self._tasks.append(asyncio.create_task(work, name="the operator's pod"))
+
+    async def _forward(self, listener: socket.socket, host: str, port: int) -> None:
+        """Forwards the connections of a socket in the pod to the host, until it is cancelled."""
+
+        def remember(inner: asyncio.StreamWriter, outer: asyncio.StreamWriter) -> None:
+            addresses = inner.get_extra_info("peername"), inner.get_extra_info("sockname")
+            self._forwarded[outer.get_extra_info("sockname")] = addresses
+
+        with listener:
+            server = await forward(listener, host, port, asyncio.open_connection, on_relay=remember)
+            try:
+                await asyncio.Future()
+            finally:
+                server.close()
+
+    def probe_connection(self, client: Address, server: Address) -> SocketProbe | None:
+        """Returns a probe of the process's end of a connection, or None if the system has no such probes.
+
+        `client` and `server` are the addresses as the API server sees them. With namespaces, the process has other ones.
+        """
+        if self._namespaces is not None:
+            diagnostics = self._namespaces.diagnostics
+            if diagnostics is None or client not in self._forwarded:
+                return None
+            return SocketProbe(diagnostics, *self._forwarded[client])
+        if self._diagnostics is None:
+            if (opened := open_diagnostics()) is None:
+                return None
+            self._diagnostics = self._cleanup.enter_context(opened)
+        return SocketProbe(self._diagnostics, client, server)
 
     async def _await_webhooks(self, services: PodServices) -> None:
         interval_s = WEBHOOK_POLL_S
@@ -350,13 +383,3 @@ def _list_host_ports(settings: str) -> Iterator[int]:
 def _merge_mounts(defaults: Sequence[Mount], mounts: Sequence[Mount]) -> list[Mount]:
     """A mount replaces a default with the same path, such as /run/… for /var/run/…."""
     return list({os.path.realpath(mount.target): mount for mount in (*defaults, *mounts)}.values())
-
-
-async def _forward(listener: socket.socket, host: str, port: int) -> None:
-    """Forwards the connections of a socket in the pod to the host, until it is cancelled."""
-    with listener:
-        server = await forward(listener, host, port, asyncio.open_connection)
-        try:
-            await asyncio.Future()
-        finally:
-            server.close()

@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.faster_clock import LEFTOVERS, FasterClock
@@ -29,6 +29,20 @@ LOG_BYTES = 16 * 1024
 
 It holds a long traceback.
 """
+
+
+class ProcessUsage(NamedTuple):
+    """What the processes of an operator use together.
+
+    Attributes:
+        pids: The IDs of the processes.
+        cpu_s: Their CPU time, with that of their children that have exited. Its resolution is 10 ms.
+        rss_bytes: Their resident memory.
+    """
+
+    pids: tuple[int, ...] = ()
+    cpu_s: float = 0.0
+    rss_bytes: int = 0
 
 
 class OperatorProcess:
@@ -126,12 +140,29 @@ class OperatorProcess:
         self._cpu_waits_s |= totals_s
         return waits_s
 
+    def read_usage(self) -> ProcessUsage:
+        """Returns the CPU time and the memory of the operator, without its guard. All are zero without Linux's /proc."""
+        pids = []
+        ticks = pages = 0
+        for pid in _list_descendants(self._process.pid):
+            with suppress(OSError, IndexError):  # the process has exited
+                fields = _read_small_file(f"/proc/{pid}/stat").rpartition(b") ")[2].split()
+                pages += int(fields[21])
+                ticks += sum(map(int, fields[11:15]))  # utime, stime, cutime and cstime
+                pids.append(pid)
+        return ProcessUsage(tuple(pids), ticks / os.sysconf("SC_CLK_TCK"), pages * mmap.PAGESIZE)
+
     def kill(self) -> None:
         """Kills the process and its descendants with SIGKILL, and waits for them. This method is idempotent."""
         assert self._process.stdin is not None
         self._process.stdin.close()
         self._process.terminate()  # a fork of this process may hold the pipe too
         self._process.wait()
+
+
+def _list_descendants(pid: int) -> Iterator[int]:
+    for _, children in _read_thread_files(pid, "children"):
+        yield from map(int, children.split())
 
 
 def _read_thread_files(pid: int, name: str) -> Iterator[tuple[str, bytes]]:

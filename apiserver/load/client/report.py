@@ -1,0 +1,103 @@
+"""The report of a client's load test on a terminal."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Sequence
+
+from apiserver.load.client.measurement import REACTIONS
+from apiserver.load.client.results import OUR_SIDE, WHAT_WAS_MEASURED, has_queue, is_sync_ours
+from kvcluster.bench import Result
+from kvcluster.bench.backlog import MAX_GROWTH
+from kvcluster.bench.report.metrics import METRICS, describe_environment, format_number, is_latency, metrics_of
+
+SECTIONS = {
+    "The start, from the client's first request for the objects": (
+        "sync_ms", "idle_ms", "cpu_us_per_object", "kb_per_object",
+    ),
+    "The changes": (
+        "p50_ms", "p99_ms", "max_ms", "busy_after_ms", "catch_up_ms", "relists", "resumes", "terminated",
+        "cpu_us_per_change", "peak_rss_mb", "requests_per_change",
+    ),
+    "The client's writes": (
+        "reaction_p50_ms", "reaction_p99_ms", "reaction_max_ms", "unanswered", "merged", "conflicts", "rejected_writes",
+    ),
+}  # fmt: skip
+TITLES = {
+    "sync_ms": "time to read them all, and to watch",
+    "p50_ms": "lag until an event is read, p50",
+    "p99_ms": "lag until an event is read, p99",
+    "max_ms": "lag until an event is read, highest",
+    "catch_up_ms": "catch-up time after an incident",
+}
+"""The titles that differ from those for a server."""
+WIDTH = 110
+
+
+def format_client_report(result: Result) -> str:
+    """Formats the result of `run_client_load`, with a trailing newline. Each metric is shown with its name for gates."""
+    plan, metrics = result.plan, metrics_of(result)
+    lines = [
+        f"{plan.objects:,} {plan.resource} of {plan.val_size:,} bytes, "
+        f"{format_number(plan.rate)} changes per second for {plan.duration_s:g} s"
+    ]
+    has_writes = REACTIONS in result.series or metrics["conflicts"] or metrics["rejected_writes"]
+    for title, names in SECTIONS.items():
+        if "conflicts" in names and not has_writes:
+            continue
+        lines += ["", f"{title}:"]
+        for name in names:
+            if name in metrics and (result.operations or not is_latency(name)):
+                value = f"{format_number(metrics[name])} {METRICS[name].unit}"
+                lines.append(f"  {TITLES.get(name, METRICS[name].title):<44}{value:<14}{name}")
+
+    ours = (
+        f"The fake cluster used {result.generator.cpu_share:.0%} of a core, "
+        f"{metrics['our_cpu_us_per_change']:,.0f} µs for each change."
+    )
+    lines += ["", *_wrap([*result.notes, ours, *describe_environment(result)])]
+    lines += ["", *_wrap(_conclude(result))]
+    return "\n".join(lines) + "\n"
+
+
+def describe_method() -> str:
+    """Returns the lines that say what the latencies of a client's load test mean."""
+    return "\n".join(_wrap([WHAT_WAS_MEASURED]))
+
+
+def _wrap(paragraphs: Sequence[str]) -> list[str]:
+    return [line for paragraph in paragraphs for line in textwrap.wrap(paragraph, WIDTH, break_on_hyphens=False)]
+
+
+def _conclude(result: Result) -> list[str]:
+    """Returns the sentences that say whether the client has kept up."""
+    metrics = result.metrics
+    sentences = []
+    if "sync_ms" not in metrics:
+        sentences.append("The client has never asked for all objects, so it has no time to sync.")
+    elif is_sync_ours(result):
+        sentences.append(
+            f"The time to sync is an upper limit: the fake cluster computed for {metrics['our_sync_cpu_ms']:,.0f} ms of it."
+        )
+    if metrics.get("merged"):
+        sentences.append("Some objects changed again before the client had reacted. More --objects avoid that.")
+
+    if result.interrupted:
+        sentences.append(f"INTERRUPTED: {result.interrupted}")
+    for message, count in result.error_messages.items():
+        sentences.append(f"FAILED for {count:,} of {metrics['changes']:,.0f} changes: {message}.")
+    for doubt in result.doubts:
+        remedy = " The client may sustain more. Lower --rate, or use an idle host." if doubt == OUR_SIDE else ""
+        label = "INCONCLUSIVE" if doubt in result.stated_doubts else "Doubtful"
+        sentences.append(f"{label}: {doubt}.{remedy}")
+    if result.interrupted or result.errors or result.stated_doubts:
+        return sentences
+
+    if has_queue(result):
+        busy_s = metrics["busy_after_ms"] / 1e3
+        sentences.append(f"The client fell behind: it worked for {busy_s:,.1f} s after it had read the last event.")
+    elif result.latency_growth > MAX_GROWTH:
+        sentences.append(f"The client fell behind: its delay grew by {result.latency_growth * 1e3:,.0f} ms per second.")
+    else:
+        sentences.append(f"The client read all {metrics['changes']:,.0f} changes, and no backlog was seen.")
+    return sentences

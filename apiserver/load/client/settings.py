@@ -1,0 +1,135 @@
+"""The settings of a client's load test."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Any, NamedTuple
+
+import yaml
+
+from apiserver.client import Manifests
+from apiserver.features import KubernetesVersion
+from kvcluster.bench import PlanError
+
+MAX_OBJECTS = 1_000_000
+"""The names of the copies have six digits. Kubernetes itself is designed for at most 150,000 pods."""
+
+
+class IncidentKind(Enum):
+    """What happens to all open watches of the client."""
+
+    DROP = "drop"
+    """Their connections break. A client should resume after the last event that it has received."""
+    EXPIRE = "expire"
+    """They end with status 410, as after a compaction. A client must list again."""
+
+
+class Incident(NamedTuple):
+    """An incident, and its time in seconds after the first change."""
+
+    kind: IncidentKind
+    at_s: float
+
+
+class FieldChange(NamedTuple):
+    """A field of the objects, and the values that it takes in turn. A number in `path` is the index of a list."""
+
+    path: tuple[str | int, ...]
+    values: list[Any]
+
+
+@dataclass(frozen=True, kw_only=True)
+class ClientLoad:
+    """The settings of a client's load test, for `run_client_load` and `sweep_client_load`.
+
+    Attributes:
+        command: The client: an executable and its arguments, as for `kube.run_operator`.
+        sample: The manifest of one object, of any kind: a file, a YAML string or an object.
+        setup: Manifests that are applied first: CRDs, or the whole installation of an operator.
+        objects: The number of copies of the sample.
+        rate: The changes per second. The objects are changed in turn.
+        duration_s: For how many seconds objects are changed; in a sweep, in each step.
+        change: A field and the values that it takes in turn, such as "spec.replicas=1,2". By default, a change only
+            raises the number in an annotation, and the generation of a custom resource.
+        incidents: What happens to the client's watches: "drop" or "expire", each optionally with its time in seconds,
+            as in "expire@2.5". The default time is the middle of the run.
+        timeout_s: The longest wait for the client to watch, to become idle, and to catch up. The wait for a client
+            that does nothing ends after a quarter of this time.
+        env: Additional environment variables of the client.
+        log: A file to which the client's output is written in the end, without the values of Secrets.
+        deployment: The Deployment whose pod the client replaces, as for `kube.run_operator`.
+        controllers: The built-in controllers to run, such as ["*"]. By default, none runs.
+        nodes: The number of simulated nodes. The scheduler runs only if there are nodes.
+        version: The Kubernetes version to serve.
+
+    Raises:
+        PlanError: A setting is invalid.
+
+    Example:
+
+        load = ClientLoad(command=["./controller"], sample="pod.yaml", objects=5000, rate=200, incidents=["expire"])
+    """
+
+    command: Sequence[str | os.PathLike[str]]
+    sample: Manifests
+    setup: Manifests = ()
+    objects: int = 1000
+    rate: float = 100.0
+    duration_s: float = 10.0
+    change: str = ""
+    incidents: Sequence[str] = ()
+    timeout_s: float = 120.0
+    env: Mapping[str, str] = field(default_factory=dict, repr=False)
+    log: str | os.PathLike[str] | None = None
+    deployment: str | None = None
+    controllers: Sequence[str] = ()
+    nodes: int = 0
+    version: KubernetesVersion | None = None
+
+    def __post_init__(self) -> None:
+        if isinstance(self.command, str) or not self.command:
+            raise PlanError('the command must be an executable and its arguments, such as ["python", "main.py"]')
+        if not 1 <= self.objects <= MAX_OBJECTS:
+            raise PlanError(f"the number of objects must be from 1 to {MAX_OBJECTS:,}, not {self.objects}")
+        for name, value in (("rate", self.rate), ("duration", self.duration_s), ("timeout", self.timeout_s)):
+            if not 0 < value < math.inf:
+                raise PlanError(f"the {name} must be above 0, not {value:g}")
+        if isinstance(self.incidents, str):
+            raise PlanError(f"incidents must be a list, such as [{self.incidents!r}]")
+        parse_incidents(self)
+        parse_change(self)
+
+
+def parse_incidents(load: ClientLoad) -> list[Incident]:
+    """Returns the incidents, the earliest first."""
+    incidents = []
+    for text in load.incidents:
+        name, has_time, time = text.partition("@")
+        try:
+            incident = Incident(IncidentKind(name), float(time.removesuffix("s")) if has_time else load.duration_s / 2)
+        except ValueError:
+            raise PlanError(f"the incident {text!r} must be drop or expire, or have a time, as in expire@5") from None
+        if not 0 <= incident.at_s < load.duration_s:
+            raise PlanError(f"the incident {text!r} is outside the run, which takes {load.duration_s:g} s")
+        incidents.append(incident)
+    return sorted(incidents, key=lambda incident: incident.at_s)
+
+
+def parse_change(load: ClientLoad) -> FieldChange | None:
+    """Returns the field that a change sets, or None if a change only sets the annotation."""
+    if not load.change:
+        return None
+    path, _, listed = load.change.partition("=")
+    try:
+        values = yaml.safe_load(f"[{listed}]")
+    except yaml.YAMLError:
+        values = []
+    names = path.split(".")
+    has_repeats = any(values.count(value) > 1 for value in values)
+    if len(values) < 2 or has_repeats or not all(names):
+        raise PlanError(f"the change {load.change!r} must be a field and different values, as in spec.replicas=1,2")
+    return FieldChange(tuple(int(name) if name.isdecimal() else name for name in names), values)

@@ -1,0 +1,90 @@
+"""A client that watches Sites, for the tests of `apiserver load`. Its argument names its behavior.
+
+reads      relists after a 410, and resumes after a broken connection
+writes     also copies the generation of each Site to its status
+stuck      opens its watch, and never reads from it
+skips      continues at the newest revision after a 410, without the objects
+queues     reads at once, and computes for 20 ms for each event in another thread
+exits      exits at its first event
+polls      only lists
+"""
+
+import base64
+import http.client
+import json
+import os
+import ssl
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import yaml
+
+BEHAVIOR = sys.argv[1]
+SITES = "/apis/example.com/v1/namespaces/default/sites"
+
+kubeconfig = yaml.safe_load(Path(os.environ["KUBECONFIG"]).read_text())
+cluster, user = kubeconfig["clusters"][0]["cluster"], kubeconfig["users"][0]["user"]
+context = ssl.create_default_context(cadata=base64.b64decode(cluster["certificate-authority-data"]).decode())
+headers = {"Content-Type": "application/merge-patch+json"}
+if "token" in user:
+    headers["Authorization"] = f"Bearer {user['token']}"
+else:
+    with tempfile.NamedTemporaryFile() as pair:
+        pair.write(base64.b64decode(user["client-certificate-data"]) + base64.b64decode(user["client-key-data"]))
+        pair.flush()
+        context.load_cert_chain(pair.name)
+
+
+def send(method, path, body=None):
+    connection = http.client.HTTPSConnection(urlsplit(cluster["server"]).netloc, context=context)
+    connection.request(method, path, body and json.dumps(body), headers)
+    return connection.getresponse()
+
+
+def compute():
+    until_s = time.thread_time() + 0.02
+    while time.thread_time() < until_s:
+        pass
+
+
+def handle(site):
+    metadata = site["metadata"]
+    if BEHAVIOR == "writes" and site.get("status", {}).get("seen") != metadata["generation"]:
+        send("PATCH", f"{SITES}/{metadata['name']}/status", {"status": {"seen": metadata["generation"]}}).read()
+
+
+def list_sites(query=""):
+    listed = json.load(send("GET", SITES + query))
+    for site in listed["items"]:
+        handle(site)
+    return listed["metadata"]["resourceVersion"]
+
+
+queue = ThreadPoolExecutor(1)
+revision = list_sites()
+while BEHAVIOR == "polls":
+    time.sleep(0.2)
+    list_sites()
+while True:
+    response = send("GET", f"{SITES}?watch=true&resourceVersion={revision}")
+    if BEHAVIOR == "stuck":
+        time.sleep(3600)
+    try:
+        for line in response:
+            event = json.loads(line)
+            if BEHAVIOR == "exits":
+                sys.exit("the first event is too much")
+            if event["type"] == "ERROR":
+                time.sleep(0.1)  # some changes happen meanwhile
+                revision = list_sites("?limit=1" if BEHAVIOR == "skips" else "")
+                break
+            revision = event["object"]["metadata"]["resourceVersion"]
+            handle(event["object"])
+            if BEHAVIOR == "queues":
+                queue.submit(compute)
+    except (OSError, http.client.HTTPException):
+        continue

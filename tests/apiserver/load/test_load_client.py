@@ -1,0 +1,244 @@
+"""`apiserver load`: what it reports about clients whose behavior is known (site_client.py)."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from apiserver import AsyncLocalCluster, ClientLoad, assert_sustained, run_client_load, sweep_client_load
+from apiserver.load.client import format_client_report
+from apiserver.load.client.copies import ANNOTATION, Copies
+from apiserver.load.client.results import OUR_SIDE, SKIPPED, UNREAD, judge_condition
+from apiserver.load.client.settings import parse_change
+from kvcluster.bench import LoadError, Plan, PlanError, Result, Sweep
+from kvcluster.bench.report import parse_condition, read_runs
+
+needs_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells what another process has read")
+
+CLIENT = str(Path(__file__).with_name("site_client.py"))
+EXAMPLES = Path(__file__).parents[3] / "examples"
+CRD = yaml.safe_load((EXAMPLES / "kopf_operator/site-crd.yaml").read_text())
+CRD["spec"]["versions"][0]["subresources"] = {"status": {}}
+SITE = {"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "blog"}, "spec": {"image": "nginx"}}
+SITES = "example.com/v1/sites"
+INSTALLATION = """
+{apiVersion: v1, kind: ServiceAccount, metadata: {name: operator, namespace: default}}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: operator}
+rules: [{apiGroups: [example.com], resources: [sites, sites/status], verbs: [list, watch, patch]}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: operator}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: operator}
+subjects: [{kind: ServiceAccount, name: operator, namespace: default}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: operator, namespace: default}
+spec:
+  selector: {matchLabels: {app: operator}}
+  template:
+    metadata: {labels: {app: operator}}
+    spec: {serviceAccountName: operator, containers: [{name: manager, image: operator}]}
+"""
+
+
+def build_load(behavior: str, **settings: Any) -> ClientLoad:
+    defaults = {"sample": SITE, "setup": [CRD], "objects": 20, "rate": 50, "duration_s": 0.4}
+    return ClientLoad(command=[sys.executable, CLIENT, behavior], **(defaults | settings))
+
+
+# ---- the objects ----
+
+
+@pytest.mark.parametrize("change", ["", "spec.servers=1,2"])
+async def test_a_change_keeps_what_the_client_writes_at_the_same_time(change: str) -> None:
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, apply=[CRD]) as cluster:
+        copies = Copies(cluster, SITE, 3, parse_change(build_load("reads", change=change)))
+        await copies.admit()
+        await copies.create()
+        client = cluster.client()
+        for number in range(10):
+            patch = {"status": {f"field{number}": number}}
+            write = asyncio.create_task(client.patch(SITES, "blog-000001", patch, "default", subresource="status"))
+            for _ in range(number):  # the change comes at each stage of the client's write
+                await asyncio.sleep(0)
+            await copies.change([1])
+            await write
+        await client.delete(SITES, "blog-000002", "default")
+        await copies.change([2])
+        sites, _ = await client.list_all(SITES)
+
+    assert len({site["metadata"]["uid"] for site in sites}) == 3
+    assert sites[1]["status"] == {f"field{number}": number for number in range(10)}
+    assert sites[1]["metadata"]["generation"] == 11
+    assert sites[1]["spec"].get("servers") == (2 if change else None)
+
+
+async def test_the_copies_of_a_pod_have_its_defaults_and_its_status() -> None:
+    sample = yaml.safe_load((EXAMPLES / "load/clients/pod.yaml").read_text())
+    sample["metadata"] |= {"namespace": "shop", "uid": "from-a-real-cluster", "resourceVersion": "7"}
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+        copies = Copies(cluster, sample, 2, None)
+        await copies.admit()
+        await copies.create()
+        before = await cluster.client().get("pods", "checkout-000001", "shop")
+        for _ in range(10):
+            [revision] = await copies.change([1])
+        after = await cluster.client().get("pods", "checkout-000001", "shop")
+
+        assert copies.are_selected("", "", {"fieldSelector": "spec.nodeName=node-17"})
+        assert not copies.are_selected("default", "", {})
+        assert not copies.are_selected("shop", "", {"fieldSelector": "metadata.name=checkout-000000"})
+
+    assert (before["spec"]["dnsPolicy"], before["status"]["phase"]) == ("ClusterFirst", "Running")
+    before["metadata"]["annotations"][ANNOTATION] = "10"
+    before["metadata"]["resourceVersion"] = str(revision)
+    assert after == before
+
+
+# ---- bad input ----
+
+
+@pytest.mark.parametrize(
+    ("settings", "sentence"),
+    [
+        ({"sample": {**SITE, "spec": {}}}, "the API server rejects the sample: .*spec.image: Required value"),
+        ({"setup": ()}, "the sample is a Site of example.com/v1, which the cluster does not serve; add its CRD"),
+        ({"sample": [SITE, SITE]}, "the sample must be one object, but it has 2"),
+        ({"change": "spec.servers=1,0"}, "the API server rejects the change of spec.servers to 0: "),
+        ({"change": "spec.server=1,2"}, 'to 1: strict decoding error: unknown field "spec.server"'),
+        ({"change": "spec.servers=1"}, "must be a field and different values"),
+        ({"incidents": ["compact"]}, "must be drop or expire"),
+        ({"incidents": ["drop@9"]}, "is outside the run"),
+        ({"rate": 0}, "the rate must be above 0"),
+    ],
+)
+async def test_bad_input_gets_one_sentence(settings: dict[str, Any], sentence: str) -> None:
+    with pytest.raises(PlanError, match=sentence) as raised:
+        await run_client_load(build_load("reads", **settings))
+    assert "\n" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("command", "timeout_s", "sentence"),
+    [
+        (["sleep", "3600"], 0.1, r"^the client has not watched sites within \d+ s: it has sent no request"),
+        (["sh", "-c", "echo no config; exit 3"], 60, "^the client exited with code 3; its last output is: no config$"),
+        pytest.param([sys.executable, CLIENT, "polls"], 12, "it has only listed them$", marks=pytest.mark.slow),
+    ],
+)
+async def test_a_client_that_never_watches_gets_one_sentence(
+    command: list[str], timeout_s: float, sentence: str
+) -> None:
+    with pytest.raises(LoadError, match=sentence):
+        await run_client_load(replace(build_load("reads"), command=command, timeout_s=timeout_s))
+
+
+# ---- clients ----
+
+
+@pytest.mark.integration
+@needs_linux
+def test_an_operator_in_its_pod_reacts_and_survives_both_incidents(tmp_path: Path) -> None:
+    (tmp_path / "setup.yaml").write_text(f"{json.dumps(CRD)}\n---{INSTALLATION}")
+    (tmp_path / "site.yaml").write_text(json.dumps(SITE))
+    flags = "--setup setup.yaml --sample site.yaml --objects 20 --rate 20 --duration 1 --json result.json"
+    incidents = ["--incident", "drop@0.1", "--incident", "expire@0.6"]
+    command = [sys.executable, "-m", "apiserver", "load", *flags.split(), *incidents, "--fail-if", "errors > 0"]
+    client = [sys.executable, CLIENT, "writes"]
+    done = subprocess.run([*command, "--", *client], cwd=tmp_path, capture_output=True, text=True, check=False)
+
+    [result] = read_runs(tmp_path / "result.json")
+    assert set(result.stated_doubts) <= {OUR_SIDE}  # as on a busy host
+    assert done.returncode == (3 if result.stated_doubts else 0), done.stderr
+    assert "read an event from its socket" in done.stdout
+    assert (result.operations, result.errors, result.series["reactions"].operations) == (20, 0, 20)
+    assert (result.metrics["relists"], result.metrics["unanswered"]) == (1, 0)
+    assert result.metrics["resumes"] >= 1
+    assert result.metrics["requests_per_change"] > 1
+    assert {"sync_ms", "catch_up_ms", "kb_per_object", "cpu_us_per_change"} <= set(result.metrics)
+
+
+@pytest.mark.integration
+@needs_linux
+async def test_events_that_only_the_socket_has_accepted_are_not_read() -> None:
+    result = await run_client_load(build_load("stuck", timeout_s=4))
+    assert (result.operations, result.error_messages) == (0, {UNREAD: 20})
+    assert "FAILED for 20 of 20 changes" in format_client_report(result)
+    with pytest.raises(AssertionError, match=UNREAD):
+        assert_sustained(result)
+
+
+@pytest.mark.integration
+@needs_linux
+async def test_a_client_with_a_queue_passes_no_limit_of_its_lag() -> None:
+    result = await run_client_load(build_load("queues", rate=250, duration_s=0.2))
+    assert (result.operations, result.errors) == (result.metrics["changes"], 0)
+    assert judge_condition(parse_condition("p99_ms > 60000"), result).outcome == "Inconclusive"
+    with pytest.raises(AssertionError, match="backlog"):
+        assert_sustained(result)
+
+
+@pytest.mark.integration
+async def test_a_client_that_does_not_list_after_a_410_has_skipped_changes() -> None:
+    result = await run_client_load(build_load("skips", incidents=["expire@0.1"]))
+    assert list(result.error_messages) == [SKIPPED]
+    assert result.operations + result.errors == result.metrics["changes"]
+
+
+@pytest.mark.integration
+async def test_a_client_that_exits_interrupts_the_run(tmp_path: Path) -> None:
+    result = await run_client_load(build_load("exits", duration_s=60, log=tmp_path / "log"))
+    assert result.interrupted == "the client exited with code 1; its last output is: the first event is too much"
+    assert (tmp_path / "log").read_text() == "the first event is too much\n"
+
+
+@pytest.mark.integration
+async def test_a_sweep_that_reaches_the_limit_of_the_fake_cluster_is_inconclusive() -> None:
+    load = build_load("reads", objects=200, rate=1_000_000, duration_s=0.1)
+    curve = await sweep_client_load(load, Sweep(max_steps=2))
+    assert [(step.verdict, step.reasons[0]) for step in curve.steps] == [("inconclusive", OUR_SIDE)] * 2
+    assert curve.knee is None
+
+
+@pytest.mark.slow
+@needs_linux
+async def test_a_sweep_stays_below_the_rate_that_a_client_with_a_queue_can_handle() -> None:
+    curve = await sweep_client_load(
+        build_load("queues", rate=20, duration_s=2), Sweep(slo=["p99_ms < 1000"], precision=1)
+    )
+    assert curve.knee in (20, 40)  # it handles at most 50 events per second
+
+
+# ---- verdicts ----
+
+
+@pytest.mark.parametrize(
+    ("condition", "metrics", "outcome"),
+    [
+        ("sync_ms > 100", {"sync_ms": 200, "our_sync_cpu_ms": 20}, "Failed"),
+        ("sync_ms > 100", {"sync_ms": 200, "our_sync_cpu_ms": 150}, "Inconclusive"),
+        ("sync_ms > 300", {"sync_ms": 200, "our_sync_cpu_ms": 150}, "Passed"),
+        ("reaction_p99_ms > 100", {"reaction_p99_ms": 5, "unanswered": 0}, "Passed"),
+        ("reaction_p99_ms > 100", {"reaction_p99_ms": 5, "unanswered": 1}, "Inconclusive"),
+        ("reaction_p99_ms > 100", {}, "Failed"),
+        ("p99_ms > 100", {"busy_after_ms": 100}, "Passed"),
+        ("p99_ms > 100", {"busy_after_ms": 2000}, "Inconclusive"),
+    ],
+)
+def test_a_gate_decides_only_what_was_measured(condition: str, metrics: dict[str, float], outcome: str) -> None:
+    plan = Plan(workload="client", rate=100, duration_s=10)
+    result = Result(plan=plan, throughput=100, operations=1000, metrics=metrics)
+    assert judge_condition(parse_condition(condition), result).outcome == outcome

@@ -3,6 +3,7 @@
 method         the interface between services and transports
 server         ServerConnection: receives requests, calls handlers, sends responses
 client         ClientConnection: sends requests, receives responses
+pipeline       cheap unary calls, for a load generator
 http2          parses received frames, for clients and servers (RFC 9113)
 outbox         sends frames, with flow control
 backlog        backpressure for unary calls
@@ -41,6 +42,7 @@ from kvcluster.wire.method import (
 if TYPE_CHECKING:
     from kvcluster.wire.client import CLIENT_LIMITS, ClientConnection, ClientStream, Outcome
     from kvcluster.wire.limits import WireLimits
+    from kvcluster.wire.pipeline import Pipeline
     from kvcluster.wire.server import ServerConnection
 else:  # an embedded member has no connections
     __getattr__ = lazy_getattr(
@@ -48,6 +50,7 @@ else:  # an embedded member has no connections
         {
             "kvcluster.wire.client": ["CLIENT_LIMITS", "ClientConnection", "ClientStream", "Outcome"],
             "kvcluster.wire.limits": ["WireLimits"],
+            "kvcluster.wire.pipeline": ["Pipeline"],
             "kvcluster.wire.server": ["ServerConnection"],
         },
     )

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from types import MappingProxyType
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kvcluster.wire import codes, frames
 from kvcluster.wire.blocks import encode_block
@@ -138,6 +138,8 @@ class ClientConnection(Http2Handler):
         self.limits = limits
         self.is_draining = False
         """Whether the server accepts no more calls, or all stream ids are used."""
+        self.pipeline: Any = None
+        """The pipeline.Pipeline that has taken over the input, if any. Its calls are not in `http2.streams`."""
         self._next_id = 1
         self._scheme = scheme.encode()
         self._authority = authority.encode()
@@ -152,11 +154,15 @@ class ClientConnection(Http2Handler):
 
     @property
     def call_count(self) -> int:
-        return len(self.http2.streams) + len(self._waiting)
+        pipelined = 0 if self.pipeline is None else len(self.pipeline.tokens)
+        return len(self.http2.streams) + len(self._waiting) + pipelined
 
     def receive(self, data: bytes) -> None:
         """Processes received bytes. If the server violates the protocol, every call fails with UNAVAILABLE."""
-        self.http2.receive(data)
+        if self.pipeline is None:
+            self.http2.receive(data)
+        else:
+            self.pipeline.receive(data)
         if self.http2.error is not None:
             self.connection_lost(f"protocol error: {self.http2.error.details}")
         elif self._waiting:  # streams may have closed, or the server may have raised its limit
@@ -281,6 +287,8 @@ class ClientConnection(Http2Handler):
     def connection_lost(self, details: str = "connection lost") -> None:
         """Handles a closed socket: every call fails with UNAVAILABLE."""
         self.http2.is_closed = True
+        if self.pipeline is not None:
+            self.pipeline.adopt_all()
         for stream in list(self.http2.streams.values()):
             self.http2.forget(stream)
             stream._finish(Outcome(codes.UNAVAILABLE, details))

@@ -113,7 +113,7 @@ class Arrivals(ABC):
                 latency_us = int((now - started_at) * 1e6)
                 if latency_us >> PRECISION_BITS > 0:
                     latency_us &= -1 << (latency_us.bit_length() - PRECISION_BITS)
-                counts[latency_us] = counts.get(latency_us, 0) + 1
+                counts[latency_us] += 1
                 recorder.moved_bytes += sent_bytes + len(outcome[2])
         self.completed += 1
         if self.completed == self.limit:

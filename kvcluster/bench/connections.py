@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
 from kvcluster.bench.arrivals import UnaryConnection
 from kvcluster.bench.plan import Plan
@@ -14,7 +15,7 @@ from kvcluster.bench.tokens import AuthenticatedConnection, Done, MetadataConnec
 from kvcluster.client import Channel, Endpoint, open_channel, parse_endpoints
 from kvcluster.errors import AuthFailedError, ConnectionLostError, KvClusterError
 from kvcluster.support.security.tls import build_grpc_client_context
-from kvcluster.wire import CLIENT_LIMITS, ClientStream, Outcome, WireLimits
+from kvcluster.wire import CLIENT_LIMITS, ClientStream, Outcome, Pipeline, WireLimits
 
 CONNECT_TIMEOUT_S = 5.0
 """It allows for two retransmitted SYNs (after 1 and 3 s), when many connections open at once. Then the attempt fails."""
@@ -42,6 +43,24 @@ class BenchChannel:
         if self._token is None:
             return transport
         return AuthenticatedConnection(transport, self.channel.connection, self._token)
+
+    def open_pipeline(
+        self, path: str, on_response: Callable[[int, bytes], object], on_failure: Callable[[int, Outcome], object]
+    ) -> Callable[[int, bytes], object]:
+        """Returns the cheapest function that calls one method: (ticket, request). The callbacks get the ticket.
+
+        Calls with a token are ordinary calls, because they are retried when the token expires.
+        """
+        if self._token is None:
+            return Pipeline(self.channel.connection, path, on_response, on_failure).call
+
+        def on_outcome(ticket: int, outcome: Outcome) -> None:
+            if outcome.ok:
+                on_response(ticket, outcome.payload)
+            else:
+                on_failure(ticket, outcome)
+
+        return lambda ticket, request: self.connection.call_unary(path, request, partial(on_outcome, ticket))
 
     def open_stream(self, path: str, on_message: Callable[[bytes], object], on_end: Done) -> ClientStream:
         """Opens a stream with the current token. Call `log_in` first if that may have expired."""

@@ -107,7 +107,8 @@ def _convert_mapping(value: Any, wanted: Any, where: str) -> Any:
     hints = get_type_hints(wanted)
     _check_keys(value, hints, where)
     for field in dataclasses.fields(wanted):
-        if field.default is dataclasses.MISSING and field.name not in value:
+        is_required = field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING
+        if is_required and field.name not in value:
             raise PlanError(f"{where} needs the key {field.name}")
     values = {key: _convert(item, hints[key], f"{where}.{key}".lstrip(".")) for key, item in value.items()}
     try:

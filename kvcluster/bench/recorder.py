@@ -15,9 +15,10 @@ from __future__ import annotations
 import time
 from array import array
 from bisect import bisect_right
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
+from itertools import accumulate
 from typing import NamedTuple
 
 from kvcluster.bench.backlog import LatencyTrend
@@ -31,6 +32,8 @@ PRECISION_BITS = 11
 
 Otherwise a second could have as many different values as operations, and its tick would stall the worker.
 """
+LATENCY_MASKS = tuple(-1 << max(bits - PRECISION_BITS, 0) for bits in range(65))
+"""The mask that keeps PRECISION_BITS of a latency, by its `bit_length()`."""
 ROW_PRECISION_BITS = 8
 """The leading bits that distinguish the buckets of a row: a bucket is at most 0.8 % wide, and a row needs about 10 KB."""
 MAX_ERROR_MESSAGES = 100
@@ -97,7 +100,7 @@ class Recorder:
 
     def begin(self) -> None:
         """Resets all counts at the end of the warm-up."""
-        self.counts: Counter[int] = Counter()
+        self.counts: defaultdict[int, int] = defaultdict(int)
         self.moved_bytes = 0
         self.trend = LatencyTrend(self._sending_s) if self._sending_s else None
         self.operations = 0
@@ -106,7 +109,8 @@ class Recorder:
         self.error_messages: Counter[str] = Counter()
         self.timeline: list[Row] = []
         self._begun_s = self._ticked_s = self._now()
-        self._histogram = Histogram()
+        self._totals: defaultdict[int, int] = defaultdict(int)
+        """All completed seconds. Rounded latencies have at most 1,024 values for each power of two, which bounds it."""
         self._second_errors = 0
         for series in self._series.values():
             series.begin()
@@ -142,31 +146,30 @@ class Recorder:
 
     def slowest_s(self) -> float:
         """Returns the highest latency so far."""
-        return float(max(self._histogram.percentile_us(100), *self.counts, 0)) / 1e6
+        return float(max([0, *self._totals, *self.counts])) / 1e6
 
     def tick(self) -> None:
-        """Flushes the counts since the last call to the histogram and the timeline. Call it once a second."""
+        """Flushes the counts since the last call to the totals and the timeline. Call it once a second."""
         for name, series in self._series.items():
             if name in self.headline:
-                self.counts.update(series.counts)
+                _add_counts(self.counts, series.counts)
             series.tick()
 
-        counts, self.counts = self.counts, Counter()
+        counts, self.counts = self.counts, defaultdict(int)
+        _add_counts(self._totals, counts)
+        ascending_us = sorted(counts)
+        sums = [0, *accumulate(map(counts.__getitem__, ascending_us))]
         latencies_us = array("I")
         bucket_counts = array("Q")
-        bucket_end_us = 0
-        for latency_us, count in sorted(counts.items()):
-            latency_us = min(max(latency_us, 1), HIGHEST_US)
-            self._histogram.add(latency_us, count)
+        start = 0
+        while start < len(ascending_us):
+            lowest_us = max(ascending_us[start], 1)
+            low_bits = max(lowest_us.bit_length() - ROW_PRECISION_BITS, 0)
+            stop = bisect_right(ascending_us, lowest_us | ((1 << low_bits) - 1), start)
             # A bucket of the row is represented by its highest latency, so the maximum of the row is exact.
-            if latency_us <= bucket_end_us:
-                latencies_us[-1] = latency_us
-                bucket_counts[-1] += count
-            else:
-                latencies_us.append(latency_us)
-                bucket_counts.append(count)
-                low_bits = max(latency_us.bit_length() - ROW_PRECISION_BITS, 0)
-                bucket_end_us = latency_us | ((1 << low_bits) - 1)
+            latencies_us.append(min(max(ascending_us[stop - 1], 1), HIGHEST_US))
+            bucket_counts.append(sums[stop] - sums[start])
+            start = stop
 
         since_s, self._ticked_s = self._ticked_s, self._now()
         row = Row(
@@ -185,16 +188,28 @@ class Recorder:
         """Flushes the current second, and returns the recorded data."""
         if self.counts or self._second_errors or any(series.counts for series in self._series.values()):
             self.tick()
+        histogram = Histogram()
+        for latency_us, count in self._totals.items():
+            histogram.add(min(max(latency_us, 1), HIGHEST_US), count)
         return Recording(
             operations=self.operations,
             errors=self.errors,
             error_messages=dict(self.error_messages),
             moved_bytes=self.moved_bytes,
             latency_growth=self.trend.growth() if self.trend else 0.0,
-            histogram=self._histogram.encode(),
+            histogram=histogram.encode(),
             rows=self.timeline,
             series={name: series.recording() for name, series in self._series.items()},
         )
+
+
+def _add_counts(total: defaultdict[int, int], counts: dict[int, int]) -> None:
+    """Adds counts. A Counter would do it, but each of its updates on the hot path takes three times as long."""
+    if not total:
+        total.update(counts)
+        return
+    for latency_us, count in counts.items():
+        total[latency_us] += count
 
 
 def merge(recordings: Sequence[Recording]) -> Series:

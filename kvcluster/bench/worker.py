@@ -147,14 +147,16 @@ async def _measure(
             timer_task.cancel()
         sampler_task.cancel()
     finished_s = context.now()
+    extra = workload.extra()
+    measurements = meter.measurements(finished_s, workload.last_operation_s())
     return WorkerResult(
         recording=recorder.recording(),
         unit=workload.unit,
         begun_s=meter.begun_s,
         finished_s=finished_s,
         interrupted=context.interrupted,
-        extra=workload.extra(),
-        **meter.measurements(finished_s, workload.last_operation_s()),
+        extra=extra,
+        **measurements,
     )
 
 

@@ -106,7 +106,8 @@ class _Replay:
 
         self._skip_until(bisect_left(self._due, self._passed))
         lost = sorted(self._skipped.elements())
-        undelivered = self._due[self._next :]
+        # Nobody waits for the changes of other clients.
+        undelivered = [revision for revision in self._due[self._next :] if self._history.key_at(revision) is not None]
         for deletion in self._history.unplaced:
             if deletion.key not in self._watcher.keys or deletion.after < self._watcher.since:
                 continue

@@ -12,16 +12,21 @@ All events of a turn count as received at the same time.
 from __future__ import annotations
 
 from array import array
+from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 
 from kvcluster.bench.engine.events import DELETE, Event
 from kvcluster.bench.measurements import HEALTHY_EVENTS
-from kvcluster.bench.recorder import PRECISION_BITS, Recorder
+from kvcluster.bench.recorder import LATENCY_MASKS, Recorder
 
-MAX_CACHE_ENTRIES = 2048
-"""The cache must span the lag between a worker's first and last watcher. An evicted payload is parsed again."""
+MAX_CACHE_ENTRIES = 8192
+"""The cache must span the lag between a worker's first and last watcher, which can be several reads of a socket.
+
+An evicted payload is parsed again.
+"""
 MAX_CACHE_BYTES = 8 * 1024 * 1024
-"""It is reached first if payloads average more than 4 KiB."""
+"""It is reached first if payloads average more than 1 KiB."""
 MAX_SAMPLED_REVISIONS = 2000
 """Beyond it, every other sample is dropped. About 1,000 remain, which is enough for a p99."""
 
@@ -39,17 +44,28 @@ class Batch:
         stop: The position after the last event.
         revision: The highest revision.
         stamps: The stamps of the events that have a latency.
+        sampled: The revisions whose skew is measured.
         pending: The number of deliveries in the current turn.
     """
 
-    __slots__ = ("positions", "start", "stop", "revision", "stamps", "size_bytes", "pending")
+    __slots__ = ("positions", "count", "start", "stop", "revision", "stamps", "sampled", "size_bytes", "pending")
 
-    def __init__(self, positions: list[int], start: int, revision: int, stamps: list[int], size_bytes: int) -> None:
+    def __init__(
+        self,
+        positions: Sequence[int],
+        start: int,
+        revision: int,
+        stamps: list[int],
+        sampled: list[int],
+        size_bytes: int,
+    ) -> None:
         self.positions = positions
         self.start = start
-        self.stop = start + len(positions)
+        self.count = len(positions)
+        self.stop = start + self.count
         self.revision = revision
         self.stamps = stamps
+        self.sampled = sampled
         self.size_bytes = size_bytes
         self.pending = 0
 
@@ -177,9 +193,12 @@ class Deliveries:
         self.syncs_us: list[int] = []
         self.now_ns = now_ns
         self._recorder = recorder
-        self._positions: dict[Event, int] = {}
-        self._stamps_seen: set[int] | None = set() if keeps_stamps else None
-        self._has_latency = bytearray()
+        # Two indexes of the tape: sorted lists for the events that have arrived in order, and a dict for the others.
+        self._revisions: list[int] = []
+        self._positions: list[int] = []
+        self._late_positions: dict[Event, int] = {}
+        self._first_revisions: dict[int, int] | None = {} if keeps_stamps else None
+        """The revision at which each stamp was seen first."""
         self._highest = 0
         # The cache has two generations: when the young one is full, it replaces the old one.
         self._young: dict[bytes, Batch] = {}
@@ -192,7 +211,7 @@ class Deliveries:
         self.responses = 0
         self.events = 0
         self.first_seen_ns = self.last_seen_ns = 0
-        self.lags: dict[int, int] = {}
+        self.lags: defaultdict[int, int] = defaultdict(int)
         self.spreads: dict[int, list[int]] = {}
         self.sampling = 1
 
@@ -228,31 +247,44 @@ class Deliveries:
 
     def register(self, events: Sequence[Event], size_bytes: int) -> Batch:
         """Returns the batch for one or more events, and adds the new ones to the tape."""
-        tape, known, has_latency, stamps_seen = self.tape, self._positions, self._has_latency, self._stamps_seen
+        tape, first_revisions, sampling = self.tape, self._first_revisions, self.sampling
         positions: list[int] = []
         stamps: list[int] = []
-        highest = 0
-        is_adjacent = True
+        sampled: list[int] = []
+        start, highest = len(tape), 0
+        is_new = True
         for event in events:
-            position = known.setdefault(event, len(tape))
-            stamp = event[3]
-            if position == len(tape):
+            revision, _, verb, stamp, _, _ = event
+            if revision > self._highest:  # the usual case: the event is newer than all on the tape, so it is not there
+                self._highest = highest = revision
+                position = len(tape)
                 tape.append(event)
-                is_measured = stamp > self.preloaded_ns and event[2] != DELETE
-                if stamps_seen is not None:
-                    is_measured = is_measured and stamp not in stamps_seen
-                    stamps_seen.add(stamp)
-                has_latency.append(is_measured)
-            if has_latency[position]:
-                stamps.append(stamp)
-            if positions and position != positions[-1] + 1:
-                is_adjacent = False
+                self._revisions.append(revision)
+                self._positions.append(position)
+            else:
+                is_new = False
+                highest = max(highest, revision)
+                position = self._place(event)
             positions.append(position)
-            if event[0] > highest:  # noqa: PLR1730 - `max` is a call
-                highest = event[0]
-        if highest > self._highest:  # noqa: PLR1730
-            self._highest = highest
-        return Batch(positions, positions[0] if is_adjacent else -1, highest, stamps, size_bytes)
+            is_first_with_stamp = first_revisions is None or first_revisions.setdefault(stamp, revision) == revision
+            if stamp > self.preloaded_ns and verb != DELETE and is_first_with_stamp:
+                stamps.append(stamp)
+            if not revision % sampling:
+                sampled.append(revision)
+        if not is_new:
+            is_adjacent = positions == list(range(positions[0], positions[0] + len(positions)))
+            start = positions[0] if is_adjacent else -1
+        return Batch(positions, start, highest, stamps, sampled, size_bytes)
+
+    def _place(self, event: Event) -> int:
+        """Returns the position of an event on the tape, and appends the event if it is new."""
+        index = bisect_left(self._revisions, event[0])
+        if index < len(self._revisions) and self.tape[self._positions[index]] == event:
+            return self._positions[index]
+        position = self._late_positions.setdefault(event, len(self.tape))
+        if position == len(self.tape):
+            self.tape.append(event)
+        return position
 
     def end_turn(self, received_ns: int = 0) -> None:
         """Measures the deliveries since the last call. `received_ns` is when their bytes were read (default: now)."""
@@ -262,42 +294,41 @@ class Deliveries:
         now_ns = self.last_seen_ns = received_ns or self.now_ns()
         if not self.first_seen_ns:
             self.first_seen_ns = now_ns
-        recorder, lags, highest, sampling = self._recorder, self.lags, self._highest, self.sampling
+        recorder, lags, highest = self._recorder, self.lags, self._highest
         counts = self._series.counts
-        responses = events = moved_bytes = measured = sum_us = 0
+        responses = events = moved_bytes = 0
         for batch in touched:
-            deliveries, batch.pending = batch.pending, 0
+            deliveries = batch.pending
+            batch.pending = 0
             responses += deliveries
-            events += deliveries * len(batch.positions)
+            events += deliveries * batch.count
             moved_bytes += deliveries * batch.size_bytes
-            lag = highest - batch.revision
-            lags[lag] = lags.get(lag, 0) + deliveries
+            lags[highest - batch.revision] += deliveries
             for stamp in batch.stamps:
                 latency_us = (now_ns - stamp) // 1000
-                measured += deliveries
-                sum_us += latency_us * deliveries
-                if latency_us >> PRECISION_BITS > 0:
-                    latency_us &= -1 << (latency_us.bit_length() - PRECISION_BITS)
-                counts[latency_us] = counts.get(latency_us, 0) + deliveries
-            for position in batch.positions:
-                revision = self.tape[position][0]
-                if not revision % sampling:
-                    self._sample(revision, now_ns, deliveries)
-        touched.clear()
+                latency_us &= LATENCY_MASKS[latency_us.bit_length()]
+                counts[latency_us] += deliveries
+            if batch.sampled:
+                self._sample(batch.sampled, now_ns, deliveries)
         self.responses += responses
         self.events += events
         recorder.moved_bytes += moved_bytes
-        if recorder.trend is not None and measured and self._is_healthy:
-            latency_s = sum_us / measured / 1e6
-            recorder.trend.add(now_ns / 1e9 - latency_s, latency_s, measured)
+        # The event in the middle of a turn stands for all of them in the growth of the latency.
+        stamps = touched[len(touched) // 2].stamps
+        if stamps and self._is_healthy and recorder.trend is not None:
+            due_ns = stamps[len(stamps) // 2]
+            recorder.trend.add(due_ns / 1e9, (now_ns - due_ns) / 1e9, events)
+        touched.clear()
 
-    def _sample(self, revision: int, now_ns: int, deliveries: int) -> None:
-        spread = self.spreads.get(revision)
-        if spread is not None:
-            spread[1] = now_ns
-            spread[2] += deliveries
-        elif not revision % self.sampling:
-            self.spreads[revision] = [now_ns, now_ns, deliveries]
-            if len(self.spreads) > MAX_SAMPLED_REVISIONS:
-                self.sampling *= 2
-                self.spreads = {kept: spread for kept, spread in self.spreads.items() if not kept % self.sampling}
+    def _sample(self, revisions: Sequence[int], now_ns: int, deliveries: int) -> None:
+        spreads = self.spreads
+        for revision in revisions:
+            spread = spreads.get(revision)
+            if spread is not None:
+                spread[1] = now_ns
+                spread[2] += deliveries
+            elif not revision % self.sampling:
+                spreads[revision] = [now_ns, now_ns, deliveries]
+        if len(spreads) > MAX_SAMPLED_REVISIONS:
+            self.sampling *= 2
+            self.spreads = {revision: spread for revision, spread in spreads.items() if not revision % self.sampling}

@@ -23,6 +23,8 @@ from kvcluster.support.process.tasks import Tasks, cancel_tasks
 
 LINGER_S = 0.05
 """The silence after the last due event, before the check. An event that the server repeats or invents at the end is then seen."""
+ADVANCE_POLL_S = 0.25
+"""How often the wait for missing events looks at every watcher. The timeout can be this much longer."""
 STOPPED_QUIET_S = 1.0
 """How long a stopped run waits for missing events. It is short, because the user is waiting for the result."""
 
@@ -34,7 +36,7 @@ class Group:
         self, context: WorkerContext, model: Model, settings: Watchers, numbers: range, driver: Driver
     ) -> None:
         actions = {incident.action for incident in model.incidents if incident.affects(settings)}
-        self._is_affected = bool(actions)
+        self._must_catch_up = bool(actions & {"catch-up", "drop", "relist"})
         self._is_slow = settings.read_rate is not None or not settings.connected or bool(actions - {"catch-up"})
         self._context = context
         self._model = model
@@ -103,26 +105,29 @@ class Group:
     async def finish_phase(self, logs: Sequence[WriteLog], compacted: int) -> None:
         """Waits until the watchers have the events of all writes, or until the timeout, and checks them.
 
-        The check blocks the event loop, and the latencies would include that time. So it runs only when no event arrives.
+        The check blocks the event loop, and the latencies would include that time. So it runs after the last delivery.
         """
         context, deliveries = self._context, self.deliveries
         last_revisions = self._find_last_revisions(logs)
         is_waiting = self._is_connected and not self._is_throttled
-        seen, checked, quiet_since_s = deliveries.events, -1, context.now()
+        checked = -1
+        distance, advanced_s, measured_s = -1, context.now(), -math.inf
         while is_waiting:
             await asyncio.sleep(POLL_S)
-            if deliveries.events != seen:
-                seen, quiet_since_s = deliveries.events, context.now()
-            quiet_s = context.now() - quiet_since_s
-            if quiet_s > (STOPPED_QUIET_S if context.stop.is_set() else context.plan.timeout_s):
-                break
-            # Other clients may write all the time. Then the events never pause, but the watchers have passed ours.
-            if seen != checked and self._have_reached(last_revisions):
+            if deliveries.events != checked and self._have_reached(last_revisions):
                 await asyncio.sleep(LINGER_S)
                 checked = deliveries.events
                 await self._check(logs, compacted, is_complete=True)
                 if not self._tally.undelivered:
                     return
+            # Only progress towards our last writes renews the timeout. Other clients may cause events for ever.
+            if context.now() - measured_s >= ADVANCE_POLL_S:
+                measured_s = context.now()
+                remaining = sum(max(last_revisions[watcher.keys] - watcher.revision, 0) for watcher in self._watchers)
+                if remaining != distance:
+                    distance, advanced_s = remaining, measured_s
+                if measured_s - advanced_s >= (STOPPED_QUIET_S if context.stop.is_set() else context.plan.timeout_s):
+                    break
         await self._check(logs, compacted, is_complete=is_waiting and not context.stop.is_set())
 
     def report(self) -> GroupReport:
@@ -131,7 +136,7 @@ class Group:
         tally = replace(tally, received=tally.received - warm_up.received, foreign=tally.foreign - warm_up.foreign)
         delivered = tally.received + tally.duplicates - warm_up.duplicates
         catch_up = None
-        if self._is_affected or self._catch_ups:
+        if self._must_catch_up or self._catch_ups:
             catch_up = CatchUpReport(behind=0 if self._catch_ups and self._history else len(self._watchers))
             for measured in self._catch_ups:
                 if self._history is not None:

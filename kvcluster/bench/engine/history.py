@@ -13,6 +13,8 @@ Once one watcher has received such an event, all watchers of its key in the same
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import chain
@@ -97,7 +99,7 @@ class History:
         self._pending_by_stamp: dict[int, Change] = {}
         self._pending_deletions: dict[int, list[UnplacedDeletion]] = {}
         self._foreign: dict[tuple[int, int], Change] = {}
-        self._revisions_by_key: dict[int, list[int]] = {}
+        self._revisions_by_key: defaultdict[int, list[int]] = defaultdict(list)
         self._due: dict[range, list[int]] = {}
         self._revisions_by_stamp: dict[int, tuple[int, int]] | None = None
 
@@ -184,37 +186,41 @@ class History:
 
     def _check_contents(self) -> None:
         """Compares the event at each of our revisions with its write, and with the change of the key before it."""
-        has_prev_kv = self.rules.has_prev_kv
-        usual: set[Event] = set()
-        earlier: dict[int, Change | None] = {}
-        latest: dict[int, Change] = {}
-        for change in sorted(chain(self._own.values(), self._foreign.values())):
-            revision, key, verb, stamp = change
-            before = earlier[revision] = latest.get(key)
-            latest[key] = change
-            if before is None:
-                self._revisions_by_key[key] = [revision]
-                continue
+        for revision, key, _, _ in chain(self._own.values(), self._foreign.values()):
             self._revisions_by_key[key].append(revision)
-            # Nearly every event is an update that follows a known value. Other events get the detailed comparison.
-            if verb in (PUT, UPDATE) and before[2] != DELETE:
-                if has_prev_kv:
-                    usual.add((revision, key, UPDATE, stamp, before[0], before[3]))
-                else:
-                    usual.add((revision, key, UPDATE, stamp, 0, 0))
+        for revisions in self._revisions_by_key.values():
+            revisions.sort()
 
-        delivered = set(self.tape_revisions)
+        own, has_prev_kv = self._own, self.rules.has_prev_kv
+        delivered: set[int] | None = None
         for position, event in enumerate(self.tape):
-            if event in usual or event[0] not in self._own:
+            change = own.get(event[0])
+            if change is None:
                 continue
-            before = earlier[event[0]]
+            # Nearly every event is an update with the key and the value of its write.
+            is_update = event[2] == UPDATE and change[2] in (PUT, UPDATE)
+            is_right_update = is_update and event[1] == change[1] and event[3] == change[3]
+            if is_right_update and not has_prev_kv:
+                continue
+            before = self._find_change_before(change)
+            if is_right_update and before is not None and event[4] == before[0] and event[5] == before[3]:
+                continue
             # If the change before it was delivered, and no gap lies between them, then no unknown change does either.
+            delivered = delivered or set(self.tape_revisions)
             is_adjacent = before is not None and before[0] in delivered and before[0] >= self.rules.compacted
-            problem = _compare(event, self._own[event[0]], before if is_adjacent else None)
+            problem = _compare(event, change, before if is_adjacent else None)
             if problem is None and has_prev_kv:
                 problem = self._compare_prev_kv(event, before, is_adjacent=is_adjacent)
             if problem is not None:
                 self.judgement.wrong[position] = problem
+
+    def _find_change_before(self, change: Change) -> Change | None:
+        revision, key = change[:2]
+        revisions = self._revisions_by_key[key]
+        index = bisect_left(revisions, revision)
+        if not index:
+            return None
+        return self._own.get(revisions[index - 1]) or self._foreign[revisions[index - 1], key]
 
     def _compare_prev_kv(self, event: Event, before: Change | None, *, is_adjacent: bool) -> str | None:
         revision, _, verb, _, previous_revision, previous_stamp = event

@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from kvcluster.bench.arrivals import MIN_TIMER_S, NO_RESPONSE, NOT_SENT
 from kvcluster.bench.backlog import open_loop_duration_s
-from kvcluster.bench.recorder import PRECISION_BITS, Recorder
+from kvcluster.bench.recorder import LATENCY_MASKS, Recorder
 from kvcluster.bench.workloads import WorkerContext
 
 MAX_IN_FLIGHT = 10_000
@@ -27,8 +27,8 @@ A loop that is behind sends the others in the next turns, and reads responses in
 """
 STOP_GRACE_S = 1.0
 """The grace period for responses after the run was stopped. It must be well below STOP_S (workers.py)."""
-TREND_SAMPLES_PER_S = 1000
-"""Above this rate, only some requests count for the growth of the latency. That is still 300 for each slice of a sweep's step."""
+TREND_SAMPLES_PER_S = 300
+"""Above this rate, only some requests count for the growth of the latency. That is still 90 for each slice of a sweep's step."""
 
 
 class Pacer:
@@ -138,10 +138,8 @@ class Pacer:
         now_ns = self.last_ns = self._now_ns()
         latency_ns = now_ns - due_ns
         latency_us = latency_ns // 1000
-        if latency_us >> PRECISION_BITS > 0:
-            latency_us &= -1 << (latency_us.bit_length() - PRECISION_BITS)
-        counts = self._recorder.counts
-        counts[latency_us] = counts.get(latency_us, 0) + 1
+        latency_us &= LATENCY_MASKS[latency_us.bit_length()]
+        self._recorder.counts[latency_us] += 1
         if not self._rate:
             self._send_next()
             return

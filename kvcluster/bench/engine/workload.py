@@ -164,8 +164,9 @@ class ModelWorkload(BenchWorkload):
         if self._role.is_writer:
             self._peers.send(phase, await self._write(phase, total, seconds))
         messages = await self._peers.gather(phase, self._writer_count, grace_s=LOG_GRACE_S)
-        for reader in self._readers:
-            reader.pacer.finish()
+        if seconds == math.inf:  # without a duration, the readers read for as long as the writers write
+            for reader in self._readers:
+                reader.pacer.finish()
         await asyncio.gather(*reading)
         if messages is None or self._group is None:
             return

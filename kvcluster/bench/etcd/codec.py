@@ -3,7 +3,7 @@
     key     the prefix and a number, padded with zeros
     value   | stamp, 8 bytes | id of the run, 8 bytes | padding |      big endian; never shorter than 16 bytes
 
-Upstream for the transactions: Kubernetes' storage/etcd3/store.go, and etcd's client/v3/kubernetes.
+Upstream for the transactions: Kubernetes' storage/etcd3/store.go.
 """
 
 from __future__ import annotations
@@ -17,10 +17,12 @@ from kvcluster import pb
 from kvcluster.bench.driver import CREATE, DAMAGED, DELETE, FOREIGN, UPDATE, Event
 from kvcluster.bench.plan import Plan
 from kvcluster.client import prefix_end
-from kvcluster.support.encoding.varints import encode_varint
+from kvcluster.support.encoding.varints import encode_varint, read_varint
 
 STAMP_BYTES = 8
 HEADER_BYTES = 16
+EVENT_TAG = 0x5A
+"""The first byte of each event in a WatchResponse."""
 _DELETE_EVENT = 1
 
 
@@ -70,8 +72,13 @@ class Codec:
     def parse_events(self, body: bytes) -> list[Event] | None:
         """Parses the end of a WatchResponse. Returns None if it contains anything but events."""
         try:
+            # etcd usually sends each event in a message of its own. Decoding only the event takes half of the time.
+            if len(body) > 3 and body[0] == EVENT_TAG:
+                size, at = read_varint(body, 1)
+                if at + size == len(body):
+                    return self.convert((pb.Event.FromString(body[at:]),))
             response = pb.WatchResponse.FromString(body)
-        except DecodeError:
+        except (DecodeError, IndexError, OverflowError):
             return None
         if len(response.ListFields()) != 1:
             return None

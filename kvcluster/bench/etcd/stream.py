@@ -19,7 +19,7 @@ from google.protobuf.message import DecodeError
 from kvcluster import pb
 from kvcluster.bench.connections import BenchChannel
 from kvcluster.bench.driver import Batch, Deliveries, Watcher
-from kvcluster.bench.etcd.codec import Codec
+from kvcluster.bench.etcd.codec import EVENT_TAG, Codec
 from kvcluster.bench.model import Watchers
 from kvcluster.support.encoding.varints import read_varint
 from kvcluster.wire import ClientStream, Outcome
@@ -33,7 +33,6 @@ ALL_WATCHERS = -1
 # The first bytes of the fields of a WatchResponse.
 _HEADER_TAG = 0x0A
 _WATCH_ID_TAG = 0x10
-_EVENT_TAG = 0x5A
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -70,6 +69,8 @@ class WatchStream:
         self._by_id: dict[int, Watcher] = {}
         self._unsent = deque(watchers)
         self._unconfirmed: deque[Watcher] = deque()
+        self._find = context.deliveries.find
+        self._parse = context.codec.parse_events
         self._last_body = b""
         self._last_batch: Batch | None = None
         self._read_rate: float | None = None
@@ -133,7 +134,7 @@ class WatchStream:
             at = payload[1] + 2
             if payload[0] != _HEADER_TAG or payload[1] > 0x7F:
                 watch_id = None
-            elif payload[at] == _EVENT_TAG:
+            elif payload[at] == EVENT_TAG:
                 watch_id = 0
             elif payload[at] != _WATCH_ID_TAG:
                 watch_id = None
@@ -142,13 +143,13 @@ class WatchStream:
                 at += 2
             else:
                 watch_id, at = read_varint(payload, at + 1)
-        except (IndexError, ValueError):
+        except (IndexError, OverflowError):
             watch_id = None
         if watch_id in self._by_id:
             body = payload[at:]
             if body != self._last_body:
                 self._last_body = body
-                self._last_batch = self._context.deliveries.find(body, self._context.codec.parse_events)
+                self._last_batch = self._find(body, self._parse)
             if self._last_batch is not None:
                 self._by_id[watch_id].deliver(self._last_batch)
                 return

@@ -14,7 +14,7 @@ from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint
 from kvcluster.bench.etcd.stream import StreamContext, WatchStream
 from kvcluster.bench.model import Watchers
 from kvcluster.support.process.tasks import Tasks
-from kvcluster.wire import CLIENT_LIMITS, Outcome, codes
+from kvcluster.wire import CLIENT_LIMITS, Outcome, Pipeline, codes
 
 SLOW_WINDOW_BYTES = 256 * 1024
 """The HTTP/2 window of a slow stream. It is small, so that the backlog is in the server and not in the load tester."""
@@ -111,6 +111,7 @@ class EtcdWatchers:
 
     def _open_streams(self, number: int, channel: BenchChannel) -> None:
         self.channels[number] = channel
+        Pipeline(channel.channel.connection)
         channel.channel.after_read = self._shared.deliveries.end_turn
         channel.channel.on_lost = partial(self._on_lost, number)
         streams = self._streams[number] = []

@@ -14,10 +14,12 @@ from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint
 from kvcluster.bench.model import Writers
 from kvcluster.bench.workloads import unary
+from kvcluster.support.encoding.varints import read_varint
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.wire import Outcome
 
 CONFLICT = "the key was changed by another client"
+_REVISION_TAG = b"\x18"
 
 
 class EtcdWriter:
@@ -35,6 +37,9 @@ class EtcdWriter:
         self._callers = 0 if settings.rate else settings.clients
         self._channels: list[BenchChannel] = []
         self._connections: list[UnaryConnection] = []
+        self._puts: list[Callable[[int, bytes], object]] = []
+        self._has_puts = not settings.transactions
+        self._before_revision = b""
         self._idle = [caller % self._conns for caller in range(self._callers)]
         """A stack with the connection of each caller that has no write in flight, so that callers keep their connections."""
         self._waiting: list[Callable[[], None]] | None = None
@@ -60,8 +65,7 @@ class EtcdWriter:
             return
         index = self._idle.pop() if self._idle else ticket % self._conns
         if verb == PUT:
-            done = partial(self._on_put, ticket, index)
-            self._connections[index].call_unary(unary.PUT, self._codec.put(key, stamp), done)
+            self._puts[index](ticket, self._codec.put(key, stamp))
         else:
             request = self._codec.transaction(verb, key, stamp, revision)
             self._connections[index].call_unary(unary.TXN, request, partial(self._on_txn, ticket, index, verb, key))
@@ -71,13 +75,23 @@ class EtcdWriter:
         for channel in self._channels:
             channel.close()
 
-    def _on_put(self, ticket: int, index: int, outcome: Outcome) -> None:
+    def _on_put(self, index: int, ticket: int, response: bytes) -> None:
         if self._callers:
             self._idle.append(index)
-        if outcome.code:
-            self._done(ticket, 0, _describe(outcome))
+        # A member's responses are equal up to their revision. Reading only that costs half as much as protobuf.
+        if self._before_revision and response.startswith(self._before_revision):
+            revision = read_varint(response, len(self._before_revision))[0]
         else:
-            self._done(ticket, pb.PutResponse.FromString(outcome.payload).header.revision, None)
+            header = pb.PutResponse.FromString(response).header
+            revision = header.revision
+            ids = pb.ResponseHeader(cluster_id=header.cluster_id, member_id=header.member_id).SerializeToString()
+            self._before_revision = response[:2] + ids + _REVISION_TAG
+        self._done(ticket, revision, None)
+
+    def _on_failed_put(self, index: int, ticket: int, outcome: Outcome) -> None:
+        if self._callers:
+            self._idle.append(index)
+        self._done(ticket, 0, _describe(outcome))
 
     def _on_txn(self, ticket: int, index: int, verb: int, key: int, outcome: Outcome) -> None:
         if self._callers:
@@ -108,8 +122,12 @@ class EtcdWriter:
     def _use(self, channels: list[BenchChannel], on_lost: Callable[[str], object]) -> None:
         self._channels += channels
         self._connections = [channel.connection for channel in channels]
-        for channel in channels:
+        self._puts = []
+        for index, channel in enumerate(channels):
             channel.channel.on_lost = on_lost
+            if self._has_puts:
+                callbacks = partial(self._on_put, index), partial(self._on_failed_put, index)
+                self._puts.append(channel.open_pipeline(unary.PUT, *callbacks))
 
     def _on_lost(self, reason: str) -> None:
         self._waiting = []
@@ -122,7 +140,7 @@ class EtcdWriter:
         plan = self._context.plan
         try:
             endpoint, first = await find_other_endpoint(plan, 0)
-            self._use([first], self._context.interrupt)
+            self._channels.append(first)  # so that it is closed if the others fail
             others = await open_channels(replace(plan, endpoints=[plan.endpoints[endpoint]]), self._conns - 1)
         except LoadError as error:
             self._context.interrupt(str(error))

@@ -86,6 +86,8 @@ def _find_errors(result: Result) -> list[str]:
     metrics = metrics_of(result)
     if "failover_ms" in metrics:
         errors.append("a member failed")
+    if result.watch and any(group.is_slow for group in result.watch.groups):
+        metrics.pop("compacted_events", None)  # watchers that are slow on purpose may fall behind a compaction
     return errors + [f"{metrics[name]:,} {title}" for name, title in WATCH_ERRORS.items() if metrics.get(name)]
 
 

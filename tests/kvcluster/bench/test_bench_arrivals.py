@@ -170,7 +170,7 @@ async def test_latencies_that_the_histogram_cannot_tell_apart_are_counted_togeth
     time.now_s = 101.0
     while connection.calls:
         connection.respond()
-    assert len(recorder.counts) < 25 < 800 < recorder.counts.total()
+    assert len(recorder.counts) < 25 < 800 < sum(recorder.counts.values())
 
 
 async def test_requests_over_the_limit_in_flight_count_as_errors():

@@ -1,0 +1,135 @@
+"""The phases and the pacing of watch tests, also after failures. The server is a stub, in virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from dataclasses import replace
+from itertools import pairwise
+from typing import Any
+
+import pytest
+
+from kvcluster import pb
+from kvcluster.bench import Model, Plan, Readers, Result, Watchers, Writers
+from kvcluster.bench.engine.pacing import MAX_PER_TURN, Pacer
+from kvcluster.bench.recorder import Recorder
+from kvcluster.bench.workloads import WorkerContext
+from kvcluster.wire import codes
+from tests.kvcluster.bench.stub import Queue, Stub, in_virtual_time, run_workers
+
+PLAN = Plan(workload="watch", streams=2, watch_per_stream=1, clients=3, put_total=20, warm_up_s=0.0, timeout_s=2)
+
+
+class FaultyStub(Stub):
+    """Each argument has the numbers of the puts, from 0, that get this fault."""
+
+    def __init__(self, *, delay_s: float = 0.01, **faults: Collection[int]) -> None:
+        super().__init__(Queue(0.01), Queue(delay_s))
+        self.stamps: list[int] = []
+        self._faults = faults
+
+    def _has(self, fault: str, stamp: bytes) -> bool:
+        return self.stamps.index(int.from_bytes(stamp[:8])) in self._faults.get(fault, ())
+
+    def _apply(self, call: Any, put: Any) -> None:
+        self.stamps.append(int.from_bytes(put.value[:8]))
+        if self._has("rejected", put.value):
+            call.fail(codes.RESOURCE_EXHAUSTED, "no space")
+        elif self._has("applied_but_failed", put.value):
+            call.fail(codes.UNAVAILABLE, "timed out")
+            super()._apply(call, put)
+        elif not self._has("ignored", put.value):
+            super()._apply(call, put)
+
+    def _publish(self, kv: Any) -> None:
+        if not self._has("dropped", kv.value):
+            super()._publish(kv)
+        if self._has("followed_by_an_invention", kv.value):
+            super()._publish(pb.KeyValue(key=kv.key, value=b"x", mod_revision=kv.mod_revision + 1))
+
+
+def run(stub: Stub, **settings: Any) -> Result:
+    return in_virtual_time(stub, run_workers(replace(PLAN, **settings)))
+
+
+@pytest.mark.parametrize("workers", [1, 3])
+def test_the_writers_make_exactly_the_planned_puts(workers: int):
+    stub = FaultyStub()
+    result = run(stub, workers=workers, watched_keys=1)
+    assert len(set(stub.stamps)) == len(stub.stamps) == result.watch.puts == result.series["writes"].operations == 20
+    assert (result.watch.delivered, result.watch.expected, result.watch.violations) == (40, 40, 0)
+    assert result.generator.workers == min(workers, 2) + workers
+
+
+def test_the_warm_up_ends_when_the_watchers_have_its_events():
+    stub = FaultyStub(delay_s=1.5)
+    result = run(stub, warm_up_s=0.05)
+    assert len(stub.stamps) > 20 and result.watch.puts == 20
+    assert result.watch.delivered == result.watch.expected == sum(row.ops for row in result.timeline) == 40
+
+
+def test_a_violation_in_the_warm_up_counts():
+    assert run(FaultyStub(dropped=[1]), warm_up_s=0.05).watch.lost == 2
+
+
+def test_a_gap_is_lost_and_a_missing_last_event_is_undelivered():
+    watch = run(FaultyStub(dropped=[3, 19]), workers=2).watch
+    assert (watch.lost, watch.undelivered, watch.delivered, watch.expected) == (2, 2, 36, 40)
+    assert (watch.first_violation.kind, watch.first_violation.revision) == ("lost", 5)
+
+
+def test_an_event_that_is_invented_after_the_last_one_is_wrong():
+    watch = run(FaultyStub(followed_by_an_invention=[19])).watch
+    assert (watch.wrong, watch.violations, watch.foreign_events) == (2, 2, 0)
+
+
+def test_events_of_failed_puts_are_expected_only_if_they_were_applied():
+    result = run(FaultyStub(rejected=[3, 4], applied_but_failed=[7]), workers=2)
+    assert result.error_messages == {"no space (code 8)": 2, "timed out (code 14)": 1}
+    assert (result.watch.puts, result.watch.delivered, result.watch.expected) == (17, 36, 36)
+    assert result.watch.violations == 0
+
+
+def test_a_put_without_a_response_stops_the_run():
+    result = run(FaultyStub(ignored=[5]))
+    assert result.interrupted == "no response for 2 s"
+    assert (result.errors, result.watch.delivered, result.watch.violations) == (1, 38, 0)
+
+
+def test_an_open_loop_stamps_puts_with_the_time_when_they_were_due():
+    stub = FaultyStub()
+    run(stub, rate=10_000.0, put_total=50)
+    assert len(stub.stamps) == 50 and {later - earlier for earlier, later in pairwise(stub.stamps)} == {100_000}
+
+
+def test_an_open_loop_stops_after_its_duration():
+    stub = FaultyStub()
+    assert run(stub, rate=1000.0, duration_s=0.03, warm_up_s=0.02).watch.puts == 30 and len(stub.stamps) == 50
+
+
+async def test_an_open_loop_that_is_behind_sends_a_bounded_number_in_each_turn():
+    context = WorkerContext(PLAN, 0, 1, Recorder(), print)
+    pacer = Pacer(context, context.recorder, lambda due_ns: pacer.succeed(due_ns), rate=1e12)
+    running = asyncio.ensure_future(pacer.run(total=5 * MAX_PER_TURN))
+    counts = [0]
+    while not running.done():
+        await asyncio.sleep(0)
+        counts.append(pacer.sent)
+    assert max(later - earlier for earlier, later in pairwise(counts)) == MAX_PER_TURN
+    assert counts[-1] == 5 * MAX_PER_TURN
+
+
+def test_watchers_that_are_slow_on_purpose_do_not_fail_the_run():
+    watchers = (Watchers(name="healthy"), Watchers(name="slow", read_rate=5))
+    result = run(FaultyStub(), model=Model(writers=(Writers(rate=20),), watchers=watchers), duration_s=2)
+    healthy, slow = result.watch.groups
+    assert (healthy.delivered, healthy.is_slow, slow.is_slow, result.watch.violations) == (40, False, True, 0)
+    assert slow.delivered == pytest.approx(10, abs=1) and slow.delivered + slow.undelivered == slow.expected == 40
+    assert result.series["healthy_events"].latency_ms.max < 25 and result.series["slow_events"].latency_ms.max > 1000
+
+
+def test_the_operations_of_a_test_without_watchers_are_its_requests():
+    result = run(FaultyStub(), model=Model(writers=(Writers(rate=10),), readers=(Readers(rate=30),)), duration_s=1)
+    assert (result.unit, result.operations, result.series["reads"].operations) == ("requests", 40, 30)
+    assert result.throughput == pytest.approx(40, rel=0.05)

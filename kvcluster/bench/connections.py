@@ -6,7 +6,7 @@ Upstream: etcd's tools/benchmark/cmd/util.go.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from kvcluster.bench.arrivals import UnaryConnection
@@ -45,22 +45,29 @@ class BenchChannel:
         return AuthenticatedConnection(transport, self.channel.connection, self._token)
 
     def open_pipeline(
-        self, path: str, on_response: Callable[[int, bytes], object], on_failure: Callable[[int, Outcome], object]
-    ) -> Callable[[int, bytes], object]:
-        """Returns the cheapest function that calls one method: (ticket, request). The callbacks get the ticket.
+        self,
+        path: str,
+        on_responses: Callable[[list[int], list[bytes]], object],
+        on_failure: Callable[[int, Outcome], object],
+    ) -> Callable[[Sequence[int], Sequence[bytes]], object]:
+        """Returns the cheapest function that starts calls of one method: (tickets, requests). The callbacks get the tickets.
 
         Calls with a token are ordinary calls, because they are retried when the token expires.
         """
         if self._token is None:
-            return Pipeline(self.channel.connection, path, on_response, on_failure).call
+            return Pipeline(self.channel.connection, path, on_responses, on_failure).call
 
         def on_outcome(ticket: int, outcome: Outcome) -> None:
             if outcome.ok:
-                on_response(ticket, outcome.payload)
+                on_responses([ticket], [outcome.payload])
             else:
                 on_failure(ticket, outcome)
 
-        return lambda ticket, request: self.connection.call_unary(path, request, partial(on_outcome, ticket))
+        def call(tickets: Sequence[int], requests: Sequence[bytes]) -> None:
+            for ticket, request in zip(tickets, requests, strict=True):
+                self.connection.call_unary(path, request, partial(on_outcome, ticket))
+
+        return call
 
     def open_stream(self, path: str, on_message: Callable[[bytes], object], on_end: Done) -> ClientStream:
         """Opens a stream with the current token. Call `log_in` first if that may have expired."""

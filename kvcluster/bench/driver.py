@@ -32,6 +32,9 @@ __all__ = [
     "DriverContext",
     "Event",
     "Failure",
+    "Put",
+    "PutsDone",
+    "PuttingDriver",
     "Read",
     "ReadDone",
     "WatchGroup",
@@ -56,9 +59,13 @@ class Failure(NamedTuple):
 
 
 Write = Callable[[int, int, int, int, int], object]
-"""Starts a write: (ticket, verb, key, stamp, the key's revision as far as it is known). It must not block."""
+"""Starts a create, an update or a deletion: (ticket, verb, key, stamp, the key's last known revision). It must not block."""
 WriteDone = Callable[[int, int, Failure | None], object]
 """Completes a write, exactly once: (ticket, revision, failure). The revision is 0 if the response does not contain it."""
+Put = Callable[[range, Sequence[int], Sequence[int]], object]
+"""Starts the puts of one turn: (tickets, keys, stamps). They come in lists, because a server may take 50,000 in a second."""
+PutsDone = Callable[[Sequence[int], Sequence[int]], object]
+"""Completes puts that have succeeded: (tickets, revisions)."""
 Read = Callable[[int, int], object]
 """Starts a read: (ticket, key). A list ignores the key, and is complete after its last page."""
 ReadDone = Callable[[int, str | None], object]
@@ -139,3 +146,10 @@ class Driver(Protocol):
 
     async def close(self) -> None:
         """Closes all connections."""
+
+
+class PuttingDriver(Driver, Protocol):
+    """The driver of a protocol that also has puts, which do not depend on the state of their key."""
+
+    async def open_putter(self, writers: Writers, done: PutsDone, failed: Callable[[int, Failure], object]) -> Put:
+        """Connects, like `open_writer`. `failed` gets the ticket of a put that has failed."""

@@ -13,7 +13,7 @@ errors, resets, GOAWAY, flow control and the state of HPACK have one implementat
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -32,7 +32,7 @@ class Pipeline:
 
     Args:
         path: The method of `call`. It is not needed for a connection that has only streams.
-        on_response: Called with a call's token and its response.
+        on_responses: Called with the tokens and the responses of the calls that one `receive` has completed.
         on_failure: Called with a call's token and its Outcome, if the status is not OK.
     """
 
@@ -40,7 +40,7 @@ class Pipeline:
         self,
         connection: ClientConnection,
         path: str = "",
-        on_response: Callable[[int, bytes], object] = lambda token, response: None,
+        on_responses: Callable[[list[int], list[bytes]], object] = lambda tokens, responses: None,
         on_failure: Callable[[int, Outcome], object] = lambda token, outcome: None,
     ) -> None:
         self.tokens: dict[int, int] = {}
@@ -48,7 +48,7 @@ class Pipeline:
         self._responses: dict[int, bytes] = {}
         self._connection = connection
         self._path = path
-        self._on_response = on_response
+        self._on_responses = on_responses
         self._on_failure = on_failure
         self._block = connection._block(path, None, None)
         self._headers_start = frames.frame_header(HEADERS, END_HEADERS, 0, len(self._block))[:-4]
@@ -58,35 +58,37 @@ class Pipeline:
         connection.http2._buffer = b""
         connection.pipeline = self
 
-    def call(self, token: int, payload: bytes) -> None:
-        """Starts a call. If it cannot be sent at once in one frame, it becomes an ordinary call."""
+    def call(self, tokens: Sequence[int], payloads: Sequence[bytes]) -> None:
+        """Starts calls. If they cannot all be sent at once, each in one frame, they become ordinary calls."""
         connection = self._connection
         http2 = connection.http2
         outbox = http2.outbox
-        stream_id = connection._next_id
-        length = len(payload) + 5
-        if len(self.tokens) + len(http2.streams) >= http2.max_peer_streams:
+        ids = range(connection._next_id, connection._next_id + 2 * len(tokens), 2)
+        sizes = [len(payload) for payload in payloads]
+        total_bytes = sum(sizes) + 5 * len(sizes)
+        if len(self.tokens) + len(http2.streams) + len(ids) > http2.max_peer_streams:
             self.adopt_all()  # the connection must know all open streams, to queue further calls
         elif (
-            length <= outbox.window
-            and length <= outbox.capacity
-            and length <= outbox.max_frame
-            and length <= outbox.stream_window
+            total_bytes <= min(outbox.window, outbox.capacity)
+            and max(sizes) + 5 <= min(outbox.max_frame, outbox.stream_window)
             and outbox.is_writable
-            and stream_id < frames.MAX_STREAM_ID
+            and ids.stop < frames.MAX_STREAM_ID
             and not (connection._waiting or outbox.needs_table_size_update or connection.is_draining or http2.is_closed)
         ):
-            connection._next_id = stream_id + 2
-            http2._highest_id = stream_id
-            outbox.window -= length
-            outbox.capacity -= length
-            self.tokens[stream_id] = token
-            start = self._pack(
-                self._headers_start, stream_id, self._block, length << 8 | DATA, END_STREAM, stream_id, length - 5
-            )
-            outbox.put(start + payload)
+            connection._next_id = ids.stop
+            http2._highest_id = ids[-1]
+            outbox.window -= total_bytes
+            outbox.capacity -= total_bytes
+            self.tokens.update(zip(ids, tokens, strict=True))
+            pack, start, block = self._pack, self._headers_start, self._block
+            requests = [
+                pack(start, stream_id, block, size + 5 << 8 | DATA, END_STREAM, stream_id, size) + payload
+                for stream_id, size, payload in zip(ids, sizes, payloads, strict=True)
+            ]
+            outbox.put(b"".join(requests))
             return
-        connection.call_unary(self._path, payload, partial(self._on_outcome, token))
+        for token, payload in zip(tokens, payloads, strict=True):
+            connection.call_unary(self._path, payload, partial(self._on_outcome, token))
 
     def receive(self, data: bytes) -> None:
         """Handles the usual frames of this pipeline's calls, and passes all others to the connection, one at a time."""
@@ -95,6 +97,8 @@ class Pipeline:
         streams, half_window = http2.streams, self._connection.limits.stream_window_bytes // 2
         if self._buffer:
             data = self._buffer + data
+        done_tokens: list[int] = []
+        done_responses: list[bytes] = []
         at, end = 0, len(data)
         while end - at >= 9:
             length_and_kind, flags, stream_id = _READ_FRAME_HEADER(data, at)
@@ -125,9 +129,8 @@ class Pipeline:
                 if flags == END_HEADERS and headers.http_status == b"200":
                     continue
                 if flags == _TRAILER_FLAGS and headers.grpc_status == 0 and stream_id in responses:
-                    if http2._overhead_frames:  # as in Http2._end_local
-                        http2._overhead_frames -= 1
-                    self._on_response(tokens.pop(stream_id), responses.pop(stream_id))
+                    done_tokens.append(tokens.pop(stream_id))
+                    done_responses.append(responses.pop(stream_id))
                     continue
             if kind == frames.GOAWAY:
                 self.adopt_all()
@@ -135,9 +138,13 @@ class Pipeline:
                 self._adopt(stream_id & frames.MAX_STREAM_ID)
             http2.receive(data[start - 9 : stop])
             if http2.is_closed:
-                return
+                break
         self._buffer = data[at:]
-        http2._replenish_connection_window()
+        if http2._receive_window < self._connection.limits.connection_window_bytes // 2:
+            http2._replenish_connection_window()
+        if done_tokens:
+            http2._overhead_frames = max(http2._overhead_frames - len(done_tokens), 0)  # as in Http2._end_local
+            self._on_responses(done_tokens, done_responses)
 
     def adopt_all(self) -> None:
         """Turns all calls in flight into ordinary calls."""
@@ -157,6 +164,6 @@ class Pipeline:
 
     def _on_outcome(self, token: int, outcome: Outcome) -> None:
         if outcome.ok:
-            self._on_response(token, outcome.payload)
+            self._on_responses([token], [outcome.payload])
         else:
             self._on_failure(token, outcome)

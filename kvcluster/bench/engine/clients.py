@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
-from itertools import count, cycle
+from itertools import count, cycle, islice
+from typing import cast
 
-from kvcluster.bench.driver import Driver, Failure, Read, Write
+from kvcluster.bench.driver import Driver, Failure, PuttingDriver, Read
 from kvcluster.bench.engine.events import CREATE, DELETE, PUT, UPDATE
 from kvcluster.bench.engine.history import AMBIGUOUS, REJECTED, WriteLog
 from kvcluster.bench.engine.pacing import Pacer
@@ -21,8 +23,8 @@ MAX_WRITES = 10_000_000
 """The most writes of one worker, after which the run ends. The check needs about 600 bytes for each write and group."""
 
 
-class Writer:
-    """Puts its keys, one after the other, and logs each write.
+class Writer(ABC):
+    """Writes its keys, one after the other, and logs each write.
 
     Args:
         keys: The keys to write.
@@ -31,7 +33,7 @@ class Writer:
     Attributes:
         log: All writes so far. A write's ticket is its index.
         highest_revision: The highest revision that was acknowledged.
-        on_success: If set, it is called with the ticket of each successful write.
+        on_success: If set, it is called with the highest ticket of writes that have succeeded.
     """
 
     def __init__(
@@ -52,44 +54,61 @@ class Writer:
         self._context = context
         self._settings = settings
         self._keys = keys
-        self._next_key = cycle(keys).__next__
         self._remainder, self._modulus = turn
         self._last_stamp = 0
-        self._write: Write
 
     async def connect(self, driver: Driver, preload: WriteLog) -> None:
         """Opens the connections. `preload` has the writes that have happened before the test."""
         self._last_stamp = max(preload.stamps, default=0)
-        self._write = await driver.open_writer(self._settings, self._on_done)
 
-    def _send(self, due_ns: int) -> None:
-        self._start(PUT, self._next_key(), due_ns, 0)
+    @abstractmethod
+    def _send(self, due_times_ns: range) -> None: ...
 
-    def _start(self, verb: int, key: int, due_ns: int, revision: int) -> None:
-        stamp = due_ns if due_ns > self._last_stamp else self._last_stamp + 1
-        stamp = self._last_stamp = stamp + (self._remainder - stamp) % self._modulus
-        revisions, keys, verbs, stamps = self.log
-        ticket = len(keys)
-        revisions.append(AMBIGUOUS)
-        keys.append(key)
-        verbs.append(verb)
-        stamps.append(stamp)
-        if ticket == MAX_WRITES:
+    def _append_to_log(self, verb: int, keys: Sequence[int], due_times_ns: range) -> tuple[range, range]:
+        """Logs new writes, and returns their tickets and their stamps. A stamp is within nanoseconds of the due time."""
+        first = max(due_times_ns.start, self._last_stamp + 1)
+        first += (self._remainder - first) % self._modulus
+        step = max(due_times_ns.step - due_times_ns.step % self._modulus, self._modulus)
+        stamps = range(first, first + len(keys) * step, step)
+        self._last_stamp = stamps[-1]
+        log = self.log
+        tickets = range(len(log.keys), len(log.keys) + len(keys))
+        log.revisions.extend([AMBIGUOUS] * len(keys))
+        log.keys.extend(keys)
+        log.verbs.extend([verb] * len(keys))
+        log.stamps.extend(stamps)
+        if tickets.stop > MAX_WRITES:
             self._context.interrupt(f"a worker has made {MAX_WRITES:,} writes, the most that it can check")
-        self._write(ticket, verb, key, stamp, revision)
+        return tickets, stamps
 
-    def _on_done(self, ticket: int, revision: int, failure: Failure | None) -> None:
-        if failure is not None:
-            if not failure.may_be_applied:
-                self.log.revisions[ticket] = REJECTED
-            self.pacer.fail(failure.message)
-            return
-        self.log.revisions[ticket] = revision
-        if revision > self.highest_revision:  # noqa: PLR1730 - `max` is a call
-            self.highest_revision = revision
+    def _on_success(self, tickets: Sequence[int], revisions: Sequence[int]) -> None:
+        logged, stamps = self.log.revisions, self.log.stamps
+        for ticket, revision in zip(tickets, revisions, strict=True):
+            logged[ticket] = revision
+        self.highest_revision = max(self.highest_revision, *revisions)
         if self.on_success is not None:
-            self.on_success(ticket)
-        self.pacer.succeed(self.log.stamps[ticket])
+            self.on_success(max(tickets))
+        self.pacer.succeed([stamps[ticket] for ticket in tickets])
+
+    def _on_failure(self, ticket: int, failure: Failure) -> None:
+        if not failure.may_be_applied:
+            self.log.revisions[ticket] = REJECTED
+        self.pacer.fail(failure.message)
+
+
+class PutWriter(Writer):
+    """Puts its keys. Several puts of one key may be in flight."""
+
+    async def connect(self, driver: Driver, preload: WriteLog) -> None:
+        await super().connect(driver, preload)
+        self._next_keys = cycle(self._keys)
+        # The model permits puts only for etcd.
+        self._put = await cast(PuttingDriver, driver).open_putter(self._settings, self._on_success, self._on_failure)
+
+    def _send(self, due_times_ns: range) -> None:
+        keys = list(islice(self._next_keys, len(due_times_ns)))
+        tickets, stamps = self._append_to_log(PUT, keys, due_times_ns)
+        self._put(tickets, keys, stamps)
 
 
 class ConditionalWriter(Writer):
@@ -110,13 +129,20 @@ class ConditionalWriter(Writer):
         self._updates = {key: key % lifetime for key in self._revisions}
         self._conflicts: dict[int, int] = {}
         await super().connect(driver, preload)
+        self._write = await driver.open_writer(self._settings, self._on_done)
 
-    def _send(self, due_ns: int) -> None:
+    def _send(self, due_times_ns: range) -> None:
+        for due_ns in due_times_ns:
+            self._send_one(due_ns)
+
+    def _send_one(self, due_ns: int) -> None:
         if not self._idle:
             self._waiting.append(due_ns)
             return
         key = self._idle.popleft()
-        self._start(self._choose_verb(key), key, due_ns, self._revisions.get(key, 0))
+        verb = self._choose_verb(key)
+        (ticket,), (stamp,) = self._append_to_log(verb, [key], range(due_ns, due_ns + 1))
+        self._write(ticket, verb, key, stamp, self._revisions.get(key, 0))
 
     def _choose_verb(self, key: int) -> int:
         if not self._revisions.get(key):
@@ -143,10 +169,13 @@ class ConditionalWriter(Writer):
                 return
         self._idle.append(key)
         if self._waiting and failure is None:
-            self._send(self._waiting.popleft())
+            self._send_one(self._waiting.popleft())
         elif self._waiting:  # not directly: writes that fail at once would recurse
-            asyncio.get_running_loop().call_soon(self._send, self._waiting.popleft())
-        super()._on_done(ticket, revision, failure)
+            asyncio.get_running_loop().call_soon(self._send_one, self._waiting.popleft())
+        if failure is None:
+            self._on_success([ticket], [revision])
+        else:
+            self._on_failure(ticket, failure)
 
 
 class Reader:
@@ -167,14 +196,15 @@ class Reader:
     async def connect(self, driver: Driver) -> None:
         self._read = await driver.open_reader(self._settings, self._on_done)
 
-    def _send(self, due_ns: int) -> None:
-        ticket = next(self._tickets)
-        self._due_ns[ticket] = due_ns
-        self._read(ticket, next(self._keys))
+    def _send(self, due_times_ns: range) -> None:
+        for due_ns in due_times_ns:
+            ticket = next(self._tickets)
+            self._due_ns[ticket] = due_ns
+            self._read(ticket, next(self._keys))
 
     def _on_done(self, ticket: int, error: str | None) -> None:
         due_ns = self._due_ns.pop(ticket)
         if error is None:
-            self.pacer.succeed(due_ns)
+            self.pacer.succeed([due_ns])
         else:
             self.pacer.fail(error)

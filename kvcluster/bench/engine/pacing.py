@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from kvcluster.bench.arrivals import MIN_TIMER_S, NO_RESPONSE, NOT_SENT
 from kvcluster.bench.backlog import open_loop_duration_s
@@ -27,12 +27,10 @@ A loop that is behind sends the others in the next turns, and reads responses in
 """
 STOP_GRACE_S = 1.0
 """The grace period for responses after the run was stopped. It must be well below STOP_S (workers.py)."""
-TREND_SAMPLES_PER_S = 300
-"""Above this rate, only some requests count for the growth of the latency. That is still 90 for each slice of a sweep's step."""
 
 
 class Pacer:
-    """Calls `send(due_ns)` for each request. The sender reports the end of each one with `succeed` or `fail`.
+    """Calls `send` with the due times of the requests of a turn. The sender reports their ends with `succeed` or `fail`.
 
     Args:
         recorder: Gets the latencies and the errors.
@@ -50,7 +48,7 @@ class Pacer:
         self,
         context: WorkerContext,
         recorder: Recorder,
-        send: Callable[[int], object],
+        send: Callable[[range], object],
         *,
         rate: float = 0.0,
         clients: int = 1,
@@ -65,7 +63,6 @@ class Pacer:
         self._rate = rate
         self._clients = clients
         self._offset_s = offset_s
-        self._trend_interval = max(int(rate / TREND_SAMPLES_PER_S), 1) if rate else 0
         self._limit: float = 0
         self._deadline_ns: float = 0
         self._fastest_ns: float = math.inf
@@ -90,10 +87,12 @@ class Pacer:
         if context.stop.is_set():
             return
         if self._rate:
+            if seconds < math.inf:
+                # Without `round`, 0.03 s at 1,000 per second would be 30.000000000000004 requests, and so 31.
+                self._limit = min(total, math.ceil(round((seconds - self._offset_s) * self._rate, 6)))
             self._send_due()
         else:
-            for _ in range(self._clients):
-                self._send_next()
+            self._send_next(self._clients)
 
         finishing = asyncio.ensure_future(self._finished.wait())
         stopping = asyncio.ensure_future(context.stop.wait())
@@ -130,23 +129,23 @@ class Pacer:
             self._milestone_reached.clear()
             await self._milestone_reached.wait()
 
-    def succeed(self, due_ns: int) -> None:
-        """Counts a response. It is on the hot path, so it updates the recorder directly."""
+    def succeed(self, due_times_ns: Sequence[int]) -> None:
+        """Counts the responses to the requests that were due at these times."""
         if self.is_abandoned:
             return
-        self.in_flight -= 1
+        self.in_flight -= len(due_times_ns)
         now_ns = self.last_ns = self._now_ns()
-        latency_ns = now_ns - due_ns
-        latency_us = latency_ns // 1000
-        latency_us &= LATENCY_MASKS[latency_us.bit_length()]
-        self._recorder.counts[latency_us] += 1
+        counts = self._recorder.counts
+        for due_ns in due_times_ns:
+            latency_us = (now_ns - due_ns) // 1000
+            counts[latency_us & LATENCY_MASKS[latency_us.bit_length()]] += 1
         if not self._rate:
-            self._send_next()
+            self._send_next(len(due_times_ns))
             return
-        if latency_ns < self._fastest_ns:  # noqa: PLR1730 - `min` is a call
-            self._fastest_ns = latency_ns
-        if not (self.sent - self.in_flight) % self._trend_interval and self._context.recorder.trend is not None:
-            self._context.recorder.trend.add(due_ns / 1e9, latency_ns / 1e9)
+        self._fastest_ns = min(self._fastest_ns, now_ns - max(due_times_ns))
+        if (trend := self._context.recorder.trend) is not None:
+            due_ns = sum(due_times_ns) // len(due_times_ns)
+            trend.add(due_ns / 1e9, (now_ns - due_ns) / 1e9, len(due_times_ns))
         if not self.in_flight and not self._limit:
             self._finished.set()
 
@@ -169,35 +168,41 @@ class Pacer:
             return open_loop_duration_s(span_s, fastest_s=self._fastest_ns / 1e9, sending_s=self.sent / self._rate)
         return span_s
 
-    def _send_next(self) -> None:
+    def _send_next(self, callers: int = 1) -> None:
+        """Sends the next request of this many callers of a closed loop."""
         now_ns = self._now_ns()
         if self.sent >= self._limit or now_ns >= self._deadline_ns or self._context.stop.is_set():
             self.finish()
             return
-        self.sent += 1
-        self.in_flight += 1
-        if self.sent == self._milestone:
+        count = int(min(callers, self._limit - self.sent))
+        self.sent += count
+        self.in_flight += count
+        if self.sent >= self._milestone:
             self._milestone_reached.set()
-        self._send(now_ns)
+        self._send(range(now_ns, now_ns + count))
 
     def _send_due(self) -> None:
         """Sends the requests of an open loop that are due, and schedules its next call."""
-        loop, now_ns, interval_ns = asyncio.get_running_loop(), self._now_ns(), 1e9 / self._rate
-        for _ in range(MAX_PER_TURN):
-            due_ns = self.first_ns + round(self.sent * interval_ns)
-            if self.sent >= self._limit or due_ns >= self._deadline_ns:
-                self.finish()
-                return
-            if due_ns > now_ns:
-                self._timer = loop.call_later(max((due_ns - now_ns) / 1e9, MIN_TIMER_S), self._send_due)
-                return
-            self.sent += 1
-            self.in_flight += 1
-            if self.in_flight <= MAX_IN_FLIGHT:
-                self._send(due_ns)
-            else:
+        now_ns, interval_ns = self._now_ns(), 1e9 / self._rate
+        due = min(math.floor((now_ns - self.first_ns) / interval_ns) + 1, self._limit)
+        count = int(min(due - self.sent, MAX_PER_TURN))
+        if count > 0:
+            first_ns, step_ns = self.first_ns + round(self.sent * interval_ns), max(int(interval_ns), 1)
+            allowed = min(count, MAX_IN_FLIGHT - self.in_flight)
+            self.sent += count
+            self.in_flight += count
+            if allowed:
+                self._send(range(first_ns, first_ns + allowed * step_ns, step_ns))
+            for _ in range(count - allowed):
                 self.fail(NOT_SENT)
-        if now_ns >= self._deadline_ns:  # a generator that is behind does not prolong the run
+
+        loop = asyncio.get_running_loop()
+        if self.sent >= self._limit:
             self.finish()
-        else:
+        elif self.sent >= due:
+            delay_s = (self.first_ns + self.sent * interval_ns - now_ns) / 1e9
+            self._timer = loop.call_later(max(delay_s, MIN_TIMER_S), self._send_due)
+        elif now_ns < self._deadline_ns:
             self._timer = loop.call_soon(self._send_due)
+        else:  # a generator that is behind does not prolong the run
+            self.finish()

@@ -16,7 +16,7 @@ from typing import Any
 
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.driver import DriverContext
-from kvcluster.bench.engine.clients import ConditionalWriter, Reader, Writer
+from kvcluster.bench.engine.clients import ConditionalWriter, PutWriter, Reader, Writer
 from kvcluster.bench.engine.group import Group
 from kvcluster.bench.engine.history import WriteLog
 from kvcluster.bench.engine.incidents import INCIDENT, MEMBER_FAILED, Conductor
@@ -90,7 +90,7 @@ class ModelWorkload(BenchWorkload):
         ]
         self._writer: Writer | None = None
         if role.writers is not None:
-            writer_class = ConditionalWriter if model.is_conditional(role.writers) else Writer
+            writer_class = ConditionalWriter if model.is_conditional(role.writers) else PutWriter
             turn = (writer_index, self._writer_count)
             series = context.recorder.series(WRITES)
             self._writer = writer_class(context, series, role.writers, role.keys, turn, role.offset_s)
@@ -124,7 +124,7 @@ class ModelWorkload(BenchWorkload):
         # A store that only serves Kubernetes, such as kine, may have transactions but no puts.
         transactions = any(writers.transactions for writers in self._model.writers)
         settings = Writers(clients=PRELOAD_CLIENTS, transactions=transactions)
-        writer_class = ConditionalWriter if self._model.is_conditional(settings) else Writer
+        writer_class = ConditionalWriter if self._model.is_conditional(settings) else PutWriter
         recorder = Recorder(self._context.now)
         writer = writer_class(self._context, recorder, settings, range(data.preloaded))
         await writer.connect(self._driver, WriteLog([], [], [], []))

@@ -1,6 +1,6 @@
 """The driver of watch tests for etcd v3 servers (driver.py in the parent package has the interface).
 
-driver      writes, reads, compactions and leader changes
+driver      reads, compactions and leader changes; writing has the puts and the transactions
 codec       keys, values, requests and events as bytes
 watchers    the connections of a group of watchers; stream has one gRPC stream
 failover    finds another member when one fails

@@ -8,6 +8,7 @@ Upstream for the transactions: Kubernetes' storage/etcd3/store.go.
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Sequence
 from typing import Any
 
@@ -43,6 +44,8 @@ class Codec:
         # All puts have the same layout, so one is serialized by joining its pieces.
         self._before_key = b"\x0a" + encode_varint(len(self.keys[0]))
         self._before_value = b"\x12" + encode_varint(STAMP_BYTES + len(self.value_tail))
+        sizes = map(len, (self._before_key, self.keys[0], self._before_value, self.value_tail))
+        self._pack_put = struct.Struct(">{}s{}s{}sQ{}s".format(*sizes)).pack
 
     def key_range(self, keys: range, *, is_prefix: bool = False) -> tuple[bytes, bytes]:
         """Returns the (key, range_end) of a request for adjacent keys, or for the whole prefix."""
@@ -52,9 +55,13 @@ class Codec:
             return self.keys[keys[0]], b""
         return self.keys[keys[0]], self.keys[keys[-1]] + b"\0"
 
-    def put(self, key: int, stamp: int) -> bytes:
-        """Returns a serialized PutRequest."""
-        return b"".join((self._before_key, self.keys[key], self._before_value, stamp.to_bytes(8), self.value_tail))
+    def puts(self, keys: Sequence[int], stamps: Sequence[int]) -> list[bytes]:
+        """Returns serialized PutRequests."""
+        pack, before_key, before_value, tail = self._pack_put, self._before_key, self._before_value, self.value_tail
+        names = self.keys
+        return [
+            pack(before_key, names[key], before_value, stamp, tail) for key, stamp in zip(keys, stamps, strict=True)
+        ]
 
     def transaction(self, verb: int, key: int, stamp: int, revision: int) -> bytes:
         """Returns the serialized TxnRequest that an API server sends: it changes the key only if it has this revision."""

@@ -1,20 +1,31 @@
-"""The driver.Driver for etcd."""
+"""The driver.PuttingDriver for etcd."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 
 from kvcluster import pb
 from kvcluster.bench.cleanup import find_other_key
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
-from kvcluster.bench.driver import Deliveries, DriverContext, Read, ReadDone, Watcher, Write, WriteDone
+from kvcluster.bench.driver import (
+    Deliveries,
+    DriverContext,
+    Failure,
+    Put,
+    PutsDone,
+    Read,
+    ReadDone,
+    Watcher,
+    Write,
+    WriteDone,
+)
 from kvcluster.bench.environment import STATUS
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.failover import find_other_endpoint
 from kvcluster.bench.etcd.watchers import EtcdWatchers
-from kvcluster.bench.etcd.writing import EtcdWriter
+from kvcluster.bench.etcd.writing import Putter, TransactionWriter
 from kvcluster.bench.model import Readers, Watchers, Writers
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.bench.workloads.unary import RANGE
@@ -39,7 +50,7 @@ class EtcdDriver:
         self._context = context
         self._plan = context.plan
         self._codec = Codec(context.plan, context.model.data.keys)
-        self._writers: list[EtcdWriter] = []
+        self._writers: list[Putter | TransactionWriter] = []
         self._watchers: EtcdWatchers | None = None
         self._read_channels: list[BenchChannel] = []
 
@@ -53,10 +64,16 @@ class EtcdDriver:
                 await self._find_transfer(channels)
 
     async def open_writer(self, writers: Writers, done: WriteDone) -> Write:
-        writer = EtcdWriter(self._context, writers, self._codec, done)
+        writer = TransactionWriter(self._context, writers, self._codec, done)
         self._writers.append(writer)
         await writer.connect()
         return writer.write
+
+    async def open_putter(self, writers: Writers, done: PutsDone, failed: Callable[[int, Failure], object]) -> Put:
+        putter = Putter(self._context, writers, self._codec, done, failed)
+        self._writers.append(putter)
+        await putter.connect()
+        return putter.put
 
     async def open_reader(self, readers: Readers, done: ReadDone) -> Read:
         if readers.connections_of:

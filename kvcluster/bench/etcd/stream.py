@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from google.protobuf.message import DecodeError
 
@@ -35,6 +35,14 @@ _HEADER_TAG = 0x0A
 _WATCH_ID_TAG = 0x10
 
 
+@dataclass(slots=True)
+class LastMessage:
+    """The events that a stream of the group has received last. Comparing bytes is far cheaper than hashing them."""
+
+    body: bytes = b""
+    batch: Batch | None = None
+
+
 @dataclass(frozen=True, kw_only=True)
 class StreamContext:
     """What the streams of one group share.
@@ -49,6 +57,7 @@ class StreamContext:
     deliveries: Deliveries
     on_confirmed: Callable[[], object]
     on_error: Callable[[str], object]
+    last: LastMessage = field(default_factory=LastMessage)
 
 
 class WatchStream:
@@ -71,8 +80,7 @@ class WatchStream:
         self._unconfirmed: deque[Watcher] = deque()
         self._find = context.deliveries.find
         self._parse = context.codec.parse_events
-        self._last_body = b""
-        self._last_batch: Batch | None = None
+        self._last = context.last
         self._read_rate: float | None = None
         self._queue: deque[bytes] = deque()
         self._timer: asyncio.TimerHandle | None = None
@@ -147,11 +155,12 @@ class WatchStream:
             watch_id = None
         if watch_id in self._by_id:
             body = payload[at:]
-            if body != self._last_body:
-                self._last_body = body
-                self._last_batch = self._find(body, self._parse)
-            if self._last_batch is not None:
-                self._by_id[watch_id].deliver(self._last_batch)
+            last = self._last
+            if body != last.body:
+                last.body = body
+                last.batch = self._find(body, self._parse)
+            if last.batch is not None:
+                self._by_id[watch_id].deliver(last.batch)
                 return
         self._decode(payload)
 

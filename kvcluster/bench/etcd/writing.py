@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
 from kvcluster import pb
 from kvcluster.bench.arrivals import UnaryConnection
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
-from kvcluster.bench.driver import CREATE, PUT, DriverContext, Failure, WriteDone
+from kvcluster.bench.driver import CREATE, DriverContext, Failure, PutsDone, WriteDone
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint
 from kvcluster.bench.model import Writers
@@ -22,26 +23,15 @@ CONFLICT = "the key was changed by another client"
 _REVISION_TAG = b"\x18"
 
 
-class EtcdWriter:
-    """The connections of one writer. If their member fails, writes in flight fail, and new ones wait for another member.
+class _Connections:
+    """The connections of one writer. If their member fails, writes in flight fail, and new ones wait for another member."""
 
-    The callers of a closed loop are spread over the connections. On a single one, the writer and the server would
-    take turns at one batch of puts, and each would be idle for half of the time.
-    """
-
-    def __init__(self, context: DriverContext, settings: Writers, codec: Codec, done: WriteDone) -> None:
+    def __init__(self, context: DriverContext, settings: Writers, codec: Codec) -> None:
         self._context = context
         self._codec = codec
-        self._done = done
         self._conns = max(settings.conns, 1) if settings.rate else min(max(settings.conns, 1), settings.clients)
-        self._callers = 0 if settings.rate else settings.clients
+        self._all_channels: list[BenchChannel] = []
         self._channels: list[BenchChannel] = []
-        self._connections: list[UnaryConnection] = []
-        self._puts: list[Callable[[int, bytes], object]] = []
-        self._has_puts = not settings.transactions
-        self._before_revision = b""
-        self._idle = [caller % self._conns for caller in range(self._callers)]
-        """A stack with the connection of each caller that has no write in flight, so that callers keep their connections."""
         self._waiting: list[Callable[[], None]] | None = None
         """During a move to another member: the writes that wait for it. They count as in flight, which bounds them."""
         self._tasks = Tasks()
@@ -56,46 +46,124 @@ class EtcdWriter:
         # A connection to every member shows the failure of a leader that has none of our other connections.
         for number, channel in enumerate(await open_channels(plan, len(plan.endpoints))):
             channel.channel.on_lost = partial(self._context.member_failed, number)
-            self._channels.append(channel)
+            self._all_channels.append(channel)
+
+    async def close(self) -> None:
+        await cancel_tasks(self._tasks)
+        for channel in self._all_channels:
+            channel.close()
+
+    def _use(self, channels: list[BenchChannel], on_lost: Callable[[str], object]) -> None:
+        self._all_channels += channels
+        self._channels = channels
+        for channel in channels:
+            channel.channel.on_lost = on_lost
+
+    def _on_lost(self, reason: str) -> None:
+        self._waiting = []
+        for channel in self._channels:
+            channel.close()
+        self._context.member_failed(0, reason)
+        self._tasks.start(self._move())
+
+    async def _move(self) -> None:
+        plan = self._context.plan
+        try:
+            endpoint, first = await find_other_endpoint(plan, 0)
+            self._all_channels.append(first)  # so that it is closed if the others fail
+            others = await open_channels(replace(plan, endpoints=[plan.endpoints[endpoint]]), self._conns - 1)
+        except LoadError as error:
+            self._context.interrupt(str(error))
+            return
+        self._use([first, *others], self._context.interrupt)
+        waiting, self._waiting = self._waiting or [], None
+        for write in waiting:
+            write()
+
+
+class Putter(_Connections):
+    """Sends puts, on the connection that has the fewest in flight.
+
+    The callers of a closed loop are spread over the connections. On a single one, the writer and the server would
+    take turns at one batch of puts, and each would be idle for half of the time.
+    """
+
+    def __init__(
+        self,
+        context: DriverContext,
+        settings: Writers,
+        codec: Codec,
+        done: PutsDone,
+        failed: Callable[[int, Failure], object],
+    ) -> None:
+        super().__init__(context, settings, codec)
+        self._done = done
+        self._failed = failed
+        self._callers_per_conn = 0 if settings.rate else math.ceil(settings.clients / self._conns)
+        self._in_flight = [0] * self._conns
+        self._calls: list[Callable[[Sequence[int], Sequence[bytes]], object]] = []
+        self._before_revision = b""
+
+    def put(self, tickets: range, keys: Sequence[int], stamps: Sequence[int]) -> None:
+        """A driver.Put."""
+        if self._waiting is not None:
+            self._waiting.append(partial(self.put, tickets, keys, stamps))
+            return
+        requests = self._codec.puts(keys, stamps)
+        while requests:
+            index = self._in_flight.index(min(self._in_flight))
+            count = len(requests)
+            if self._callers_per_conn:
+                count = min(count, max(self._callers_per_conn - self._in_flight[index], 1))
+            self._in_flight[index] += count
+            self._calls[index](tickets[:count], requests[:count])
+            tickets, requests = tickets[count:], requests[count:]
+
+    def _use(self, channels: list[BenchChannel], on_lost: Callable[[str], object]) -> None:
+        super()._use(channels, on_lost)
+        self._calls = [
+            channel.open_pipeline(unary.PUT, partial(self._on_responses, index), partial(self._on_failure, index))
+            for index, channel in enumerate(channels)
+        ]
+
+    def _on_responses(self, index: int, tickets: list[int], responses: list[bytes]) -> None:
+        self._in_flight[index] -= len(tickets)
+        revisions = []
+        for response in responses:
+            # A member's responses are equal up to their revision. Reading only that costs half as much as protobuf.
+            if self._before_revision and response.startswith(self._before_revision):
+                revisions.append(read_varint(response, len(self._before_revision))[0])
+            else:
+                header = pb.PutResponse.FromString(response).header
+                revisions.append(header.revision)
+                ids = pb.ResponseHeader(cluster_id=header.cluster_id, member_id=header.member_id).SerializeToString()
+                self._before_revision = response[:2] + ids + _REVISION_TAG
+        self._done(tickets, revisions)
+
+    def _on_failure(self, index: int, ticket: int, outcome: Outcome) -> None:
+        self._in_flight[index] -= 1
+        self._failed(ticket, _describe(outcome))
+
+
+class TransactionWriter(_Connections):
+    """Sends the transactions of an API server, on one connection after the other."""
+
+    def __init__(self, context: DriverContext, settings: Writers, codec: Codec, done: WriteDone) -> None:
+        super().__init__(context, settings, codec)
+        self._done = done
 
     def write(self, ticket: int, verb: int, key: int, stamp: int, revision: int) -> None:
         """A driver.Write."""
         if self._waiting is not None:
             self._waiting.append(partial(self.write, ticket, verb, key, stamp, revision))
             return
-        index = self._idle.pop() if self._idle else ticket % self._conns
-        if verb == PUT:
-            self._puts[index](ticket, self._codec.put(key, stamp))
-        else:
-            request = self._codec.transaction(verb, key, stamp, revision)
-            self._connections[index].call_unary(unary.TXN, request, partial(self._on_txn, ticket, index, verb, key))
+        request = self._codec.transaction(verb, key, stamp, revision)
+        self._connection(ticket).call_unary(unary.TXN, request, partial(self._on_txn, ticket, verb, key))
 
-    async def close(self) -> None:
-        await cancel_tasks(self._tasks)
-        for channel in self._channels:
-            channel.close()
+    def _connection(self, ticket: int) -> UnaryConnection:
+        return self._channels[ticket % self._conns].connection
 
-    def _on_put(self, index: int, ticket: int, response: bytes) -> None:
-        if self._callers:
-            self._idle.append(index)
-        # A member's responses are equal up to their revision. Reading only that costs half as much as protobuf.
-        if self._before_revision and response.startswith(self._before_revision):
-            revision = read_varint(response, len(self._before_revision))[0]
-        else:
-            header = pb.PutResponse.FromString(response).header
-            revision = header.revision
-            ids = pb.ResponseHeader(cluster_id=header.cluster_id, member_id=header.member_id).SerializeToString()
-            self._before_revision = response[:2] + ids + _REVISION_TAG
-        self._done(ticket, revision, None)
-
-    def _on_failed_put(self, index: int, ticket: int, outcome: Outcome) -> None:
-        if self._callers:
-            self._idle.append(index)
-        self._done(ticket, 0, _describe(outcome))
-
-    def _on_txn(self, ticket: int, index: int, verb: int, key: int, outcome: Outcome) -> None:
-        if self._callers:
-            self._idle.append(index)
+    def _on_txn(self, ticket: int, verb: int, key: int, outcome: Outcome) -> None:
         if outcome.code:
             self._done(ticket, 0, _describe(outcome))
             return
@@ -104,7 +172,7 @@ class EtcdWriter:
             self._done(ticket, response.header.revision, None)
         elif verb == CREATE:
             request = pb.RangeRequest(key=self._codec.keys[key]).SerializeToString()
-            self._connections[index].call_unary(unary.RANGE, request, partial(self._on_existing_key, ticket))
+            self._connection(ticket).call_unary(unary.RANGE, request, partial(self._on_existing_key, ticket))
         else:
             kvs = [kv for operation in response.responses for kv in operation.response_range.kvs]
             self._report_conflict(ticket, kvs[0].mod_revision if kvs else 0)
@@ -118,37 +186,6 @@ class EtcdWriter:
 
     def _report_conflict(self, ticket: int, revision: int) -> None:
         self._done(ticket, 0, Failure(CONFLICT, may_be_applied=False, current_revision=revision))
-
-    def _use(self, channels: list[BenchChannel], on_lost: Callable[[str], object]) -> None:
-        self._channels += channels
-        self._connections = [channel.connection for channel in channels]
-        self._puts = []
-        for index, channel in enumerate(channels):
-            channel.channel.on_lost = on_lost
-            if self._has_puts:
-                callbacks = partial(self._on_put, index), partial(self._on_failed_put, index)
-                self._puts.append(channel.open_pipeline(unary.PUT, *callbacks))
-
-    def _on_lost(self, reason: str) -> None:
-        self._waiting = []
-        for channel in self._channels[: self._conns]:
-            channel.close()
-        self._context.member_failed(0, reason)
-        self._tasks.start(self._move())
-
-    async def _move(self) -> None:
-        plan = self._context.plan
-        try:
-            endpoint, first = await find_other_endpoint(plan, 0)
-            self._channels.append(first)  # so that it is closed if the others fail
-            others = await open_channels(replace(plan, endpoints=[plan.endpoints[endpoint]]), self._conns - 1)
-        except LoadError as error:
-            self._context.interrupt(str(error))
-            return
-        self._use([first, *others], self._context.interrupt)
-        waiting, self._waiting = self._waiting or [], None
-        for write in waiting:
-            write()
 
 
 def _describe(outcome: Outcome) -> Failure:

@@ -24,7 +24,7 @@ CODEC = Codec(Plan(workload="watch", val_size=32, run_id="ab" * 8), 4)
 
 
 def response(watch_id: int, *revisions: int, **fields: Any) -> bytes:
-    put = pb.PutRequest.FromString(CODEC.put(0, 1))
+    put = pb.PutRequest.FromString(CODEC.puts([0], [1])[0])
     events = [pb.Event(kv=pb.KeyValue(key=put.key, value=put.value, mod_revision=revision)) for revision in revisions]
     return pb.WatchResponse(header=HEADER, watch_id=watch_id, events=events, **fields).SerializeToString()
 
@@ -116,7 +116,7 @@ def test_responses_of_other_shapes_are_decoded_in_full():
 
 
 def test_values_tell_our_writes_from_damaged_and_foreign_ones():
-    put = pb.PutRequest.FromString(CODEC.put(3, 12))
+    put = pb.PutRequest.FromString(CODEC.puts([3], [12])[0])
     assert (put.key, len(put.value)) == (b"bench/0000000003", 32)
     values = (put.value, put.value[:-1], put.value[:8] + bytes(24), b"")
     events = CODEC.convert([pb.Event(kv=pb.KeyValue(key=put.key, value=value)) for value in values])

@@ -110,7 +110,7 @@ def test_an_open_loop_stops_after_its_duration():
 
 async def test_an_open_loop_that_is_behind_sends_a_bounded_number_in_each_turn():
     context = WorkerContext(PLAN, 0, 1, Recorder(), print)
-    pacer = Pacer(context, context.recorder, lambda due_ns: pacer.succeed(due_ns), rate=1e12)
+    pacer = Pacer(context, context.recorder, lambda due_times_ns: pacer.succeed(due_times_ns), rate=1e12)
     running = asyncio.ensure_future(pacer.run(total=5 * MAX_PER_TURN))
     counts = [0]
     while not running.done():

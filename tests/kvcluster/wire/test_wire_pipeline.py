@@ -26,7 +26,11 @@ class Pair:
         self.exchange(Random(0))
         self.call = self._call_unary
         if is_pipelined:
-            self.call = Pipeline(self.client, "/s/Echo", self.outcomes.__setitem__, self._on_outcome).call
+            pipeline = Pipeline(self.client, "/s/Echo", self._on_responses, self._on_outcome)
+            self.call = lambda token, payload: pipeline.call([token], [payload])
+
+    def _on_responses(self, tokens: list[int], responses: list[bytes]) -> None:
+        self.outcomes.update(zip(tokens, responses, strict=True))
 
     def _echo(self, call: Any, payload: bytes) -> None:
         if payload.startswith(b"!"):

@@ -109,7 +109,9 @@ class _Replay:
         # Nobody waits for the changes of other clients.
         undelivered = [revision for revision in self._due[self._next :] if self._history.key_at(revision) is not None]
         for deletion in self._history.unplaced:
-            if deletion.key not in self._watcher.keys or deletion.after < self._watcher.since:
+            # If the key's previous write is older than the watch, the deletion may be too, unless the watch was there first.
+            is_due = self._history.rules.precedes_writers or deletion.after >= self._watcher.since
+            if deletion.key not in self._watcher.keys or not is_due:
                 continue
             if any(after < deletion.before and deletion.after < until for after, until in self._gaps):
                 self.tally.compacted += 1

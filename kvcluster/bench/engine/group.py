@@ -221,6 +221,7 @@ class Group:
             keeps_stamps=self._driver.keeps_stamps,
             compacted=max([compacted, *gaps]),
             newest=newest,
+            precedes_writers=self._settings.connected,
         )
         self._is_complete = is_complete
         self._history = History(logs, self.deliveries.tape, rules)

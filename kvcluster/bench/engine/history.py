@@ -62,12 +62,14 @@ class Rules:
         keeps_stamps: As in `Driver`.
         compacted: The highest revision of a compaction or of an announced gap. Up to it, etcd may omit `prev_kv`.
         newest: The server's revision after the last delivery, if it is known.
+        precedes_writers: Whether the watchers have started before the first write after the preload.
     """
 
     has_prev_kv: bool = False
     keeps_stamps: bool = False
     compacted: int = 0
     newest: float = math.inf
+    precedes_writers: bool = False
 
 
 @dataclass

@@ -3,44 +3,58 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+import contextlib
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from random import Random
 
 import pytest
 
-from kvcluster.bench import Plan
+from kvcluster.bench import LoadError, Plan, Result
 from tests.kvcluster.bench.lies import HARMLESS_CHANGES, Dialect, Liar
 from tests.kvcluster.bench.stub import run_workers
 from tests.waiting import WAIT_S
 
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 20))]
 WRITES = 16
-MISSING_EVENT_S = 3.0
-"""The timeout of a run that is lied to, because it may wait that long for an event that never comes."""
+SHORT_TIMEOUT_S = 2.0
+"""A run that is lied to may wait until its timeout for an event that never comes."""
+
+OpenProxy = Callable[[Liar, Random], AbstractAsyncContextManager[Plan]]
+"""Starts a proxy with this liar, and yields a random plan for it."""
 
 
-async def check_all_changes(dialect: Dialect, seed: int, run: Callable[[Liar, Random], Awaitable[str | None]]) -> None:
-    """Calls `run` once for each kind of change. The runs are concurrent, so that they wait for their timeouts together."""
-    runs = []
-    for change in dialect.changes():
+async def check_all_changes(dialect: Dialect, seed: int, open_proxy: OpenProxy) -> None:
+    """Runs one load test for each kind of change. The runs are concurrent, so that they wait for their timeouts together."""
+
+    async def run(change: str, timeout_s: float) -> tuple[Liar, Result]:
         random = Random(f"{seed} {change}")
-        runs.append(run(Liar(dialect, change, WRITES, random), random))
-    misjudgments = [misjudgment for misjudgment in await asyncio.gather(*runs) if misjudgment]
+        liar = Liar(dialect, change, WRITES, random)
+        async with open_proxy(liar, random) as plan:
+            return liar, await run_workers(replace(plan, put_total=WRITES, warm_up_s=0.0, timeout_s=timeout_s))
+
+    async def check(change: str) -> str | None:
+        # On a busy host, requests may exceed the short timeout too. Such a run proves nothing, and is repeated.
+        if change not in HARMLESS_CHANGES:
+            with contextlib.suppress(LoadError):
+                liar, result = await run(change, SHORT_TIMEOUT_S)
+                if liar.has_acted and not result.errors and not result.interrupted:
+                    return _compare_with_oracle(liar, result)
+        return _compare_with_oracle(*await run(change, WAIT_S))
+
+    misjudgments = [problem for problem in await asyncio.gather(*map(check, dialect.changes())) if problem]
     assert not misjudgments, "\n".join(misjudgments)
 
 
-async def run_with(liar: Liar, plan: Plan) -> str | None:
-    """Runs a plan whose endpoint is the proxy of `liar`. Returns a description if the result disagrees with the oracle."""
-    timeout_s = WAIT_S if liar.change in HARMLESS_CHANGES else MISSING_EVENT_S
-    result = await run_workers(replace(plan, warm_up_s=0.0, timeout_s=timeout_s))
+def _compare_with_oracle(liar: Liar, result: Result) -> str | None:
+    """Returns a description if the result disagrees with the oracle."""
     watch = result.watch
     assert watch is not None and liar.has_acted, (liar.change, result.interrupted, result.error_messages)
+    case = f"{liar.change} at event {liar.position}, in {result.plan.model}"
     if liar.has_broken_a_guarantee():
-        if watch.violations and watch.first_violation is not None:
-            return None
-        return f"not reported: {liar.change} at event {liar.position}, in {plan.model}"
-    if watch.violations or result.errors or result.interrupted:
-        reason = watch.first_violation or result.interrupted or result.error_messages
-        return f"false alarm: {liar.change} at event {liar.position}: {reason}, in {plan.model}"
+        if not watch.violations or watch.first_violation is None:
+            return f"not reported: {case}"
+    elif watch.violations or result.errors or result.interrupted:
+        return f"false alarm ({watch.first_violation or result.interrupted or result.error_messages}): {case}"
     return None

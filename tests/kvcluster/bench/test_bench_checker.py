@@ -209,6 +209,14 @@ def test_wrong_contents(events: list[Step]):
     assert violations(check(story, [(range(1), events)], Random(0))[0]) == {"wrong": 1}
 
 
+@pytest.mark.parametrize("precedes_writers", [True, False])
+def test_the_deletion_of_a_preloaded_key_is_due_only_for_a_watcher_that_was_there_first(precedes_writers: bool):
+    log = WriteLog([START - 5, APPLIED, 15], [0] * 3, [CREATE, DELETE, CREATE], [101, 102, 103])
+    story = Story([], [log], set(), set(), Rules(keeps_stamps=True, precedes_writers=precedes_writers))
+    tally, _ = check(story, [(range(1), [(15, 0, CREATE, 103, 0, 0)])], Random(0))
+    assert tally.lost == int(precedes_writers)
+
+
 def test_a_deletion_without_a_revision_is_due_even_if_no_watcher_receives_it():
     log = WriteLog([11, APPLIED, 15, APPLIED], [0] * 4, [CREATE, DELETE] * 2, [101, 102, 103, 104])
     story = Story([], [log], set(), set(), Rules(keeps_stamps=True))

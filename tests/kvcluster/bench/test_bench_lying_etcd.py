@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import AsyncIterator
 from random import Random
 
 import pytest
@@ -11,12 +13,13 @@ from kvcluster.bench import Plan
 from kvcluster.bench.model import DataSet, Model, Watchers, Writers
 from tests.kvcluster.bench.lies import Liar
 from tests.kvcluster.bench.lying_etcd import ETCD, lying_etcd
-from tests.kvcluster.bench.lying_runs import SEEDS, WRITES, check_all_changes, run_with
+from tests.kvcluster.bench.lying_runs import SEEDS, check_all_changes
 
 pytestmark = pytest.mark.integration
 
 
-async def run_behind_a_liar(liar: Liar, random: Random) -> str | None:
+@contextlib.asynccontextmanager
+async def open_proxy(liar: Liar, random: Random) -> AsyncIterator[Plan]:
     count = random.choice([1, 2, 4])
     transactions = random.random() < 0.5
     delete_after = random.choice([None, 1]) if transactions else None
@@ -35,12 +38,9 @@ async def run_behind_a_liar(liar: Liar, random: Random) -> str | None:
         AsyncCluster(members=1) as cluster,
         lying_etcd(await cluster.listen(), liar, victim=random.randrange(count)) as url,
     ):
-        plan = Plan(
-            workload="watch", endpoints=[url], model=model, put_total=WRITES, val_size=random.choice([8, 64, 500])
-        )
-        return await run_with(liar, plan)
+        yield Plan(workload="watch", endpoints=[url], model=model, val_size=random.choice([8, 64, 500]))
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_every_lie_is_reported_and_no_honest_run_fails(seed: int):
-    await check_all_changes(ETCD, seed, run_behind_a_liar)
+    await check_all_changes(ETCD, seed, open_proxy)

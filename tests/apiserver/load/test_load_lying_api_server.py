@@ -1,0 +1,56 @@
+"""A proxy makes one random change to a Kubernetes watch. The run fails if, and only if, the change breaks a guarantee."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator
+from random import Random
+
+import pytest
+
+from apiserver import AsyncLocalCluster
+from kvcluster.bench import Plan
+from kvcluster.bench.model import DataSet, Model, Watchers, Writers
+from tests.apiserver.load.lying_api_server import KUBERNETES, lying_api_server
+from tests.kvcluster.bench.lies import Liar
+from tests.kvcluster.bench.lying_runs import SEEDS, check_all_changes
+
+pytestmark = pytest.mark.integration
+
+CONFIG_MAP = {"apiVersion": "v1", "kind": "ConfigMap", "data": {"color": "blue", "size": "12"}}
+
+
+def api_server() -> AsyncLocalCluster:
+    return AsyncLocalCluster(nodes=0, controllers=None, scheduler=None)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_every_lie_is_reported_and_no_honest_run_fails(seed: int):
+    """Most runs share a server, so their revisions have gaps, as in any real cluster.
+
+    No client can detect two lies about such a gap. An invented event there looks like the change of another client. And the
+    response to a deletion has no revision, so its event may move within the gap. These runs have servers of their own.
+    """
+
+    @contextlib.asynccontextmanager
+    async def open_proxy(liar: Liar, random: Random) -> AsyncIterator[Plan]:
+        number = KUBERNETES.changes().index(liar.change)
+        count = random.choice([1, 3])
+        watchers = Watchers(
+            count=count, encoding=("json", "protobuf")[(number + seed) % 2], sync=random.choice(["list", "watch-list"])
+        )
+        model = Model(
+            protocol="kubernetes",
+            data=DataSet(keys=5, preloaded=random.choice([0, 5]), manifest=CONFIG_MAP),
+            writers=(Writers(clients=random.choice([1, 4]), delete_after=random.choice([None, 1])),),
+            watchers=(watchers,),
+        )
+        async with contextlib.AsyncExitStack() as stack:
+            cluster = shared
+            if liar.change in (*KUBERNETES.inventions, "wrong revision"):
+                cluster = await stack.enter_async_context(api_server())
+            url = await stack.enter_async_context(lying_api_server(cluster.url, liar, victim=random.randrange(count)))
+            yield Plan(workload="kube-watch", endpoints=[url], namespace=f"run-{number}", model=model)
+
+    async with api_server() as shared:
+        await check_all_changes(KUBERNETES, seed, open_proxy)

@@ -44,9 +44,10 @@ ReadMetrics = Callable[[], Awaitable[str]]
 
 
 class _Reading(NamedTuple):
-    """The wanted metrics, each summed over its labels, at a time of `time.monotonic`."""
+    """The wanted metrics, each summed over its labels, with the `time.monotonic` of the response and its latency."""
 
     time_s: float
+    duration_s: float
     values: dict[str, float]
 
 
@@ -79,15 +80,16 @@ class MetricsScraper:
 
     async def _keep_reading(self, endpoint: str) -> None:
         # The fastest response shows the server's work. Slower ones have also waited, and an overload must not thin the samples.
-        fastest_s = math.inf
+        readings = self._readings[endpoint]
+        fastest_s = readings[0].duration_s
+        await self._read(endpoint)  # at once, because the first reading may have been slow for its own reasons
         while True:
-            started_s = time.monotonic()
+            fastest_s = min(fastest_s, readings[-1].duration_s)
+            await asyncio.sleep(max(INTERVAL_S, fastest_s / MAX_BUSY_SHARE) - fastest_s)
             await self._read(endpoint)
-            duration_s = time.monotonic() - started_s
-            fastest_s = min(fastest_s, duration_s)
-            await asyncio.sleep(max(INTERVAL_S, fastest_s / MAX_BUSY_SHARE) - duration_s)
 
     async def _read(self, endpoint: str) -> None:
+        started_s = time.monotonic()
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 values = parse_metrics(await self._sources[endpoint]())
@@ -96,7 +98,8 @@ class MetricsScraper:
         except (KvClusterError, OSError, ValueError) as error:
             self._errors[endpoint] = str(error)
         else:
-            self._readings[endpoint].append(_Reading(time.monotonic(), values))
+            now_s = time.monotonic()
+            self._readings[endpoint].append(_Reading(now_s, now_s - started_s, values))
 
 
 def parse_metrics(exposition: str) -> dict[str, float]:

@@ -36,7 +36,12 @@ def describe_scenario(scenario: ScenarioResult) -> str:
 def watch_warnings(watch: WatchResult) -> list[str]:
     """Returns the warnings that are needed to interpret the metrics of a watch benchmark."""
     warnings = list(watch.notes)
-    if watch.compacted:
+    if watch.relists:
+        warnings.append(
+            f"{format_number(watch.compacted)} watchers had to list again. They skipped "
+            f"{format_number(watch.compacted_events)} events, which are not counted as lost."
+        )
+    elif watch.compacted:
         warnings.append(
             f"Compaction cancelled {format_number(watch.compacted)} watchers. They missed "
             f"{format_number(watch.compacted_events)} events, which are not counted as lost."
@@ -46,7 +51,7 @@ def watch_warnings(watch: WatchResult) -> list[str]:
             warnings.append("A member failed during the run. Its clients moved to the other endpoints.")
         if scenario.not_caught_up:
             warnings.append(f"{format_number(scenario.not_caught_up)} watchers had not caught up when the run ended.")
-        elif watch.compacted:
+        elif watch.compacted and not watch.relists:
             warnings.append("No catch-up time is measured for a watcher that was cancelled before it caught up.")
         if scenario.generator_saturated:
             warnings.append("The generator was saturated during the catch-up: the server may be faster than this.")

@@ -42,7 +42,7 @@ def group_table(watch: WatchResult) -> Table:
         return []
     table: Table = [("group", "watchers", "expected", "delivered", "undelivered", "terminated", "relists")]
     for group in watch.groups:
-        name = f"{group.name} (slow on purpose)" if group.is_slow else group.name
+        name = f"{group.name} (slow or disconnected)" if group.is_slow else group.name
         counts = (group.watchers, group.expected, group.delivered, group.undelivered, group.terminated, group.relists)
         table.append((name, *(f"{count:,}" for count in counts)))
     return table

@@ -113,7 +113,7 @@ def plan_of(monkeypatch: pytest.MonkeyPatch) -> PlanOf:
 
 @pytest.mark.parametrize("line", RUNS)
 def test_runs(plan_of: PlanOf, line: str):
-    assert plan_of(line) == Plan(**RUNS[line])
+    assert plan_of(line) == Plan(**RUNS[line], server_metrics=True)
 
 
 def test_a_sweep_takes_the_same_command_lines(plan_of: PlanOf):

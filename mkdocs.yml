@@ -52,7 +52,7 @@ plugins:
 
 nav:
   - Home: [index.md, installation.md, comparison.md]
-  - Tutorials: [testing.md, explore.md, explore-kubebuilder.md, explore-kopf.md, store.md, bench.md, load.md, teaching.md]
+  - Tutorials: [testing.md, explore.md, explore-kubebuilder.md, explore-kopf.md, store.md, bench.md, load.md, watch-experiments.md, teaching.md]
   - How-to guides:
       - faults.md
       - versions.md

@@ -1,21 +1,13 @@
-"""Finds the knee of kvcluster and of etcd under watchers, and draws docs/knee.png: `make bench NAME=knee`.
-
-The row `knee` of `make bench NAME=store` repeats the same sweeps in pairs.
-"""
+"""Finds the highest rate of puts under four watchers, for the row `knee` of `make bench NAME=store`."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
-from pathlib import Path
 
 from benchmarks import workloads
-from benchmarks.pairs import measure_on
-from benchmarks.servers import Server, etcd_server, kvcluster_server
+from benchmarks.servers import Server
 from kvcluster.bench import Curve, Sweep, run_sweep
-from kvcluster.bench.report import SweepReport, build_sweep_text, draw_knee_png
 
-PICTURE = Path(__file__).resolve().parents[1] / "docs/knee.png"
 PLAN = replace(workloads.WATCH, streams=4, watch_per_stream=1, workers=1, duration_s=10, warm_up_s=0.5)
 """With ten or more watchers, the load tester is saturated below etcd's knee on two cores."""
 SLO = "p99_ms < 100"
@@ -32,15 +24,3 @@ async def find_knee(server: Server) -> Curve:
     if curve.interrupted or curve.knee is None:
         raise RuntimeError(f"{server.name} has no knee: {curve.interrupted or 'no step was sustained'}")
     return curve
-
-
-def draw(curves: Sequence[Curve]) -> None:
-    """Prints the knees, and draws the picture."""
-    named = [(curve.steps[0].result.server_version, curve) for curve in curves]
-    report = SweepReport(workload=PLAN.workload, vary="rate", slo=[SLO], curves=named)
-    print(build_sweep_text(report), end="")
-    draw_knee_png(report, PICTURE)
-
-
-if __name__ == "__main__":
-    draw([measure_on(opener, find_knee) for opener in (kvcluster_server, etcd_server)])

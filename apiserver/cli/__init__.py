@@ -1,6 +1,7 @@
 """The `apiserver` command-line interface.
 
     up, status, down                        run a whole cluster
+    run                                     run a command, such as a test suite, with a cluster of its own
     watch, why, history, top, dashboard     observe a running cluster
     kill, pause, start                      inject faults into components, and recover them
     try                                     validate manifests against a new cluster
@@ -11,7 +12,7 @@
 
 app.py defines the commands and their flags, and help_sections.py groups them for --help. Each command imports its
 implementation lazily. An invalid flag gives exit code 2 and a failure gives 1, each with a one-line error message. Ctrl-C
-and SIGTERM stop a command with exit code 0; only an interrupted `explore` exits with 130, so that it does not pass in CI.
+and SIGTERM stop a command with exit code 0; only `explore` and `run` exit with 130 or 143, so that they do not pass in CI.
 
 `serve` bypasses click: it takes kube-apiserver's flags in Go's notation (serve_flags.py), and must start fast.
 """

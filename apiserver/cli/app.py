@@ -114,6 +114,28 @@ def up(context: click.Context, options: UpOptions, detach: bool, state_dir: Path
     sys.exit(code)
 
 
+@app.command(
+    cls=CommandWithSections,
+    sections=help_sections.RUN,
+    # Existing suites were written for real clusters, which have RBAC and TLS.
+    context_settings={"allow_interspersed_args": False, "default_map": {"authorization_mode": ["RBAC"]}},
+)
+@click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...", help="The command, such as a test suite.")
+@with_flags("options", UpOptions, without=("json", "ready-file", "exit-with-stdin"))
+@log_level_option
+@click.pass_context
+def run(context: click.Context, command: tuple[str, ...], options: UpOptions, log_level: str) -> None:
+    """Run a command with a new cluster, which KUBECONFIG names.
+
+    The cluster has TLS, RBAC, a free port and a temporary kubeconfig, and stops when the command exits. The command
+    gets all signals, and its exit code is passed on. After a failure, the objects that are not ready are printed.
+    """
+    from apiserver.cli.run import run_with_cluster
+
+    is_version_given = context.get_parameter_source("kubernetes_version") is not click.ParameterSource.DEFAULT
+    sys.exit(run_with_cluster(options, command, log_level, is_version_given=is_version_given))
+
+
 @app.command()
 @state_dir_option
 @option("--json", is_flag=True, help="Print the addresses, and whether the cluster is ready, as JSON.")

@@ -5,7 +5,7 @@ ones come first.
 """
 
 COMMANDS = {
-    "Run a cluster": "up status down",
+    "Run a cluster": "up status down run",
     "Observe a cluster": "why top watch history dashboard",
     "Test manifests and operators": "try explore load envtest",
     "Inject faults": "kill pause start",
@@ -49,6 +49,13 @@ UP = {
     "Tests and scripts": "test-api time seed json ready-file exit-with-stdin",
     "Addresses": "host store-port",
     **_API_SERVER,
+}
+
+RUN = {
+    **UP,
+    "Common options": "nodes apply kubernetes-version runtime kubeconfig port log-level help",
+    "Data and processes": "data-dir from-snapshot members processes",
+    "Tests and scripts": "test-api time seed",
 }
 
 SERVE = {

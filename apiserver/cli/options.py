@@ -84,7 +84,7 @@ class UpOptions(NamedTuple):
         Path | None,
         Flag(
             "File to write the kubeconfig to. Default: .kvcluster/kubeconfig, or .kvcluster/kubeconfig-2 if another "
-            "cluster uses it; with --json, a temporary file."
+            "cluster uses it; with --json or `run`, a temporary file."
         ),
     ] = None
     manifests: Annotated[
@@ -97,7 +97,7 @@ class UpOptions(NamedTuple):
     port: Annotated[
         int | None,
         Flag(
-            "Port of the API server. Default: 6443, or any free port if that is in use, and with --json.",
+            "Port of the API server. Default: 6443, or any free port if that is in use, and with --json or `run`.",
             min=0,
             max=65535,
         ),

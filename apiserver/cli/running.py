@@ -23,27 +23,30 @@ LOCK_POLL_S = 0.05
 
 
 def run_command(
-    command: Callable[[], Awaitable[None]],
+    command: Callable[[], Awaitable[int | None]],
     log_level: str,
     *errors: type[Exception],
     stop_s: float = running.STOP_S,
     new_event_loop: running.LoopFactory | None = None,
+    fails_on_signal: bool = False,
 ) -> int:
-    """Runs a command and returns its exit code.
+    """Runs a command and returns its exit code, which is 0 if the command returns None.
 
     Args:
         errors: The exceptions that are printed as one line, without a traceback.
         stop_s: The shutdown timeout. Commands that stop other processes need a longer one.
+        fails_on_signal: Whether signal N gives the exit code 128 + N, and not 0.
     """
     if log_level not in LEVELS:
         return fail(f"--log-level {log_level}: expected one of {', '.join(LEVELS)}", 2)
     log_to_terminal(log_level.upper())
 
     async def run() -> int:
-        await command()
-        return 0
+        return await command() or 0
 
-    return running.run_command(run, *errors, stop_s=stop_s, prog="apiserver", new_event_loop=new_event_loop)
+    return running.run_command(
+        run, *errors, stop_s=stop_s, prog="apiserver", new_event_loop=new_event_loop, fails_on_signal=fails_on_signal
+    )
 
 
 def fail(message: str, code: int) -> int:

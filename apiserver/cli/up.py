@@ -6,14 +6,15 @@ sockets.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import socket
 import sys
 from collections import defaultdict
-from collections.abc import Awaitable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, nullcontext
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, asynccontextmanager, nullcontext
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import kvcluster
 from apiserver.applications import MissingApplicationError, load_hook
@@ -68,6 +69,30 @@ PROCESSES_STOP_S = 30.0
 
 Unresponsive processes are killed after 6 s, but a busy host may need longer. A second Ctrl-C exits at once.
 """
+
+
+class RunningCluster(NamedTuple):
+    """A cluster whose nodes are Ready, and whose manifests are applied.
+
+    Attributes:
+        client: A client with the permissions of an administrator.
+        test_url: The URL of the test API; "" if it is disabled.
+    """
+
+    cluster: AsyncLocalCluster | SupervisedCluster
+    client: Client
+    kubeconfig: Path
+    test_url: str
+
+    async def wait_failed(self) -> BaseException:
+        """Waits until a component has failed permanently, and returns its error."""
+        if isinstance(self.cluster, SupervisedCluster):
+            return ProcessFailed(await self.cluster.wait_failed())
+        assert self.cluster.failed is not None
+        await asyncio.wait([self.cluster.failed])
+        error = self.cluster.failed.exception()
+        assert error is not None
+        return error
 
 
 def _is_free(host: str, port: int) -> bool:
@@ -157,14 +182,6 @@ async def _wait_ready(what: str, waiting: Awaitable[object]) -> None:
         raise ProcessFailed(f"not all {what} are ready, and there was no progress for {STALL_S:.0f} s") from None
 
 
-async def _raise_on_failure(cluster: AsyncLocalCluster | SupervisedCluster) -> None:
-    """Waits until a component fails, and raises its error."""
-    if isinstance(cluster, SupervisedCluster):
-        raise ProcessFailed(await cluster.wait_failed())
-    assert cluster.failed is not None
-    await cluster.failed
-
-
 def _maybe_serve_test_api(
     cluster: AsyncLocalCluster | SupervisedCluster, options: UpOptions
 ) -> AbstractAsyncContextManager[str]:
@@ -188,62 +205,67 @@ async def _start_dashboard(client: Client, stack: AsyncExitStack) -> str:
     return dashboard.url
 
 
+@asynccontextmanager
 async def _bring_up(
     cluster: AsyncLocalCluster | SupervisedCluster, options: UpOptions, kubeconfig: Path, objects: list[dict[str, Any]],
     name_lock: ExitStack,
-) -> None:  # fmt: skip
-    """Runs the cluster. Releases `name_lock` once the cluster's files exist."""
+) -> AsyncIterator[RunningCluster]:  # fmt: skip
+    """Runs the cluster inside the block. Releases `name_lock` once the cluster's files exist."""
     async with AsyncExitStack() as stack:
         with usage_errors():  # the API server validates its settings when it starts
             await stack.enter_async_context(cluster)
         write_kubeconfig(kubeconfig, cluster.url, cluster.credentials, lock=True)
+        stack.callback(kubeconfig.unlink, missing_ok=True)
         name_lock.close()
-        try:
-            client = cluster.client()
-            # Wait for the nodes first, so that pods are spread over all of them.
-            await _wait_ready("nodes", wait_nodes(client, options.node_count, options.controllers))
-            await _wait_ready("devices", wait_devices(client, options.node_count, DeviceSource(options.devices)))
-            if options.from_snapshot is not None:
-                catalog = catalog_of(options.server.version)
-                await _show_snapshot(
-                    cluster.store_urls, cluster.store_tls, catalog, is_api_server_only=options.is_api_server_only
-                )
-            if options.has_system_pods:
-                await stack.enter_async_context(keep_system_pods(client.with_user_agent(KUBELET_AGENT)))
-            applied = await ObjectCommands(client).apply(objects)
-            for obj in applied:
-                if not options.json:
-                    echo(f"{name_of(obj)} applied")
-            if options.node_count:
-                unready = await wait_workloads(client, applied)
-                for problem in unready:
-                    echo(f"{name_of(problem.object, problem.kind)} is not ready: {problem.obstacle}", file=sys.stderr)
-            dashboard_url = await _start_dashboard(client, stack)
-            async with _maybe_serve_test_api(cluster, options) as test_url:
-                addresses = Addresses(
-                    cluster.url,
-                    cluster.store_urls,
-                    cluster.store_tls,
-                    str(kubeconfig),
-                    os.getpid(),
-                    dashboard_url,
-                    test_url,
-                )
-                if options.ready_file is not None:
-                    write_private_file(options.ready_file, addresses.to_json() + "\n")
-                    try_lock(options.ready_file)  # held until this process exits
-                if options.json:
-                    echo(addresses.to_json(), flush=True)
-                else:
-                    from apiserver.cli.overview import show_overview  # noqa: PLC0415 - rich is slow to load
+        client = cluster.client()
+        # Wait for the nodes first, so that pods are spread over all of them.
+        await _wait_ready("nodes", wait_nodes(client, options.node_count, options.controllers))
+        await _wait_ready("devices", wait_devices(client, options.node_count, DeviceSource(options.devices)))
+        if options.from_snapshot is not None:
+            catalog = catalog_of(options.server.version)
+            await _show_snapshot(
+                cluster.store_urls, cluster.store_tls, catalog, is_api_server_only=options.is_api_server_only
+            )
+        if options.has_system_pods:
+            await stack.enter_async_context(keep_system_pods(client.with_user_agent(KUBELET_AGENT)))
+        applied = await ObjectCommands(client).apply(objects)
+        for obj in applied:
+            if not options.json:
+                echo(f"{name_of(obj)} applied")
+        if options.node_count:
+            unready = await wait_workloads(client, applied)
+            for problem in unready:
+                echo(f"{name_of(problem.object, problem.kind)} is not ready: {problem.obstacle}", file=sys.stderr)
+        async with _maybe_serve_test_api(cluster, options) as test_url:
+            yield RunningCluster(cluster, client, kubeconfig, test_url)
 
-                    await show_overview(client, addresses)
-                    echo("Ctrl-C stops the cluster.", flush=True)
-                await _raise_on_failure(cluster)
-        finally:
-            for path in (kubeconfig, options.ready_file):
-                if path is not None:
-                    path.unlink(missing_ok=True)
+
+async def _serve(running: RunningCluster, options: UpOptions) -> int:
+    """Publishes the addresses of the cluster, and waits until it is cancelled. Raises the error of a failed component."""
+    cluster = running.cluster
+    async with AsyncExitStack() as stack:
+        dashboard_url = await _start_dashboard(running.client, stack)
+        addresses = Addresses(
+            cluster.url,
+            cluster.store_urls,
+            cluster.store_tls,
+            str(running.kubeconfig),
+            os.getpid(),
+            dashboard_url,
+            running.test_url,
+        )
+        if options.ready_file is not None:
+            stack.callback(options.ready_file.unlink, missing_ok=True)
+            write_private_file(options.ready_file, addresses.to_json() + "\n")
+            try_lock(options.ready_file)  # held until this process exits
+        if options.json:
+            echo(addresses.to_json(), flush=True)
+        else:
+            from apiserver.cli.overview import show_overview  # noqa: PLC0415 - rich is slow to load
+
+            await show_overview(running.client, addresses)
+            echo("Ctrl-C stops the cluster.", flush=True)
+        raise await running.wait_failed()
 
 
 def _remove_stale_ready_file(path: Path) -> None:
@@ -261,7 +283,24 @@ def _remove_stale_ready_file(path: Path) -> None:
 
 
 def run_up(options: UpOptions, log_level: str, *, is_version_given: bool) -> int:
-    """Runs `apiserver up`. Returns the exit code. Without --kubernetes-version, a data directory keeps its version."""
+    """Runs `apiserver up`. Returns the exit code."""
+    return run_cluster(options, log_level, lambda running: _serve(running, options), is_version_given=is_version_given)
+
+
+def run_cluster(
+    options: UpOptions,
+    log_level: str,
+    use: Callable[[RunningCluster], Awaitable[int]],
+    *,
+    is_version_given: bool,
+    fails_on_signal: bool = False,
+) -> int:
+    """Starts a cluster, calls `use`, and stops the cluster. Returns the exit code: that of `use`, unless the start fails.
+
+    Args:
+        is_version_given: Whether the user has chosen the Kubernetes version. If not, a data directory keeps its version.
+        fails_on_signal: Whether signal N gives the exit code 128 + N, and not 0.
+    """
     if options.has_processes and (options.time != "real" or options.seed is not None or options.test_api):
         flag = "--data-dir" if options.data_dir else "--processes"
         return fail(f"--time, --seed and --test-api need a single-process cluster; omit {flag}", 2)
@@ -293,7 +332,7 @@ def run_up(options: UpOptions, log_level: str, *, is_version_given: bool) -> int
         return fail(str(error), 1)
     runtime = options.runtime.name
 
-    async def command() -> None:
+    async def command() -> int:
         if options.ready_file is not None:
             _remove_stale_ready_file(options.ready_file)
         with PrivateDir() as private, ExitStack() as name_lock:
@@ -307,12 +346,13 @@ def run_up(options: UpOptions, log_level: str, *, is_version_given: bool) -> int
             hide_from_pods(kubeconfig)  # must precede any pod; the file is only written after the nodes have started
             with usage_errors():
                 cluster = _build_cluster(options, runtime, kubeconfig.parent, clock)
-            await _bring_up(cluster, options, kubeconfig, objects, name_lock)
+            async with _bring_up(cluster, options, kubeconfig, objects, name_lock) as running:
+                return await use(running)
 
     if options.exits_with_stdin:
         exit_with_stdin()
     expected_errors = (*KNOWN_ERRORS, ManifestError, ProcessFailed, PluginError, ValueError)
     return run_command(
         command, log_level, *expected_errors, stop_s=PROCESSES_STOP_S if options.has_processes else STOP_S,
-        new_event_loop=None if clock is None else clock.new_event_loop,
+        new_event_loop=None if clock is None else clock.new_event_loop, fails_on_signal=fails_on_signal,
     )  # fmt: skip

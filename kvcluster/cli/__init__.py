@@ -1,4 +1,4 @@
-"""The `kvcluster` command line: serve, up, status, down, snapshot, bench and the fault injection commands.
+"""The `kvcluster` command line: serve, up, run, status, down, snapshot, bench and the fault injection commands.
 
 app.py defines the commands, serving.py runs a member, and clusters.py, snapshots.py and bench.py implement the rest.
 help_sections.py groups the commands and their flags for --help.

@@ -41,12 +41,15 @@ from kvcluster.cluster import (
 from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.process.fast_exit import INTERRUPTED
+from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.terminal import echo
 
 FOLLOW_POLL_S = 0.1
 """New log lines appear up to this much later, which still looks immediate."""
 TERMINATE_S = 10.0
 """The timeout for an interrupted `up` to stop the members. A member that ignores SIGTERM is killed after 3 s."""
+STATE_DIR_VARIABLE = "KVCLUSTER_STATE_DIR"
+"""`run` sets it, so that its command can call `kvcluster kill leader`, for example."""
 
 clusters = Group()
 
@@ -54,6 +57,7 @@ state_dir_option = option(
     "--state-dir",
     type=PATH,
     metavar="DIR",
+    envvar=STATE_DIR_VARIABLE,
     help="Directory for process ids and logs. Default: $XDG_STATE_HOME/kvcluster.",
 )
 json_option = option("--json", is_flag=True, help="Print JSON.")
@@ -66,6 +70,30 @@ user_option = option(
 )
 password_option = option(
     "--password", default="", envvar="ETCDCTL_PASSWORD", help="Password of --user, which is then only a name."
+)
+members_option = option(
+    "--members",
+    "--replicas",
+    type=click.IntRange(1, 5),
+    default=MEMBER_COUNT,
+    metavar="NUMBER",
+    help="Number of members of a new cluster.",
+)
+faults_option = option(
+    "--faults", is_flag=True, help="Route peer traffic through a proxy, to enable partition, delay and drop."
+)
+snapshot_option = option(
+    "--from-snapshot",
+    type=PATH,
+    metavar="FILE",
+    help="Restore this etcd or kvcluster snapshot. Without --data-dir, `down` removes the copy.",
+)
+timeout_option = option(
+    "--timeout",
+    type=click.FloatRange(min=1),
+    default=20.0,
+    metavar="SECONDS",
+    help="How long to wait for the cluster to be ready.",
 )
 name_argument = click.argument("name", metavar="NAME", help="A member, such as m0, leader or follower.")
 names_argument = click.argument(
@@ -121,14 +149,7 @@ def _admin_command(command: Callable[..., Awaitable[Done]]) -> click.Command:
 
 
 @clusters.command(context_settings=PASS_ON_UNKNOWN)
-@option(
-    "--members",
-    "--replicas",
-    type=click.IntRange(1, 5),
-    default=MEMBER_COUNT,
-    metavar="NUMBER",
-    help="Number of members of a new cluster.",
-)
+@members_option
 @option(
     "--base-port",
     "--port",
@@ -138,22 +159,11 @@ def _admin_command(command: Callable[..., Awaitable[Done]]) -> click.Command:
     help="Client port of the first member; 0 means any free ports.",
 )
 @option("--host", default=HOST, metavar="ADDRESS", help="Address that the members listen on.")
-@option("--faults", is_flag=True, help="Route peer traffic through a proxy, to enable partition, delay and drop.")
-@option(
-    "--from-snapshot",
-    type=PATH,
-    metavar="FILE",
-    help="Restore this etcd or kvcluster snapshot. Without --data-dir, `down` removes the copy.",
-)
+@faults_option
+@snapshot_option
 @state_dir_option
 @json_option
-@option(
-    "--timeout",
-    type=click.FloatRange(min=1),
-    default=20.0,
-    metavar="SECONDS",
-    help="How long to wait for the cluster to be ready.",
-)
+@timeout_option
 @user_option
 @password_option
 @click.pass_context
@@ -212,6 +222,84 @@ def up(
         return 0
 
     _run(command, TERMINATE_S)
+
+
+class _RunCommand(click.Command):
+    """Gives the arguments after "--" to the parameter `command`. Unknown flags before it are those of `serve`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        separator = args.index("--") if "--" in args else len(args)
+        serve_flags = super().parse_args(ctx, args[:separator])
+        ctx.params["command"] = args[separator + 1 :]
+        if not ctx.params["command"]:
+            ctx.fail("Missing the command, as in: kvcluster run -- npm test")
+        return serve_flags
+
+    def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
+        return [*super().collect_usage_pieces(ctx), "-- COMMAND..."]
+
+
+@clusters.command(cls=_RunCommand, context_settings=PASS_ON_UNKNOWN)
+@members_option
+@option(
+    "--base-port",
+    "--port",
+    type=click.IntRange(0, 65535),
+    metavar="PORT",
+    help="Client port of the first member, such as 2379. Default: any free ports.",
+)
+@faults_option
+@snapshot_option
+@timeout_option
+@click.pass_context
+def run(
+    context: click.Context,
+    command: list[str],
+    members: int,
+    base_port: int | None,
+    faults: bool,
+    from_snapshot: Path | None,
+    timeout: float,
+) -> None:
+    """Run a command with a new cluster, which ETCDCTL_ENDPOINTS names.
+
+    The cluster stops when the command exits. The command gets all signals, and its exit code is passed on. It can
+    inject faults, such as `kvcluster kill leader`. Extra `kvcluster serve` flags are passed on to all members.
+    """
+    from kvcluster.cli.wrapped_command import check_command, run_wrapped  # noqa: PLC0415 - only `run` needs it
+
+    if code := check_command(command, "kvcluster"):
+        sys.exit(code)
+
+    async def run_with_cluster() -> int:
+        with PrivateDir() as private:
+            state_dir = os.path.join(private, "state")
+            try:
+                data_dir = _read_serve_flags(context.args).get("data-dir") or None
+                # A cluster that is already in the data directory keeps its members and ports.
+                has_default_members = context.get_parameter_source("members") is click.ParameterSource.DEFAULT
+                cluster = ProcessCluster(
+                    members=None if has_default_members else members,
+                    base_port=0 if base_port is None and not _has_data(data_dir) else base_port,
+                    state_dir=state_dir,
+                    serve_args=context.args,
+                    data_dir=data_dir,
+                    faults=faults,
+                    ready_s=timeout,
+                    snapshot=from_snapshot,
+                )
+            except ConfigError as error:
+                raise UsageError(str(error)) from error
+            async with cluster:
+                environment = {**os.environ, **cluster.environment(), STATE_DIR_VARIABLE: state_dir}
+                return await run_wrapped(command, environment, TERMINATE_S)
+
+    errors = (KvClusterError, OSError, ValueError)
+    sys.exit(run_command(run_with_cluster, *errors, stop_s=TERMINATE_S, fails_on_signal=True))
+
+
+def _has_data(data_dir: str | None) -> bool:
+    return data_dir is not None and os.path.isdir(data_dir) and bool(os.listdir(data_dir))
 
 
 def _read_serve_flags(arguments: Sequence[str]) -> dict[str, str]:

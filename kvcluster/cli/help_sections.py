@@ -5,7 +5,7 @@ ones come first.
 """
 
 COMMANDS = {
-    "Run a cluster": "up status env logs down",
+    "Run a cluster": "up status env logs down run",
     "Single members, backups and load tests": "serve snapshot bench",
     "Stop and start members": "kill stop start restart pause resume",
     "Change the members and the leader": "add promote remove move-leader",

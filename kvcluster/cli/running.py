@@ -28,31 +28,31 @@ class UsageError(ValueError):
     """An invalid flag; exit code 2."""
 
 
-async def _until_stopped(command: Callable[[], Awaitable[int]], stop_s: float) -> int:
+async def _until_stopped(command: Callable[[], Awaitable[int]], stop_s: float, fails_on_signal: bool) -> int:
     """Runs the command until SIGINT or SIGTERM cancels it. Exits on a second signal, or `stop_s` after the first."""
     loop = asyncio.get_running_loop()
     task = asyncio.ensure_future(command())
-    stopping = False
+    stopped_by: int | None = None
 
-    def stop() -> None:
-        nonlocal stopping
-        if stopping:
+    def stop(signum: int) -> None:
+        nonlocal stopped_by
+        if stopped_by is not None:
             os._exit(130)
-        stopping = True
+        stopped_by = signum
         loop.call_later(stop_s, os._exit, 1)
         task.cancel()
 
     for signum in (signal.SIGINT, signal.SIGTERM):
         try:
-            loop.add_signal_handler(signum, stop)
+            loop.add_signal_handler(signum, stop, signum)
         except NotImplementedError:  # Windows
-            signal.signal(signum, lambda *_: loop.call_soon_threadsafe(stop))
+            signal.signal(signum, lambda number, _: loop.call_soon_threadsafe(stop, number))
     try:
         return await task
     except asyncio.CancelledError:
-        if not stopping:  # a bug: the command has cancelled itself
+        if stopped_by is None:  # a bug: the command has cancelled itself
             raise
-        return 0
+        return 128 + stopped_by if fails_on_signal else 0
 
 
 def run_command(
@@ -62,17 +62,19 @@ def run_command(
     prog: str = "kvcluster",
     new_event_loop: LoopFactory | None = None,
     error_code: int = 1,
+    fails_on_signal: bool = False,
 ) -> int:
     """Runs the command and returns its exit code.
 
     Args:
         *errors: The exception types to print as one line instead of a traceback.
         error_code: The exit code for those exceptions.
+        fails_on_signal: Whether signal N gives the exit code 128 + N. By default, a signal is the normal way to stop.
     """
     raise_open_files_limit()
     try:
         with asyncio.Runner(loop_factory=new_event_loop or new_fastest_loop) as runner:
-            code = runner.run(_until_stopped(command, stop_s))
+            code = runner.run(_until_stopped(command, stop_s, fails_on_signal))
         return code if _is_stdout_open() else SIGPIPE_EXIT_CODE
     except UsageError as error:
         return fail(str(error), 2, prog)

@@ -92,10 +92,7 @@ def main() -> int:
         executable, arguments, env, leftovers = marshal.load(sys.stdin.buffer)
     except EOFError:  # the parent is gone
         return CANNOT_START
-    if sys.platform == "linux":
-        import ctypes  # noqa: PLC0415 - the parent need not load it
-
-        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+    adopt_orphans()
     signals, wakeup = os.pipe()
     os.set_blocking(wakeup, False)
     signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
@@ -126,10 +123,28 @@ def main() -> int:
     if status is None:
         _kill(pid)  # it may have left its group
         status = _reap(pid, leftovers)
+    kill_children(leftovers)
+    return shell_exit_code(status)
+
+
+def adopt_orphans() -> None:
+    """Makes this process the parent of its descendants whose own parent exits. Only Linux can do that."""
+    if sys.platform == "linux":
+        import ctypes  # noqa: PLC0415 - the parent need not load it
+
+        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+
+
+def kill_children(leftovers: tuple[str, ...] = ()) -> None:
+    """Kills and reaps all descendants of a process that has called `adopt_orphans`."""
     # The children of a killed child become those of the guard.
     while killed := [child for child in _find_children() if _kill(child)]:
         for child in killed:
             _reap(child, leftovers)
+
+
+def shell_exit_code(status: int) -> int:
+    """Returns the exit code for a wait status. As in a shell, 128 + N stands for signal N."""
     code = os.waitstatus_to_exitcode(status)
     return code if code >= 0 else 128 - code
 

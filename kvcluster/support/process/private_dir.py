@@ -154,6 +154,14 @@ def write_private_file(path: Path, data: bytes | str) -> None:
         file.write(data.encode() if isinstance(data, str) else data)
 
 
+_held_dirs: set[str] = set()
+
+
+def list_private_dirs() -> list[str]:
+    """Returns the path of each PrivateDir that this process has now."""
+    return sorted(_held_dirs)
+
+
 class PrivateDir:
     """A private temporary directory; `with` returns its path. It is removed by `cleanup`, or when the process exits.
 
@@ -174,6 +182,7 @@ class PrivateDir:
                 self.name = str(path)
                 os.mkdir(path, 0o700)
                 break
+        _held_dirs.add(self.name)
         self._finalizer = weakref.finalize(self, _release_dir, self.name, try_lock(self.name))
 
     def __enter__(self) -> str:
@@ -188,9 +197,15 @@ class PrivateDir:
 
 
 def _release_dir(path: str, lock: int | None) -> None:
-    remove_dir(path)
+    remove_private_dir(path)
+    _held_dirs.discard(path)
     if lock is not None:
         os.close(lock)
+
+
+def remove_private_dir(path: str) -> None:
+    """Removes the directory of a PrivateDir, and the parent of all such directories if it is then empty."""
+    remove_dir(path)
     with suppress(OSError):  # it still contains other directories
         os.rmdir(os.path.dirname(path))
 

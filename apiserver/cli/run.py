@@ -1,0 +1,92 @@
+"""`apiserver run`: starts a cluster as `up` does, runs one command against it, and stops the cluster.
+
+Standard output belongs to the command. This module prints only to standard error, and only after a failure.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from apiserver.cli.clients import KNOWN_ERRORS
+from apiserver.cli.options import UpOptions
+from apiserver.cli.running import fail
+from apiserver.cli.up import PROCESSES_STOP_S, RunningCluster, run_cluster
+from apiserver.client import Client
+from apiserver.cluster.kubeconfig import IN_CLUSTER_VARIABLES
+from kvcluster.cli.wrapped_command import check_command, run_wrapped
+from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.terminal import echo
+
+PATH_VARIABLES = ("KUBECONFIG", "KUBE_CONFIG_PATH", "K8S_AUTH_KUBECONFIG")
+"""The variables that name a kubeconfig: for most clients, for Terraform's providers, and for Ansible."""
+OVERRIDING_VARIABLES = (
+    *IN_CLUSTER_VARIABLES, "KUBERNETES_MASTER", "KUBE_CONFIG_PATHS", "KUBE_CTX", "KUBE_HOST", "K8S_AUTH_CONTEXT",
+    "K8S_AUTH_HOST", "HELM_KUBEAPISERVER", "HELM_KUBECONTEXT",
+)  # fmt: skip
+"""With these variables, a client would use another cluster than that of the kubeconfig. The command does not get them."""
+DIAGNOSIS_S = 10.0
+"""The timeout of the report after a failure. It takes milliseconds, unless the command has left the store without a quorum."""
+MAX_LINES = 40
+"""The lines of that report. Further ones are counted, so that the command's own output stays in sight."""
+
+
+def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str, *, is_version_given: bool) -> int:
+    """Runs `apiserver run`. Returns the command's exit code, or that of `up` if the cluster does not start."""
+    if code := check_command(command, "apiserver"):
+        return code
+
+    async def use(running: RunningCluster) -> int:
+        failure = asyncio.create_task(running.wait_failed())
+        try:
+            with PrivateDir() as cache:
+                code = await run_wrapped(command, _build_environment(running, Path(cache)), PROCESSES_STOP_S)
+            if failure.done():  # tests that pass without a scheduler, for example, prove nothing
+                return fail(f"the cluster has failed while the command ran: {failure.result()}", code or 1)
+        finally:
+            await cancel_tasks([failure])
+        if code not in (0, 128 + signal.SIGINT):
+            await _print_diagnosis(running.client, f"{os.path.basename(command[0])} exited with code {code}")
+        return code
+
+    # As with --json, the cluster takes a free port and a temporary kubeconfig, and prints nothing about its start.
+    options = options._replace(json=True)
+    return run_cluster(options, log_level, use, is_version_given=is_version_given, fails_on_signal=True)
+
+
+def _build_environment(running: RunningCluster, kubectl_cache: Path) -> dict[str, str]:
+    environment = {name: value for name, value in os.environ.items() if name not in OVERRIDING_VARIABLES}
+    for name in PATH_VARIABLES:
+        environment[name] = str(running.kubeconfig)
+    # kubectl would keep the discovery documents in the home directory, where they outlive the cluster.
+    environment["KUBECACHEDIR"] = str(kubectl_cache)
+    if running.test_url:
+        environment["KVCLUSTER_TEST_URL"] = running.test_url
+    return environment
+
+
+async def _print_diagnosis(client: Client, outcome: str) -> None:
+    """Prints what `apiserver why` would print."""
+    from apiserver.diagnosis.health import fetch_health  # noqa: PLC0415 - a command that succeeds needs no diagnosis
+    from apiserver.diagnosis.report import report_cluster  # noqa: PLC0415 - as above
+
+    try:
+        async with asyncio.timeout(DIAGNOSIS_S):
+            report = await report_cluster(client, [None], (await fetch_health(client)).problems)
+    except KNOWN_ERRORS as error:
+        reason = str(error) or f"no response within {DIAGNOSIS_S:g} s"
+        echo(f"apiserver: {outcome}. The cluster cannot be examined: {reason}", file=sys.stderr)
+        return
+    lines = list(report.lines[:MAX_LINES])
+    if len(report.lines) > MAX_LINES:
+        lines.append(f"and {len(report.lines) - MAX_LINES} more")
+    if summary := report.summarize():
+        lines.append(summary)
+    echo(f"apiserver: {outcome}. The state of the cluster:", file=sys.stderr)
+    for line in lines:
+        echo(f"  {line}", file=sys.stderr)

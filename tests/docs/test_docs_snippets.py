@@ -145,7 +145,8 @@ def test_yaml_snippets_are_valid(text: str):
 
 
 COMMAND = re.compile(
-    r"^(?:    |\| `)((?:kvcluster bench|kvcluster snapshot|apiserver scheduler) [a-z][a-z-]*|(?:kvcluster|apiserver) [a-z-]+)(.*)"
+    r"^(?:    |\| `)((?:kvcluster bench sweep|kvcluster bench|kvcluster snapshot|apiserver scheduler) [a-z][a-z-]*"
+    r"|(?:kvcluster|apiserver) [a-z-]+)(.*)"
 )
 
 

@@ -117,8 +117,8 @@ METRICS: dict[str, Metric] = {
     "relists": Metric("relists", "", "less"),
     "sync_p50_ms": Metric("time to sync, p50", "ms", "less"),
     "sync_ms": Metric("time to sync, slowest watcher", "ms", "less"),
-    "compacted": Metric("watchers cancelled by compaction or 410", "", "less"),
-    "compacted_events": Metric("events missed due to compaction or 410", "", "less"),
+    "compacted": Metric("watchers hit by compaction or 410", "", "less"),
+    "compacted_events": Metric("events skipped by compaction or 410", "", "less"),
     **SCENARIO_METRICS,
     **CLIENT_METRICS,
 }

@@ -14,7 +14,7 @@ import asyncio
 import re
 import textwrap
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
@@ -94,6 +94,7 @@ class Copies:
         self._template: Object = {}
         self._raises_generation = resource.is_custom
         self._changes = 0
+        self._last_changed: Sequence[int] = ()
         self._next_index = 0
         self._compacted_revision = 0
 
@@ -225,7 +226,18 @@ class Copies:
 
         A copy that the client has deleted is created again.
         """
+        self.drop_decoded(self._last_changed)  # their events have been encoded by now
+        self._last_changed = indexes
         return sorted(await asyncio.gather(*map(self._change_one, indexes)))
+
+    def drop_decoded(self, indexes: Iterable[int]) -> None:
+        """Frees the objects that the API server has decoded to send them in protobuf.
+
+        It would keep thousands of them, and the garbage collector has paused for 0.7 s to visit those.
+        """
+        for index in indexes:
+            if (stored := self.cache.find(self.namespace, self.name_of(index))) is not None:
+                stored.drop_obj()
 
     async def _change_one(self, index: int) -> int:
         self._changes += 1

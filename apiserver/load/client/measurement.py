@@ -91,8 +91,10 @@ class Measurement:
         client.on_tick = self._record
         first_cpu_s = client.usage.sample().cpu_s
         try:
-            await self._write_changes(deque(incidents))
-            on_written()
+            try:
+                await self._write_changes(deque(incidents))
+            finally:
+                on_written()
             await client.wait_until(lambda: not client.watches.unread, lambda: client.watches.unread)
             self.read_s = perf_counter() - self._started_s
             self.recorder.tick()

@@ -215,6 +215,7 @@ class _Session:
             self._on_progress("Waiting until the client has read them, watches them, and is idle.")
             self._client = await self._start_client()
             self._startup = await self._client.wait_for_sync()
+            self._copies.drop_decoded(range(self._copies.count))
             self._on_progress("Changing them.")
         client, startup = self._client, self._startup
 

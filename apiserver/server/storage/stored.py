@@ -260,6 +260,10 @@ class Stored:
             obj["metadata"]["resourceVersion"] = str(self.revision)
             self._cache_decoded(obj)
 
+    def drop_obj(self) -> None:
+        """Drops `obj`, but keeps the encoded forms, for objects that clients read and the server does not."""
+        self._obj = None
+
     def drop_decoded(self) -> None:
         """Drops everything but the stored bytes, for objects that are rarely read again."""
         self._encoded = self._obj = self._shared = None

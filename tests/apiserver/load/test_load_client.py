@@ -108,6 +108,20 @@ async def test_the_copies_of_a_pod_have_its_defaults_and_its_status() -> None:
     assert after == before
 
 
+@pytest.mark.pure
+async def test_the_store_keeps_a_bounded_history(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("apiserver.load.client.copies.RING_CHANGES", 5)
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, apply=[CRD]) as cluster:
+        copies = Copies(cluster, SITE, 30, None)
+        await copies.admit()
+        await copies.create()
+        revisions = await copies.change(range(30))
+        await cluster.registry.catch_up()
+        await copies.compact()
+        assert await copies.cache.store.is_compacted(revisions[0])
+        assert not await copies.cache.store.is_compacted(revisions[-10])
+
+
 # ---- bad input ----
 
 
@@ -220,6 +234,17 @@ async def test_a_sweep_stays_below_the_rate_that_a_client_with_a_queue_can_handl
         build_load("queues", rate=20, duration_s=2), Sweep(slo=["p99_ms < 1000"], precision=1)
     )
     assert curve.knee in (20, 40)  # it handles at most 50 events per second
+
+
+@pytest.mark.slow
+async def test_the_webhooks_of_the_client_admit_the_sample() -> None:
+    operator = EXAMPLES / "website_operator"
+    load = ClientLoad(
+        command=[sys.executable, operator / "manager.py"], setup=operator / "config/default",
+        sample=operator / "config/samples/website.yaml", objects=3, rate=3, duration_s=1,
+    )  # fmt: skip
+    result = await run_client_load(load)
+    assert (result.operations, result.errors, result.metrics["unanswered"]) == (3, 0, 0)
 
 
 # ---- verdicts ----

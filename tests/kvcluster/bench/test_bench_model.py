@@ -8,13 +8,27 @@ import re
 import shlex
 import signal
 import subprocess
-from dataclasses import replace
+from dataclasses import fields, replace
 from pathlib import Path
 
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.bench import LoadError, Plan, PlanError, Result, Sweep, read_model_file, run_on_dask
+from kvcluster.bench import (
+    DataSet,
+    Incident,
+    LoadError,
+    Model,
+    Plan,
+    PlanError,
+    Readers,
+    Result,
+    Sweep,
+    Watchers,
+    Writers,
+    read_model_file,
+    run_on_dask,
+)
 from kvcluster.bench.sweep.settings import build_step_plan
 from kvcluster.client import connect, prefix_end
 from tests.kvcluster.bench.stub import run_workers
@@ -81,6 +95,13 @@ def test_an_invalid_file_gets_one_sentence(tmp_path: Path, text: str, message: s
     with pytest.raises(PlanError, match=re.escape(message)) as raised:
         plan_of(tmp_path, text)
     assert "\n" not in str(raised.value)
+
+
+def test_the_example_of_the_docs_is_valid_and_every_key_is_documented(tmp_path: Path):
+    page = (Path(__file__).parents[3] / "docs/bench.md").read_text()
+    assert plan_of(tmp_path, page.partition("```yaml")[2].partition("```")[0]).rate == 500
+    for part in (Model, DataSet, Writers, Readers, Watchers, Incident):
+        assert [field.name for field in fields(part) if f"`{field.name}`" not in page] == []
 
 
 def test_a_sweep_scales_all_writers_or_the_first_group(tmp_path: Path):

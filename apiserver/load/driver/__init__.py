@@ -3,7 +3,7 @@
     driver      sets a run up, and cleans up after it       servers     addresses, credentials and requests
     objects     the objects of a run, and their selectors   pods        keeps the pods of a run off real nodes
     requests    writes and reads, through bounded pools     reflector   watchers that behave like client-go's
-    contents    checks the object of an event               stream      the connection of one watch
+    contents    checks the object of an event               connection  HTTP/1.1 on one socket
     encodings   JSON and protobuf
 
 kvcluster/bench loads this package by name, and only for a test of Kubernetes.

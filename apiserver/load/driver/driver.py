@@ -259,4 +259,4 @@ class KubernetesDriver:
             group.disconnect()
             await cancel_tasks(group.tasks)
         await cancel_tasks(self._tasks)
-        await self._servers.close()
+        self._servers.close()

@@ -66,7 +66,14 @@ class Json:
     media_type = "application/json"
 
     def split(self, data: bytes) -> list[bytes]:
-        return data.split(b"\n")
+        # `bytes.split` looks at one byte after the other, and is several times slower for objects of usual sizes.
+        frames = []
+        start = 0
+        while (end := data.find(b"\n", start)) >= 0:
+            frames.append(data[start:end])
+            start = end + 1
+        frames.append(data[start:])
+        return frames
 
     def decode_frame(self, frame: bytes) -> Frame:
         with _decoding("a watch event", frame):

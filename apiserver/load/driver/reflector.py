@@ -25,13 +25,13 @@ from http import HTTPStatus
 
 from apiserver.client import INITIAL_EVENTS_END, LoopClock
 from apiserver.client.reflector import SHORT_WATCH_S, WATCH_TIMEOUT_S, ReflectorBackoff
+from apiserver.load.driver.connection import Connection, StreamError
 from apiserver.load.driver.contents import VERBS, EventParser
 from apiserver.load.driver.encodings import ENCODINGS, JSON, DecodeError, revision_of
 from apiserver.load.driver.requests import Collection
 from apiserver.load.driver.servers import RequestError
-from apiserver.load.driver.stream import StreamError, WatchConnection
 from kvcluster.bench import LoadError
-from kvcluster.bench.driver import Deliveries, DriverContext, Watcher
+from kvcluster.bench.driver import Batch, Deliveries, DriverContext, Watcher
 from kvcluster.bench.model import Watchers
 from kvcluster.support.process.tasks import Tasks
 
@@ -67,6 +67,12 @@ class Reflectors:
         self.read_rate: float | None = None
         self.is_before_test = group.connected
         self.tasks = Tasks()
+        self.last_body = b""
+        """The last read of a socket that consisted of whole events, and their batches. The next watcher mostly reads the same.
+
+        To compare bytes is many times faster than to split them into frames and to hash those.
+        """
+        self.last_batches: list[Batch] = []
         self._watchers = watchers
         self._find_collection = find_collection
         self._reflectors: list[Reflector] = []
@@ -101,11 +107,13 @@ class Reflectors:
 
     def throttle(self, read_rate: float | None) -> None:
         self.read_rate = read_rate
+        self.last_body = b""  # slow watchers take no shortcut
         if self._throttle_timer is not None:
             self._throttle_timer.cancel()
         if read_rate is None:
             for reflector in self._reflectors:
                 reflector.read_backlog(None)
+            self.deliveries.end_turn()
         elif read_rate:
             self._read_slowly(time.monotonic(), 0, read_rate)
 
@@ -114,6 +122,7 @@ class Reflectors:
         if due > granted:
             for reflector in self._reflectors:
                 reflector.read_backlog(due - granted)
+            self.deliveries.end_turn()
         loop = asyncio.get_running_loop()
         self._throttle_timer = loop.call_later(THROTTLE_TICK_S, self._read_slowly, since_s, due, read_rate)
 
@@ -131,7 +140,7 @@ class Reflector:
         self._selector = shared.collection.objects.selector(shared.group.watched, watcher.keys)
         self._backoff = ReflectorBackoff(LoopClock(), random.random)
         self._established: asyncio.Future[None]
-        self._connection: WatchConnection | None = None
+        self._connection: Connection | None = None
         self._must_sync = False
         self._sync_began_s = 0.0
         self._absent: int | None = None
@@ -275,14 +284,17 @@ class Reflector:
         opened_s = time.monotonic()
         opened_revision = watcher.revision
 
-        connection = self._connection = await shared.collection.servers.open_watch(
+        connection, response = await shared.collection.servers.open_watch(
             shared.collection.path, query, self._on_body, accept=shared.encoding.media_type, server=watcher.number
         )
+        self._connection = connection
         if not with_initial_events:
             self._confirm()
-        if self._error is not None:
+        try:
+            if self._error is None:  # an error may have arrived with the headers
+                await response.ended
+        finally:
             connection.close()
-        await connection.closed
         while self._backlog:
             self._backlog_read.clear()
             await self._backlog_read.wait()
@@ -308,33 +320,47 @@ class Reflector:
     def _on_body(self, data: bytes) -> None:
         """Handles the bytes of one read of the socket. It runs for every delivery."""
         shared = self._shared
-        if self._partial:
-            data = self._partial + data
-            if len(data) > MAX_FRAME_BYTES:
-                raise StreamError("a watch event is too large")
-        frames = shared.encoding.split(data)
+        deliveries = shared.deliveries
+        is_first_of_turn = not deliveries.touched
+        if data == shared.last_body and not self._partial and self._initial_names is None:
+            for batch in shared.last_batches:
+                self._watcher.deliver(batch)
+        else:
+            self._split_and_read(data)
+        if is_first_of_turn and deliveries.touched:
+            shared.begin_turn()
+
+    def _split_and_read(self, data: bytes) -> None:
+        shared = self._shared
+        is_whole = not self._partial and self._initial_names is None
+        if len(self._partial) > MAX_FRAME_BYTES:
+            raise StreamError("a watch event is too large")
+        frames = shared.encoding.split(self._partial + data)
         self._partial = frames.pop()
         if self._initial_names is not None:
             frames = self._read_initial(frames, self._initial_names)
         if shared.read_rate is None:
-            self._read(frames)
+            batches = self._read(frames)
+            if is_whole and not self._partial and len(batches) == len(frames):
+                shared.last_body = data
+                shared.last_batches = batches
         elif frames:
             self._backlog.extend(frames)
             if self._connection is not None:
                 self._connection.pause()
 
-    def _read(self, frames: list[bytes]) -> None:
+    def _read(self, frames: list[bytes]) -> list[Batch]:
+        """Delivers the frames. Returns the batches of those that are events."""
         shared = self._shared
-        deliveries = shared.deliveries
-        is_first_of_turn = not deliveries.touched
+        batches = []
         for frame in frames:
-            batch = deliveries.find(frame, shared.parser.parse)
+            batch = shared.deliveries.find(frame, shared.parser.parse)
             if batch is None:
                 self._read_other(frame)
             else:
                 self._watcher.deliver(batch)
-        if is_first_of_turn and deliveries.touched:
-            shared.begin_turn()
+                batches.append(batch)
+        return batches
 
     def read_backlog(self, count: int | None) -> None:
         """Lets a slow watcher read this many frames. None: all."""

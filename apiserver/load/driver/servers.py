@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
+from http import HTTPStatus
 from typing import Any
 from urllib.parse import urlencode, urlsplit
 
-import aiohttp
 import orjson
 
-from apiserver.client import HttpTransport, ServerUnreachableError
+from apiserver.load.driver.connection import CLOSED, Connection, Response
 from apiserver.load.driver.encodings import JSON, describe_failure
-from apiserver.load.driver.stream import WatchConnection
 from kvcluster.bench import LoadError, Plan
 from kvcluster.support.kubeconfig import KubeconfigError, load_kubeconfig
 from kvcluster.support.process.user_files import read_file, read_text_file
@@ -22,6 +23,8 @@ from kvcluster.support.security.trust import build_client_context, load_ca_bundl
 
 USER_AGENT = "kvcluster-load"
 """It is also the name of our field manager, which a server derives from it."""
+MAX_IDLE_S = 15.0
+"""An older idle connection is not used again, because a proxy may be about to close it. It is aiohttp's default."""
 
 Query = Mapping[str, str | int]
 
@@ -72,18 +75,8 @@ class Servers:
         self.urls = [(url if "://" in url else f"http://{url}").rstrip("/") for url in endpoints]
         if tls is None and any(url.startswith("https:") for url in self.urls):
             tls = build_client_context()
-        self._token = token
-        self._tls = tls
         self._timeout_s = plan.timeout_s
-        try:
-            self._transports = [
-                HttpTransport(
-                    url, token=token, ssl_context=tls, user_agent=USER_AGENT, request_timeout_s=plan.timeout_s
-                )
-                for url in self.urls
-            ]
-        except ValueError as error:
-            raise LoadError(str(error)) from error
+        self._endpoints = [_Endpoint(url, tls, token) for url in self.urls]
 
     async def request(
         self,
@@ -96,71 +89,107 @@ class Servers:
         server: int = 0,
     ) -> bytes:
         """Sends a request on an idle or a new connection, and returns the response's body. Raises RequestError."""
-        transport = self._transports[server % len(self._transports)]
-        headers = [("Accept", accept)]
-        encoded = b""
-        if body is not None:
-            headers.append(("Content-Type", "application/merge-patch+json" if method == "PATCH" else JSON.media_type))
-            encoded = orjson.dumps(body)
-        pairs = [(name, str(value)) for name, value in (query or {}).items()]
-        try:
-            response = await transport.request(method, path, query=pairs, headers=headers, body=encoded)
-        except ServerUnreachableError as error:
-            raise _describe_transport_error(transport.url, error.__cause__ or error) from error
-        if response.status >= 300:
-            raise RequestError(describe_failure(response.status, response.body), response.status)
-        return response.body
+        endpoint = self._endpoints[server % len(self._endpoints)]
+        request = endpoint.build_request(method, path, query, accept, body)
+        connection, response = await self._exchange(endpoint, request, None)
+        endpoint.release(connection)
+        return b"".join(response.pieces)
 
     async def open_watch(
         self, path: str, query: Query, on_body: Callable[[bytes], None], *, accept: str, server: int
-    ) -> WatchConnection:
-        """Opens a watch on a connection of its own, and returns when the server has accepted it. Raises RequestError."""
-        url = self.urls[server % len(self.urls)]
-        address = urlsplit(url)
-        lines = [
-            f"GET {address.path}{path}?{urlencode(query)} HTTP/1.1",
-            f"Host: {address.netloc}",
-            f"User-Agent: {USER_AGENT}",
-            f"Accept: {accept}",
-            "Connection: close",
-        ]
-        if self._token:
-            lines.append(f"Authorization: Bearer {self._token}")
-        connection = WatchConnection("\r\n".join([*lines, "", ""]).encode(), on_body)
-        tls = self._tls if address.scheme == "https" else None
-        port = address.port or (443 if tls else 80)
+    ) -> tuple[Connection, Response]:
+        """Returns when the server has accepted the watch. The caller must close its connection. Raises RequestError."""
+        endpoint = self._endpoints[server % len(self._endpoints)]
+        return await self._exchange(endpoint, endpoint.build_request("GET", path, query, accept, None), on_body)
+
+    async def _exchange(
+        self, endpoint: _Endpoint, request: bytes, on_body: Callable[[bytes], None] | None
+    ) -> tuple[Connection, Response]:
+        """Waits for a whole successful response, or with `on_body` only for its headers."""
+        connection = None
         try:
             async with asyncio.timeout(self._timeout_s):
-                await asyncio.get_running_loop().create_connection(
-                    lambda: connection, address.hostname or "", port, ssl=tls
-                )
-                status = await connection.status
-                if status == 0:
-                    raise RequestError(f"{url}: {await connection.closed}")
-                if status != 200:
-                    await connection.closed
-                    raise RequestError(describe_failure(status, connection.error_body), status)
+                connection = endpoint.take_idle() or await endpoint.connect()
+                response = connection.send(request, on_body)
+                if on_body is not None:
+                    await response.begun
+                    if response.status == HTTPStatus.OK:
+                        return connection, response
+                if reason := await response.ended:
+                    raise RequestError(f"{endpoint.url}: {reason}")
         except BaseException as error:
-            connection.close()
-            if isinstance(error, OSError):  # includes TimeoutError
-                raise _describe_transport_error(url, error) from error
+            if connection is not None:
+                connection.close()
+            if isinstance(error, TimeoutError):
+                raise RequestError(f"{endpoint.url} did not respond in time") from None
             raise
+        if on_body is not None or response.status >= HTTPStatus.MULTIPLE_CHOICES:
+            endpoint.release(connection)
+            raise RequestError(describe_failure(response.status, b"".join(response.pieces)), response.status)
+        return connection, response
+
+    def close(self) -> None:
+        """Closes the idle connections. A request that is cancelled closes its own."""
+        for endpoint in self._endpoints:
+            while (connection := endpoint.take_idle()) is not None:
+                connection.close()
+
+
+class _Endpoint:
+    """One server, and our idle connections to it. Raises LoadError if the URL is invalid."""
+
+    def __init__(self, url: str, tls: ssl.SSLContext | None, token: str) -> None:
+        self.url = url
+        try:
+            address = urlsplit(url)
+            if address.scheme not in ("http", "https") or not address.hostname:
+                raise ValueError("it must start with http:// or https://, and name a host")
+            self._tls = tls if address.scheme == "https" else None
+            self._port = address.port or (443 if self._tls else 80)
+        except ValueError as error:
+            raise LoadError(f"{url} is not the URL of a server: {error}") from error
+        self._host = address.hostname
+        self._path_prefix = address.path
+        self._headers = f"Host: {address.netloc}\r\nUser-Agent: {USER_AGENT}\r\n"
+        if not token.isprintable():
+            raise LoadError("the token must be a single line")
+        if token:
+            self._headers += f"Authorization: Bearer {token}\r\n"
+        self._idle: list[tuple[Connection, float]] = []
+        """A stack of connections, each with the time of its last response. There are as many as were ever in use at once."""
+
+    def build_request(self, method: str, path: str, query: Query | None, accept: str, body: Any) -> bytes:
+        target = f"{self._path_prefix}{path}?{urlencode(query)}" if query else f"{self._path_prefix}{path}"
+        head = f"{method} {target} HTTP/1.1\r\n{self._headers}Accept: {accept}\r\n"
+        if body is None:
+            return f"{head}\r\n".encode()
+        encoded = orjson.dumps(body, option=orjson.OPT_NON_STR_KEYS)
+        media_type = "application/merge-patch+json" if method == "PATCH" else JSON.media_type
+        return f"{head}Content-Type: {media_type}\r\nContent-Length: {len(encoded)}\r\n\r\n".encode() + encoded
+
+    async def connect(self) -> Connection:
+        """Opens a connection. Raises RequestError."""
+        loop = asyncio.get_running_loop()
+        try:
+            _, connection = await loop.create_connection(Connection, self._host, self._port, ssl=self._tls)
+        except ssl.SSLCertVerificationError as error:
+            raise RequestError(f"{self.url}: its certificate is not trusted: {error}", is_unreachable=True) from error
+        except OSError as error:
+            reason = error.strerror or str(error) or CLOSED
+            is_overloaded = isinstance(error, ConnectionResetError)  # it has given up on the TLS handshake
+            raise RequestError(f"{self.url}: {reason}", is_unreachable=not is_overloaded) from error
         return connection
 
-    async def close(self) -> None:
-        for transport in self._transports:
-            await transport.close()
+    def take_idle(self) -> Connection | None:
+        while self._idle:
+            connection, since_s = self._idle.pop()
+            if connection.is_open and time.monotonic() - since_s < MAX_IDLE_S:
+                return connection
+            connection.close()
+        return None
 
-
-def _describe_transport_error(url: str, error: BaseException) -> RequestError:
-    if isinstance(error, TimeoutError):
-        return RequestError(f"{url} did not respond in time")
-    if isinstance(error, aiohttp.ClientConnectorCertificateError):
-        return RequestError(f"{url}: its certificate is not trusted: {error.certificate_error}", is_unreachable=True)
-    if isinstance(error, aiohttp.ClientConnectorError):
-        return RequestError(f"{url}: {error.os_error.strerror or error.os_error}", is_unreachable=True)
-    message = f"{url}: {str(error) or type(error).__name__}"
-    return RequestError(message, is_unreachable=isinstance(error, ConnectionRefusedError))
+    def release(self, connection: Connection) -> None:
+        self._idle.append((connection, time.monotonic()))
 
 
 @asynccontextmanager
@@ -174,4 +203,4 @@ async def open_readers(plan: Plan, path: str) -> AsyncIterator[dict[str, Callabl
     try:
         yield {url: partial(read, server) for server, url in enumerate(servers.urls)}
     finally:
-        await servers.close()
+        servers.close()

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
+from apiserver.load.driver.connection import Dechunker, StreamError
 from apiserver.load.driver.contents import EventParser
 from apiserver.load.driver.encodings import ENCODINGS, DecodeError
 from apiserver.load.driver.objects import RunObjects
 from apiserver.load.driver.pods import find_way_to_node, may_create_pods
-from apiserver.load.driver.stream import Dechunker, StreamError
 from apiserver.objects import protobuf
 from kvcluster.bench import LoadError
 from kvcluster.bench.driver import CREATE, DAMAGED, DELETE, FOREIGN, UPDATE, Deliveries
@@ -78,7 +78,7 @@ def test_frames_survive_any_division_into_chunks_and_reads(encoding: str, seed: 
 
     sent = [as_stored(make_objects(CONFIG_MAP).build(key, key), key + 1) for key in range(3)]
     body = b"".join(encode(encoding, "ADDED", obj) for obj in sent)
-    chunked = b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in divide(body)) + b"0\r\n"
+    chunked = b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in divide(body)) + b"0\r\n\r\n"
     dechunker = Dechunker()
     frames: list[bytes] = []
     rest = b""

@@ -54,7 +54,7 @@ CASES: dict[str, tuple[dict[str, Any], list[tuple[Message, Any]]]] = {
 }
 """For each workload: its settings, and requests with the number of times that the server must get them."""
 TESTED_ELSEWHERE = ("watch-latency", "kube-watch")
-"""These have their own tests, in test_bench_watch_runs.py and test_bench_kube_runs.py."""
+"""These have their own tests, in test_bench_watch_runs.py and tests/apiserver/load."""
 
 
 def count(request: Message, sent: bytes) -> int:

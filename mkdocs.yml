@@ -57,6 +57,7 @@ nav:
       - faults.md
       - versions.md
       - real-cluster.md
+      - bench-kubernetes.md
       - custom-resources.md
       - webhooks.md
       - policies.md

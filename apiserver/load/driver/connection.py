@@ -1,7 +1,7 @@
 """An HTTP/1.1 connection to an API server, for one request or watch after the other.
 
 A load generator must need less CPU time than its server. aiohttp wakes a task for each read of a watch, and needs several
-hundred microseconds for a request; with 100 watchers, that was three quarters of the generator's time. Here the event loop
+hundred microseconds for a request. With 100 watchers, that doubled the generator's CPU time. Here the event loop
 calls the receiver directly. Only what API servers and their proxies send is supported: there are no redirects, no
 compression and no interim responses.
 

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import signal
+import subprocess
+import sys
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
@@ -112,3 +116,49 @@ async def test_token_of_the_file_is_sent(tmp_path: Path):
     finally:
         await runner.cleanup()
     assert set(tokens) == {"Bearer secret"}
+
+
+async def test_run_survives_expired_watches_and_counts_other_clients_apart():
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+        plan = replace(SMALL, endpoints=[cluster.url], informers=3, workers=1, rate=100.0, put_total=60)
+        run = asyncio.ensure_future(run_plan(plan))
+        await cluster.requests.wait(1, WAIT_S, verb="patch", resource="configmaps")
+        await cluster.client().create("configmaps", {"metadata": {"name": "other", "namespace": "bench"}})
+        await cluster.requests.wait(10, WAIT_S, verb="patch", resource="configmaps")
+        await cluster.expire_watches(resource="configmaps")
+        result = await run
+    watch = result.watch
+    assert watch is not None and result.interrupted is None and result.errors == watch.violations == 0
+    assert (watch.terminated, watch.relists, watch.compacted, watch.foreign_events) == (3, 3, 3, 3)
+    assert watch.delivered + watch.compacted_events == 3 * 60
+    assert watch.sync_ms is not None and "HTTP/1.1" in watch.transport
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+async def test_signal_ends_the_command_with_a_report_and_after_a_slow_cleanup(number: int, tmp_path: Path):
+    (tmp_path / "manifest.yaml").write_text(
+        "{apiVersion: v1, kind: Secret, metadata: {creationTimestamp: 2026-01-02T03:04:05Z}}"
+    )
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+        flags = (
+            "--manifest manifest.yaml --preload --selector label --sync watch-list --encoding protobuf --max-conns 2"
+        )
+        flags += f" --endpoints {cluster.url} --rate 100 --duration 600 --warm-up 0 --no-progress --json result.json"
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", "kvcluster", "bench", "kube-watch", *flags.split()),
+            stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True, cwd=tmp_path,
+        )  # fmt: skip
+        try:
+            await cluster.requests.wait(5, WAIT_S, verb="patch", resource="secrets")
+            # Other commands exit 1.9 s after a signal.
+            cluster.delay(2.0 if number == signal.SIGINT else 0.6, verb="deletecollection")
+            os.killpg(process.pid, number)
+            async with asyncio.timeout(WAIT_S):
+                out, err = await process.communicate()
+        finally:
+            if process.returncode is None:
+                os.killpg(process.pid, signal.SIGKILL)
+        assert await cluster.list("secrets", namespace="bench") == []
+    assert process.returncode == 1 and b"HTTP/1.1" in out
+    assert b"delete secrets --namespace bench --selector kvcluster-load=" in err
+    assert json.loads((tmp_path / "result.json").read_text())["watch"]["wrong"] == 0

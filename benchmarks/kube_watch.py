@@ -28,6 +28,7 @@ BEFORE = "977b393b"
 
 WORKLOADS = {
     "ConfigMaps, 100 writes per second": "--rate 100 --put-total 500",
+    "ConfigMaps, 400 writes per second": "--rate 400 --put-total 2000",
     "pods of 5 KB, 100 writes per second": "--rate 100 --put-total 500 --resource pods --val-size 4096",
     "ConfigMaps, a closed loop of 8 writers": "--clients 8 --put-total 2000",
 }

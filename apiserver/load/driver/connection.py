@@ -45,6 +45,11 @@ class Dechunker:
         if self._pending:
             data = self._pending + data
             self._pending = b""
+        elif not self._remaining:
+            # The usual read of a watch is exactly one chunk.
+            size_line, _, rest = data.partition(b"\r\n")
+            if len(rest) > 2 and size_line == b"%x" % (len(rest) - 2):
+                return rest[:-2]
         pieces = []
         at = 0
         end = len(data)

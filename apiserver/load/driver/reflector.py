@@ -42,6 +42,8 @@ Thousands of TLS handshakes at once would time out in the load generator. During
 """
 MAX_FRAME_BYTES = 64 * 1024 * 1024
 """Many times the largest object that an API server stores. A watch with a larger frame is closed."""
+MAX_RECENT_READS = 64
+"""A read has at most 256 KiB, so these take at most 16 MiB. At the limit, all are forgotten."""
 THROTTLE_TICK_S = 0.05
 """Slow watchers read in steps of this length."""
 
@@ -67,12 +69,11 @@ class Reflectors:
         self.read_rate: float | None = None
         self.is_before_test = group.connected
         self.tasks = Tasks()
-        self.last_body = b""
-        """The last read of a socket that consisted of whole events, and their batches. The next watcher mostly reads the same.
+        self.recent_reads: dict[int, tuple[bytes, list[Batch]]] = {}
+        """Reads of a socket that consisted of whole events, and their batches, by length. Most watchers read the same bytes.
 
         To compare bytes is many times faster than to split them into frames and to hash those.
         """
-        self.last_batches: list[Batch] = []
         self._watchers = watchers
         self._find_collection = find_collection
         self._reflectors: list[Reflector] = []
@@ -107,7 +108,7 @@ class Reflectors:
 
     def throttle(self, read_rate: float | None) -> None:
         self.read_rate = read_rate
-        self.last_body = b""  # slow watchers take no shortcut
+        self.recent_reads.clear()  # slow watchers take no shortcut
         if self._throttle_timer is not None:
             self._throttle_timer.cancel()
         if read_rate is None:
@@ -322,8 +323,9 @@ class Reflector:
         shared = self._shared
         deliveries = shared.deliveries
         is_first_of_turn = not deliveries.touched
-        if data == shared.last_body and not self._partial and self._initial_names is None:
-            for batch in shared.last_batches:
+        recent = shared.recent_reads.get(len(data))
+        if recent is not None and recent[0] == data and not self._partial and self._initial_names is None:
+            for batch in recent[1]:
                 self._watcher.deliver(batch)
         else:
             self._split_and_read(data)
@@ -341,26 +343,28 @@ class Reflector:
             frames = self._read_initial(frames, self._initial_names)
         if shared.read_rate is None:
             batches = self._read(frames)
-            if is_whole and not self._partial and len(batches) == len(frames):
-                shared.last_body = data
-                shared.last_batches = batches
+            if is_whole and not self._partial and batches is not None:
+                if len(shared.recent_reads) >= MAX_RECENT_READS:
+                    shared.recent_reads.clear()
+                shared.recent_reads[len(data)] = (data, batches)
         elif frames:
             self._backlog.extend(frames)
             if self._connection is not None:
                 self._connection.pause()
 
-    def _read(self, frames: list[bytes]) -> list[Batch]:
-        """Delivers the frames. Returns the batches of those that are events."""
+    def _read(self, frames: list[bytes]) -> list[Batch] | None:
+        """Delivers the frames. Returns their batches, or None if a frame has had another effect, as a bookmark has."""
         shared = self._shared
         batches = []
+        has_other_effect = False
         for frame in frames:
             batch = shared.deliveries.find(frame, shared.parser.parse)
-            if batch is None:
-                self._read_other(frame)
-            else:
+            if batch is not None:
                 self._watcher.deliver(batch)
                 batches.append(batch)
-        return batches
+            elif self._read_other(frame):
+                has_other_effect = True
+        return None if has_other_effect else batches
 
     def read_backlog(self, count: int | None) -> None:
         """Lets a slow watcher read this many frames. None: all."""
@@ -396,24 +400,26 @@ class Reflector:
                 self._end_watch(RequestError(str(error)))
         return []
 
-    def _read_other(self, frame: bytes) -> None:
-        """Handles a frame that is not an event."""
+    def _read_other(self, frame: bytes) -> bool:
+        """Handles a frame in which the parser has found no event. Returns False if the frame is to be ignored."""
         if not frame.strip():
-            return
+            return False
         try:
             event_type, obj = self._shared.parser.decode_frame(frame)
             if event_type == "ERROR":
                 code = obj.get("code")
                 status = code if isinstance(code, int) and code else HTTPStatus.INTERNAL_SERVER_ERROR.value
                 self._end_watch(RequestError(f"{status} {obj.get('message', '')}", status))
-                return
+                return True
             revision = revision_of(obj["metadata"])
-            if event_type == "BOOKMARK":
-                self._watcher.progress(revision)
-            elif event_type not in VERBS:
+            if event_type in VERBS:  # the last step before the deletion of a pod
+                return False
+            if event_type != "BOOKMARK":
                 raise DecodeError(f"the server has sent an event of the type {event_type!r}")
+            self._watcher.progress(revision)
         except DecodeError as error:
             self._shared.deliveries.reject(str(error))
+        return True
 
     def _end_watch(self, error: RequestError) -> None:
         self._error = error

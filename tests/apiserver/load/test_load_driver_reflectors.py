@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from apiserver import AsyncLocalCluster
+from apiserver import LocalCluster
 from apiserver.load.driver import make_driver
 from apiserver.load.driver.connection import Connection
 from apiserver.load.driver.servers import Servers
@@ -100,13 +100,13 @@ async def until(condition: Callable[[], object]) -> None:
 
 
 @pytest.fixture
-async def cluster() -> AsyncIterator[AsyncLocalCluster]:
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+async def cluster() -> AsyncIterator[LocalCluster]:
+    async with LocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
         yield cluster
 
 
 @pytest.fixture
-async def start(cluster: AsyncLocalCluster, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Any]:
+async def start(cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Any]:
     """Returns a function that sets a run up."""
     monkeypatch.setattr("apiserver.client.reflector.INITIAL_BACKOFF_S", 0.001)
     runs: list[Run] = []
@@ -148,7 +148,7 @@ async def test_custom_resources_are_watched_but_have_no_protobuf(start: Any, clu
     data = replace(DATA, manifest=WIDGET)
     with pytest.raises(LoadError, match=r"does not serve the kind Widget of example\.com/v1"):
         await start(data=data, yes=True)
-    await cluster.apply(WIDGET_CRD)
+    cluster.apply(WIDGET_CRD)
     with pytest.raises(LoadError, match="no protobuf for the kind Widget"):
         await start(Watchers(encoding="protobuf"), data, yes=True)
     run = await start(Watchers(watched="key"), data, yes=True)
@@ -169,7 +169,7 @@ async def test_watcher_resumes_after_a_drop_and_relists_after_a_410(start: Any, 
     await until(lambda: len(run.received()) == 2)
     assert run.counters == {"terminated": 1}
 
-    await cluster.expire_watches(resource="configmaps")
+    cluster.expire_watches(resource="configmaps")
     await until(lambda: run.counters["relists"] and run.watchers[0].is_confirmed)
     await run.write((CREATE, 2))
     await until(lambda: len(run.received()) == 3)
@@ -231,8 +231,8 @@ async def test_changes_by_other_clients_are_not_damage(start: Any, cluster: Any)
     run = await start(data=replace(DATA, manifest={"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": "1"}}))
     await run.group.connect()
     await run.write((CREATE, 0), (CREATE, 1))
-    await cluster.client().patch("configmaps", "bench-01234567-0", {"data": {"a": "2"}}, "bench")
-    await cluster.client().patch("configmaps", "bench-01234567-1", {"data": None}, "bench")
+    cluster.patch("configmaps/bench-01234567-0", {"data": {"a": "2"}}, namespace="bench")
+    cluster.patch("configmaps/bench-01234567-1", {"data": None}, namespace="bench")
     await until(lambda: len(run.received()) == 4)
     assert run.received()[2:] == [(0, UPDATE, 5), (1, UPDATE, 5)]
 
@@ -280,13 +280,13 @@ async def test_kind_that_may_create_pods_needs_consent_before_any_write(start: A
 
 
 async def test_pods_of_a_template_never_reach_the_node_that_it_names(start: Any):
-    async with AsyncLocalCluster(nodes=1) as cluster:
-        (node,) = await cluster.list("nodes")
+    async with LocalCluster(nodes=1) as cluster:
+        (node,) = cluster.list("nodes")
         manifest = json.loads(json.dumps(DEPLOYMENT).replace("node-1", node["metadata"]["name"]))
         run = await start(data=replace(DATA, manifest=manifest), url=cluster.url, yes=True)
         await run.write((CREATE, 0))
-        await cluster.requests.wait(verb="create", resource="pods", namespace="bench", user_agent="*")
-        (pod,) = await cluster.list("pods", namespace="bench")
+        cluster.requests.wait(verb="create", resource="pods", namespace="bench", user_agent="*")
+        (pod,) = cluster.list("pods", namespace="bench")
     assert pod["spec"]["nodeName"] == f"kvcluster-load-{node['metadata']['name']}"
 
 
@@ -314,11 +314,11 @@ async def test_cleanup_deletes_only_the_objects_of_its_run(
     assert f"Writing configmaps in the namespace bench of {cluster.url}" in capsys.readouterr().err
     await run.write((CREATE, 0), (CREATE, 1))
     other = {"name": "bench-0", "namespace": "bench", "labels": {"kvcluster-load": "another-run"}}
-    await cluster.client().create("configmaps", {"metadata": other})
+    cluster.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": other})
     if not has_deletecollection:
         cluster.fail(403, verb="deletecollection")
     await run.driver.clean_up()
-    assert [obj["metadata"]["name"] for obj in await cluster.list("configmaps", namespace="bench")] == ["bench-0"]
+    assert [obj["metadata"]["name"] for obj in cluster.list("configmaps", namespace="bench")] == ["bench-0"]
 
 
 async def test_cleanup_that_fails_prints_the_command_for_the_rest(start: Any, cluster: Any, capsys: Any):

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from apiserver import AsyncLocalCluster
+from apiserver import AsyncLocalCluster, LocalCluster
 from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
 from tests.waiting import WAIT_S
 
@@ -119,13 +119,13 @@ async def test_token_of_the_file_is_sent(tmp_path: Path):
 
 
 async def test_run_survives_expired_watches_and_counts_other_clients_apart():
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+    async with LocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
         plan = replace(SMALL, endpoints=[cluster.url], informers=3, workers=1, rate=100.0, put_total=60)
         run = asyncio.ensure_future(run_plan(plan))
-        await cluster.requests.wait(1, WAIT_S, verb="patch", resource="configmaps")
-        await cluster.client().create("configmaps", {"metadata": {"name": "other", "namespace": "bench"}})
-        await cluster.requests.wait(10, WAIT_S, verb="patch", resource="configmaps")
-        await cluster.expire_watches(resource="configmaps")
+        await asyncio.to_thread(cluster.requests.wait, 1, WAIT_S, verb="patch", resource="configmaps")
+        cluster.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "other", "namespace": "bench"}})
+        await asyncio.to_thread(cluster.requests.wait, 10, WAIT_S, verb="patch", resource="configmaps")
+        cluster.expire_watches(resource="configmaps")
         result = await run
     watch = result.watch
     assert watch is not None and result.interrupted is None and result.errors == watch.violations == 0
@@ -139,7 +139,7 @@ async def test_signal_ends_the_command_with_a_report_and_after_a_slow_cleanup(nu
     (tmp_path / "manifest.yaml").write_text(
         "{apiVersion: v1, kind: Secret, metadata: {creationTimestamp: 2026-01-02T03:04:05Z}}"
     )
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+    async with LocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
         flags = (
             "--manifest manifest.yaml --preload --selector label --sync watch-list --encoding protobuf --max-conns 2"
         )
@@ -149,7 +149,7 @@ async def test_signal_ends_the_command_with_a_report_and_after_a_slow_cleanup(nu
             stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True, cwd=tmp_path,
         )  # fmt: skip
         try:
-            await cluster.requests.wait(5, WAIT_S, verb="patch", resource="secrets")
+            await asyncio.to_thread(cluster.requests.wait, 5, WAIT_S, verb="patch", resource="secrets")
             # Other commands exit 1.9 s after a signal.
             cluster.delay(2.0 if number == signal.SIGINT else 0.6, verb="deletecollection")
             os.killpg(process.pid, number)
@@ -158,7 +158,7 @@ async def test_signal_ends_the_command_with_a_report_and_after_a_slow_cleanup(nu
         finally:
             if process.returncode is None:
                 os.killpg(process.pid, signal.SIGKILL)
-        assert await cluster.list("secrets", namespace="bench") == []
+        assert cluster.list("secrets", namespace="bench") == []
     assert process.returncode == 1 and b"HTTP/1.1" in out
     assert b"delete secrets --namespace bench --selector kvcluster-load=" in err
     assert json.loads((tmp_path / "result.json").read_text())["watch"]["wrong"] == 0

@@ -73,13 +73,13 @@ class Run:
         self.group = self.driver.open_watchers(group, self.watchers, self.deliveries)
 
     async def write(self, *writes: tuple[int, int], settings: Writers | None = None) -> list[Any]:
-        """Sends each (verb, key) at once, with the stamp 5. Returns the failures."""
+        """Sends each (verb, key) at once, with the stamp 5, or 6 for an update. Returns the failures."""
         done: asyncio.Queue[Any] = asyncio.Queue()
         write = await self.driver.open_writer(
             settings or Writers(), lambda ticket, revision, failure: done.put_nowait(failure)
         )
         for ticket, (verb, key) in enumerate(writes):
-            write(ticket, verb, key, 5, 0)
+            write(ticket, verb, key, 6 if verb == UPDATE else 5, 0)
         return [failure for _ in writes if (failure := await done.get())]
 
     def received(self, number: int = 0) -> list[tuple[int | str, int, int]]:
@@ -139,8 +139,8 @@ async def test_each_watcher_syncs_and_then_gets_the_events_of_its_shard(start: A
     )
     await run.write((UPDATE, 0), (UPDATE, 1), (DELETE, 2), (DELETE, 3))
     await until(lambda: len(run.received(0) + run.received(1)) == 4)
-    assert run.received(0) == [(0, UPDATE, 5), (2, DELETE, 5)]
-    assert run.received(1) == [(1, UPDATE, 5), (3, DELETE, 5)]
+    assert run.received(0) == [(0, UPDATE, 6), (2, DELETE, 5)]
+    assert run.received(1) == [(1, UPDATE, 6), (3, DELETE, 5)]
     assert not run.errors and not run.counters and not run.deliveries.strays
 
 

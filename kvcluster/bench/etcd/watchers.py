@@ -18,6 +18,8 @@ from kvcluster.wire import CLIENT_LIMITS, Outcome, Pipeline, codes
 
 SLOW_WINDOW_BYTES = 256 * 1024
 """The HTTP/2 window of a slow stream. It is small, so that the backlog is in the server and not in the load tester."""
+REOPEN_S = 0.1
+"""The backoff after the server has ended a slow stream, so that a server that ends each one causes no busy loop."""
 CONFIRMATIONS_PER_S = 1000
 """A server may take longer than the plan's timeout for many watchers, if it confirms at least this many in a second."""
 
@@ -66,20 +68,12 @@ class EtcdWatchers:
             revision = await self._read_revision()
             for watcher in self._watchers:
                 watcher.start_after(revision)
-        actions = {incident.action for incident in self._context.model.incidents if incident.affects(self._group)}
-        limits = CLIENT_LIMITS
-        if self._group.read_rate is not None or "slow" in actions:
-            limits = replace(CLIENT_LIMITS, stream_window_bytes=SLOW_WINDOW_BYTES)
-
-        async def open_connection(number: int) -> None:
-            (channel,) = await open_channels(plan, 1, offset=number, limits=limits)
-            self._open_streams(number, channel)
 
         self._confirmed = confirmed = asyncio.get_running_loop().create_future()
         try:
             async with asyncio.TaskGroup() as connecting:
                 for number in self._layout:
-                    connecting.create_task(open_connection(number))
+                    connecting.create_task(self._open_connection(number))
         except* LoadError as failures:
             confirmed.cancel()
             raise failures.exceptions[0] from None
@@ -108,6 +102,14 @@ class EtcdWatchers:
 
     def _all_streams(self) -> list[WatchStream]:
         return [stream for streams in self._streams.values() for stream in streams]
+
+    async def _open_connection(self, number: int) -> None:
+        actions = {incident.action for incident in self._context.model.incidents if incident.affects(self._group)}
+        limits = CLIENT_LIMITS
+        if self._group.read_rate is not None or "slow" in actions:
+            limits = replace(CLIENT_LIMITS, stream_window_bytes=SLOW_WINDOW_BYTES)
+        (channel,) = await open_channels(self._context.plan, 1, offset=number, limits=limits)
+        self._open_streams(number, channel)
 
     def _open_streams(self, number: int, channel: BenchChannel) -> None:
         self.channels[number] = channel
@@ -154,8 +156,19 @@ class EtcdWatchers:
         reason = f"a watch stream ended: {outcome.details} (code {outcome.code})"
         if outcome.code == codes.UNAVAILABLE:
             self._on_lost(number, reason)
+        elif self._read_rate is not None:  # etcd's grpc-proxy ends the stream of a slow watcher
+            self._context.count("terminated")
+            self._close_connection(number)
+            self._tasks.start(self._reopen(number))
         elif not self._fail_connect(reason):
             self._context.interrupt(reason)
+
+    async def _reopen(self, number: int) -> None:
+        await asyncio.sleep(REOPEN_S)
+        try:
+            await self._open_connection(number)
+        except LoadError as error:
+            self._context.interrupt(str(error))
 
     def _on_lost(self, number: int, reason: str) -> None:
         if number not in self.channels or self._fail_connect(reason):

@@ -45,6 +45,9 @@ class FaultyStub(Stub):
     def _publish(self, kv: Any) -> None:
         if not self._has("dropped", kv.value):
             super()._publish(kv)
+        if self._has("ends_the_streams", kv.value):
+            for call, _ in self._watchers:
+                asyncio.get_running_loop().call_later(0.01, call.finish, codes.CANCELLED, "context canceled")
         if self._has("followed_by_an_invention", kv.value):
             super()._publish(pb.KeyValue(key=kv.key, value=b"x", mod_revision=kv.mod_revision + 1))
 
@@ -127,6 +130,14 @@ def test_watchers_that_are_slow_on_purpose_do_not_fail_the_run():
     assert (healthy.delivered, healthy.is_slow, slow.is_slow, result.watch.violations) == (40, False, True, 0)
     assert slow.delivered == pytest.approx(10, abs=1) and slow.delivered + slow.undelivered == slow.expected == 40
     assert result.series["healthy_events"].latency_ms.max < 25 and result.series["slow_events"].latency_ms.max > 1000
+
+
+def test_a_slow_watcher_resumes_if_the_server_ends_its_stream():
+    stub = FaultyStub(ends_the_streams=[9])
+    model = Model(writers=(Writers(rate=5),), watchers=(Watchers(read_rate=100),))
+    result = run(stub, model=model, duration_s=4)
+    assert (result.interrupted, result.watch.terminated, result.watch.violations) == (None, 1, 0)
+    assert result.watch.delivered >= 19
 
 
 def test_the_operations_of_a_test_without_watchers_are_its_requests():

@@ -329,6 +329,8 @@ class ApiServerConfig(NamedTuple):
     If so, metrics.k8s.io serves the metrics of their kubelets, and the server warns about objects that have no effect
     on such nodes.
     """
+    has_metrics_api: bool = True
+    """With False, metrics.k8s.io is not served even for our own nodes, as in a cluster without metrics-server."""
     event_ttl_s: Annotated[
         int, Flag("How long events are kept, such as 1h0m0s.", DURATION, name="event-ttl", min=1)
     ] = 3600

@@ -7,7 +7,7 @@
     try                                     validate manifests against a new cluster
     explore                                 find bugs in an operator by injecting faults
     serve, scheduler, controllers, nodes    run a single component
-    envtest                                 write replacements for the binaries of envtest
+    envtest, kind                           write replacements for the binaries of envtest, and for kind
     image, kubeconfig                       manage container images; issue a kubeconfig for a user
 
 app.py defines the commands and their flags, and help_sections.py groups them for --help. Each command imports its

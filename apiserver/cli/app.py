@@ -538,6 +538,19 @@ def envtest(
     sys.exit(run_envtest(flags, bin_dir))
 
 
+@app.command()
+@option("--bin-dir", type=PATH, help="Directory to create the new one in. Default: $XDG_CACHE_HOME/kvcluster/kind.")
+def kind(bin_dir: Path | None) -> None:
+    """Write a stand-in for kind, which needs no Docker. Its directory is printed.
+
+    Use it as in: export PATH="$(apiserver kind):$PATH". By default, its clusters run no images. The variable
+    KVCLUSTER_KIND_OPTIONS takes flags of `apiserver up`, such as --runtime process.
+    """
+    from apiserver.cli.kind.script import run_kind
+
+    sys.exit(run_kind(bin_dir))
+
+
 @app.group(invoke_without_command=True)
 @option("--kubeconfig", type=PATH, help="Kubeconfig file of the API server to connect to.")
 @with_flags("options", SchedulerOptions)

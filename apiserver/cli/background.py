@@ -6,10 +6,13 @@ the same format as that of `kvcluster up` (kvcluster/cluster/processes/state.py)
 
 from __future__ import annotations
 
+import subprocess
+import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 from kvcluster.cli.running import run_command
-from kvcluster.cluster import StateDir, default_state_dir, terminate_cluster
+from kvcluster.cluster import MemberProcess, StateDir, default_state_dir, process_start_time, terminate_cluster
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.terminal import echo
 
@@ -22,6 +25,25 @@ It is Kubernetes' default grace period, which pods on real nodes may use up.
 
 def open_dir(state_dir: Path | None) -> StateDir:
     return StateDir(state_dir or default_state_dir() / "apiserver", "apiserver up --detach", "apiserver down")
+
+
+def spawn(directory: StateDir, arguments: Sequence[str]) -> tuple[subprocess.Popen[str], Path]:
+    """Starts Python with these arguments in the background, and records it in a directory that this process has claimed.
+
+    Returns the process, whose stdout is a pipe, and the path of its log.
+    """
+    log = directory.path / "apiserver.log"
+    with log.open("wb") as out:
+        process = subprocess.Popen(
+            [sys.executable, *arguments],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=out,
+            start_new_session=True,
+            text=True,
+        )
+    directory.write([MemberProcess("apiserver", process.pid, process_start_time(process.pid), "", "", str(log))])
+    return process, log
 
 
 def run_down(state_dir: Path | None) -> int:

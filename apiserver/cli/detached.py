@@ -7,18 +7,17 @@ from __future__ import annotations
 
 import asyncio
 import json
-import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 
 from apiserver.cli.addresses import parse_addresses
-from apiserver.cli.background import STOP_S, open_dir
+from apiserver.cli.background import STOP_S, open_dir, spawn
 from apiserver.cli.clients import KNOWN_ERRORS, connect
 from apiserver.cli.clusters import find_addresses, wait_for_health
 from apiserver.client import is_ready
 from kvcluster.cli.running import run_command
-from kvcluster.cluster import MemberProcess, StateDir, process_start_time, terminate_cluster
+from kvcluster.cluster import terminate_cluster
 from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.terminal import echo
 
@@ -32,7 +31,8 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
     async def command() -> int:
         directory = open_dir(state_dir)
         directory.claim()
-        process, log = _spawn(directory, arguments)
+        kubeconfig_flag = f"--kubeconfig={directory.path / 'kubeconfig'}"
+        process, log = spawn(directory, ["-m", "apiserver", "up", kubeconfig_flag, *arguments, "--json"])
         line = ""
         try:
             assert process.stdout is not None
@@ -59,23 +59,6 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
         return 0
 
     return run_command(command, *KNOWN_ERRORS, prog="apiserver", stop_s=STOP_S)
-
-
-def _spawn(directory: StateDir, arguments: Sequence[str]) -> tuple[subprocess.Popen[str], Path]:
-    """Starts `apiserver up`. Returns the process, whose stdout is a pipe, and the path of its log."""
-    log = directory.path / "apiserver.log"
-    command = ["apiserver", "up", f"--kubeconfig={directory.path / 'kubeconfig'}", *arguments, "--json"]
-    with log.open("wb") as out:
-        process = subprocess.Popen(
-            [sys.executable, "-m", *command],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=out,
-            start_new_session=True,
-            text=True,
-        )
-    directory.write([MemberProcess("apiserver", process.pid, process_start_time(process.pid), "", "", str(log))])
-    return process, log
 
 
 def run_status(state_dir: Path | None, *, as_json: bool) -> int:

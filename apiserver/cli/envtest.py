@@ -10,7 +10,7 @@ from pathlib import Path
 from apiserver.cli import serve_flags
 from apiserver.cli.running import fail
 from apiserver.config import ApiServerConfig, features_of
-from apiserver.envtest.assets import build_scripts, choose_directory, write_scripts
+from apiserver.envtest.assets import build_scripts, choose_directory, default_parent, write_scripts
 from kvcluster.cli import flags as etcd_flags
 from kvcluster.support.errors import ConfigError
 from kvcluster.support.terminal import echo
@@ -25,7 +25,7 @@ def run_envtest(flags: Sequence[str], parent: Path | None) -> int:
     except (ConfigError, ValueError) as error:
         return fail(str(error), 2)
     scripts = build_scripts(flags, etcd_help=etcd_flags.help_text(), server_help=serve_flags.help_text())
-    directory = choose_directory(parent, version, scripts)
+    directory = choose_directory(parent or default_parent("envtest"), version, scripts)
     try:
         write_scripts(directory, scripts)
     except OSError as error:

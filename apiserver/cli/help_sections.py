@@ -7,7 +7,7 @@ ones come first.
 COMMANDS = {
     "Run a cluster": "up status down run",
     "Observe a cluster": "why top watch history dashboard",
-    "Test manifests and operators": "try explore load envtest",
+    "Test manifests and operators": "try explore load envtest kind",
     "Inject faults": "kill pause start",
     "Run a single component": "serve scheduler controllers nodes",
     "Credentials and images": "kubeconfig image",

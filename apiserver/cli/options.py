@@ -146,6 +146,8 @@ class UpOptions(NamedTuple):
         ),
     ] = False
     server: ApiServerConfig = ApiServerConfig()
+    node_names: tuple[str, ...] = ()
+    """The names of the nodes of a single-process cluster, if they are not node-0, node-1, and so on."""
 
     @property
     def has_processes(self) -> bool:

@@ -70,6 +70,8 @@ PROCESSES_STOP_S = 30.0
 Unresponsive processes are killed after 6 s, but a busy host may need longer. A second Ctrl-C exits at once.
 """
 
+Prepare = Callable[[Client], Awaitable[None]]
+
 
 class RunningCluster(NamedTuple):
     """A cluster whose nodes are Ready, and whose manifests are applied.
@@ -127,7 +129,7 @@ def _build_cluster(
     config = load_scheduler_config(options.scheduler, server.version)
     port = _choose_port(options)
     if not options.has_processes:
-        return AsyncLocalCluster(
+        cluster = AsyncLocalCluster(
             nodes=options.node_count, devices=options.devices, members=options.members,
             runtime=options.runtime.kind, runtime_socket=options.runtime.socket, host=server.host, port=port,
             store_port=options.store_port, socket_dir=directory, scheduler=None if options.is_api_server_only else config,
@@ -135,6 +137,8 @@ def _build_cluster(
             seed=options.seed, server=server,
             snapshot=options.from_snapshot, tune_gc=True,
         )  # fmt: skip
+        cluster.name_nodes(options.node_names)
+        return cluster
     return SupervisedCluster(
         nodes=options.node_count,
         devices=options.devices,
@@ -208,7 +212,7 @@ async def _start_dashboard(client: Client, stack: AsyncExitStack) -> str:
 @asynccontextmanager
 async def _bring_up(
     cluster: AsyncLocalCluster | SupervisedCluster, options: UpOptions, kubeconfig: Path, objects: list[dict[str, Any]],
-    name_lock: ExitStack,
+    name_lock: ExitStack, prepare: Prepare | None,
 ) -> AsyncIterator[RunningCluster]:  # fmt: skip
     """Runs the cluster inside the block. Releases `name_lock` once the cluster's files exist."""
     async with AsyncExitStack() as stack:
@@ -217,10 +221,12 @@ async def _bring_up(
         write_kubeconfig(kubeconfig, cluster.url, cluster.credentials, lock=True)
         stack.callback(kubeconfig.unlink, missing_ok=True)
         name_lock.close()
-        client = cluster.client()
+        client, names = cluster.client(), options.node_names
         # Wait for the nodes first, so that pods are spread over all of them.
-        await _wait_ready("nodes", wait_nodes(client, options.node_count, options.controllers))
-        await _wait_ready("devices", wait_devices(client, options.node_count, DeviceSource(options.devices)))
+        await _wait_ready("nodes", wait_nodes(client, options.node_count, options.controllers, names=names))
+        await _wait_ready("devices", wait_devices(client, options.node_count, DeviceSource(options.devices), names))
+        if prepare is not None:
+            await prepare(client)
         if options.from_snapshot is not None:
             catalog = catalog_of(options.server.version)
             await _show_snapshot(
@@ -293,12 +299,14 @@ def run_cluster(
     use: Callable[[RunningCluster], Awaitable[int]],
     *,
     is_version_given: bool,
+    prepare: Prepare | None = None,
     fails_on_signal: bool = False,
 ) -> int:
     """Starts a cluster, calls `use`, and stops the cluster. Returns the exit code: that of `use`, unless the start fails.
 
     Args:
         is_version_given: Whether the user has chosen the Kubernetes version. If not, a data directory keeps its version.
+        prepare: Called when the nodes are Ready, before any pod is created.
         fails_on_signal: Whether signal N gives the exit code 128 + N, and not 0.
     """
     if options.has_processes and (options.time != "real" or options.seed is not None or options.test_api):
@@ -346,7 +354,7 @@ def run_cluster(
             hide_from_pods(kubeconfig)  # must precede any pod; the file is only written after the nodes have started
             with usage_errors():
                 cluster = _build_cluster(options, runtime, kubeconfig.parent, clock)
-            async with _bring_up(cluster, options, kubeconfig, objects, name_lock) as running:
+            async with _bring_up(cluster, options, kubeconfig, objects, name_lock, prepare) as running:
                 return await use(running)
 
     if options.exits_with_stdin:

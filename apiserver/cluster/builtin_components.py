@@ -16,7 +16,7 @@ from apiserver.client import Client, Informer, TimerClock
 from apiserver.cluster.components import Component, Components
 from apiserver.cluster.dormancy import Dormancy, Listed
 from apiserver.cluster.initial_state import aggregate_roles, refresh_nodes, store_initial_objects
-from apiserver.cluster.readiness import wait_nodes
+from apiserver.cluster.readiness import default_node_names, wait_nodes
 from apiserver.cluster.triggers import (
     CONTROLLERS,
     LOAD_BALANCERS,
@@ -68,6 +68,13 @@ class ComponentSettings(NamedTuple):
     signs_certificates: bool
     are_on_demand: bool = False
     """Whether components may be dormant. This needs the request hook, and a store without objects of unknown origin."""
+    node_names: Sequence[str] = ()
+    """The names of the nodes, if they are not node-0, node-1, and so on."""
+
+    def build_node_specs(self) -> list[NodeSpec]:
+        """Returns the configuration of each simulated node of a new cluster."""
+        names = self.node_names or default_node_names(self.nodes)
+        return [NodeSpec(name, index, {}, {}, self.devices.for_node(name, index)) for index, name in enumerate(names)]
 
     @property
     def has_default_scheduler(self) -> bool:
@@ -136,10 +143,7 @@ class BuiltinComponents:
             dormant -= {SERVICE_ACCOUNTS}
         if not dormant:
             return ComponentState()
-        names = [f"node-{index}" for index in range(settings.nodes if NODES in dormant else 0)]
-        specs = [
-            NodeSpec(name, index, {}, {}, settings.devices.for_node(name, index)) for index, name in enumerate(names)
-        ]
+        specs = settings.build_node_specs() if NODES in dormant else []
         socket = str(self.kubelet_socket.path) if specs else ""
         client = Client(self.server.in_process_transport(), user_agent=f"{CONTROLLERS_AGENT}/{ROLE_AGGREGATION}")
         uids = await store_initial_objects(self.server.registry, client, self.clock, dormant, specs, socket, root_ca)
@@ -192,7 +196,8 @@ class BuiltinComponents:
         """Waits as `AsyncLocalCluster.wait_ready` does. Dormant nodes are Ready."""
         if NODES in self._dormant:
             return
-        await wait_nodes(client, self.settings.nodes, self.settings.controllers or (), stall_s=stall_s)
+        settings = self.settings
+        await wait_nodes(client, settings.nodes, settings.controllers or (), names=settings.node_names, stall_s=stall_s)
         if self.fleet is not None:
             async with asyncio.timeout(stall_s):
                 await self.fleet.registered.wait()
@@ -305,15 +310,18 @@ class BuiltinComponents:
         from apiserver.nodes.simulated import Fleet
 
         features = self.server.registry.features
+        node_specs = self._state.node_specs
+        if node_specs is None and self.settings.node_names:
+            node_specs = self.settings.build_node_specs()
         self.fleet = Fleet(
             self._connect(NODES, NODES_AGENT),
-            self.settings.nodes,
+            self.settings.nodes if node_specs is None else 0,
             clock=self.clock,
             seed=self.settings.seed or 0,
             variant=self.server.registry.identities.variant,
             devices=self.settings.devices,
             socket=self.kubelet_socket,
-            node_specs=self._state.node_specs,
+            node_specs=node_specs,
             renew_leases=self._renew_leases,
             version=features.version,
             feature_gates=features.overrides,
@@ -335,6 +343,7 @@ class BuiltinComponents:
             self.clock,
             runtime=self.settings.runtime,
             features=self.server.registry.features,
+            names=self.settings.node_names,
         )
         return self.real_nodes
 

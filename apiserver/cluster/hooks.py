@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Protocol
 
 from apiserver.client import Client, TimerClock
@@ -57,7 +58,7 @@ class CreateRealNodes(Protocol):
     """The hook "real_nodes"."""
 
     def __call__(
-        self, client: Client, count: int, clock: TimerClock, *, runtime: str, features: FeatureSet
+        self, client: Client, count: int, clock: TimerClock, *, runtime: str, features: FeatureSet, names: Sequence[str]
     ) -> RealNodes:
         """Returns `count` nodes that do not run yet. `runtime` is an internal runtime name (see runtimes.py)."""
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Collection, Iterable
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager
 
 from apiserver.client import (
@@ -25,6 +25,10 @@ STALL_S = 60.0
 Registering one node takes milliseconds, so a minute without progress is a failure even on a busy host. Then
 TimeoutError is raised.
 """
+
+
+def default_node_names(count: int) -> list[str]:
+    return [f"node-{index}" for index in range(count)]
 
 
 @asynccontextmanager
@@ -56,17 +60,18 @@ async def wait_nodes(
     count: int,
     controllers: Iterable[str | type[Controller]],
     *,
+    names: Sequence[str] = (),
     stall_s: float = STALL_S,
     clock: TimerClock = LoopClock(),
 ) -> None:
-    """Waits until the first `count` nodes (node-0, node-1, …) are Ready and accept pods.
+    """Waits until the first `count` nodes (node-0, node-1, …) are Ready and accept pods; or those with these `names`.
 
     `controllers` are the enabled controllers. Other nodes, such as those from a snapshot, are ignored. Raises
     TimeoutError as `stall_timeout` does.
     """
     untaints = "node-lifecycle-controller" in choose_controllers(controllers)
 
-    pending = [f"node-{index}" for index in range(count)]
+    pending = list(names or default_node_names(count))
 
     def is_usable(node: Object | None) -> bool:
         return node is not None and is_ready(node) and not (untaints and node["spec"].get("taints"))
@@ -80,12 +85,13 @@ async def wait_nodes(
                 return
 
 
-async def wait_devices(client: Client, count: int, devices: DeviceSource) -> None:
-    """Waits until the first `count` nodes have published the ResourceSlices for `devices`.
+async def wait_devices(client: Client, count: int, devices: DeviceSource, names: Sequence[str] = ()) -> None:
+    """Waits until the first `count` nodes, or those with these `names`, have published the ResourceSlices for `devices`.
 
     Raises TimeoutError as `stall_timeout` does.
     """
-    specs = [spec for index in range(count) for spec in devices.for_node(f"node-{index}", index).slices()]
+    names = names or default_node_names(count)
+    specs = [spec for index, name in enumerate(names) for spec in devices.for_node(name, index).slices()]
     pools = {(spec["driver"], spec["pool"]["name"]) for spec in specs}
 
     def are_published(slices: Collection[Object]) -> bool:

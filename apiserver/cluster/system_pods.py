@@ -34,6 +34,7 @@ MIRROR_VALUE = "kvcluster"
 """The value of the mirror pod annotation that distinguishes these pods from the mirror pods of kubelets."""
 HEALTHY_ROLES = ("leader", "follower", "learner")
 DNS = "kube-dns"
+CONTROL_PLANE_ROLE = "node-role.kubernetes.io/control-plane"
 
 
 class SystemPod(NamedTuple):
@@ -45,10 +46,13 @@ class SystemPod(NamedTuple):
     is_ready: bool
 
 
-async def find_system_pods(client: Client, node: str) -> list[SystemPod]:
+async def find_system_pods(client: Client, node_object: Object) -> list[SystemPod]:
     """Returns a desired pod for each current component. Raises StatusError."""
     state = await client.raw("/kvcluster/members")
     states = [(f"etcd-{member['name']}", "etcd", member["role"] in HEALTHY_ROLES) for member in state["members"]]
+    node = node_object["metadata"]["name"]
+    if len(states) == 1 and _is_control_plane(node_object):
+        states = [(f"etcd-{node}", *states[0][1:])]  # as with kubeadm, which has one member on each such node
     components = {"kube-apiserver": "", "kube-controller-manager": "controllers", "kube-scheduler": "scheduler"}
     states += [(f"{name}-{node}", name, component not in state["stopped"]) for name, component in components.items()]
     pods = [
@@ -96,7 +100,7 @@ async def update_system_pods(client: Client) -> None:
     node = await _find_node(client, {pod["spec"]["nodeName"] for pod in existing.values()})
     if node is None:
         return  # the garbage collector deletes the pods with their node
-    desired = await find_system_pods(client, node["metadata"]["name"])
+    desired = await find_system_pods(client, node)
     for name, old in existing.items():
         if is_deleting(old) or name not in [wanted.name for wanted in desired]:
             with ignoring("NotFound"):
@@ -113,14 +117,22 @@ async def update_system_pods(client: Client) -> None:
 
 
 async def _find_node(client: Client, present: set[str]) -> Object | None:
-    """Returns one of the `present` nodes if it still exists. Otherwise lists all nodes, and returns the first."""
+    """Returns one of the `present` nodes if it still exists. Otherwise lists all nodes, and returns the first.
+
+    Nodes with the role of the control plane come before the others.
+    """
     for name in present:
         with ignoring("NotFound"):
             return await client.get("nodes", name)
     nodes, _ = await client.list_all("nodes")
     # Skip external nodes, because a kubelet deletes mirror pods that it has not created.
     nodes = [node for node in nodes if not is_external_node(node)]
+    nodes = list(filter(_is_control_plane, nodes)) or nodes
     return min(nodes, key=lambda node: (len(node["metadata"]["name"]), node["metadata"]["name"]), default=None)
+
+
+def _is_control_plane(node: Object) -> bool:
+    return CONTROL_PLANE_ROLE in (node["metadata"].get("labels") or {})
 
 
 def _build(system_pod: SystemPod, node: Object) -> Object:

@@ -1,4 +1,4 @@
-"""Writes the directory for KUBEBUILDER_ASSETS.
+"""Writes the directory for KUBEBUILDER_ASSETS. `apiserver kind` writes its directory with the same functions.
 
 The directory is named after its contents, so calls with other options, or from other environments, never change it. Calls
 with the same options write the same bytes, atomically.
@@ -26,28 +26,31 @@ from kvcluster.support.process.user_files import read_file
 HASH_DIGITS = 12
 """48 bits, as in a short image ID. A collision among the few directories of one user is out of reach."""
 
-SERVER_SCRIPT = """\
+PYTHON_SCRIPT = """\
 #!/bin/sh
-# Written by `apiserver envtest`.
-if [ "$1" = --help ]; then
-    printf '%s\\n' {help}
-    exit
-fi
-# Without cached bytecode, each start would take several times as long.
+# Written by `apiserver`, a command of kvcluster.
+{prologue}# Without cached bytecode, each start would take several times as long.
 unset PYTHONDONTWRITEBYTECODE
 export PYTHONPATH={python_path}
 exec {command} "$@"
 """
+HELP_PROLOGUE = """\
+if [ "$1" = --help ]; then
+    printf '%s\\n' {help}
+    exit
+fi
+"""
 
 
-def choose_directory(parent: Path | None, version: str, scripts: Mapping[str, str]) -> Path:
-    """Returns the directory for the scripts of a Kubernetes version, below `parent` or in the user's cache."""
+def choose_directory(parent: Path, prefix: str, scripts: Mapping[str, str]) -> Path:
+    """Returns the directory for the scripts below `parent`. Its name begins with `prefix`, such as a Kubernetes version."""
     digest = hashlib.sha256(os.fsencode("\0".join(scripts.values()))).hexdigest()[:HASH_DIGITS]
-    return (parent or _default_parent()).absolute() / f"{version}-{digest}"
+    return parent.absolute() / f"{prefix}-{digest}"
 
 
-def _default_parent() -> Path:
-    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "kvcluster", "envtest")
+def default_parent(command: str) -> Path:
+    """Returns the directory in the user's cache for the scripts of a command, such as "envtest"."""
+    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "kvcluster", command)
 
 
 def build_scripts(flags: Sequence[str], *, etcd_help: str, server_help: str) -> dict[str, str]:
@@ -62,12 +65,17 @@ def build_scripts(flags: Sequence[str], *, etcd_help: str, server_help: str) -> 
 
 
 def _build_server_script(help_text: str, *arguments: str) -> str:
-    """Returns a script that runs Python with these arguments. -P keeps the directory of the Go package out of sys.path."""
+    return build_python_script(*arguments, prologue=HELP_PROLOGUE.format(help=shlex.quote(help_text)))
+
+
+def build_python_script(*arguments: str, prologue: str = "") -> str:
+    """Returns a script that runs the shell code `prologue`, and then this Python with these arguments and its own.
+
+    -P keeps the working directory, such as that of a Go package, out of sys.path.
+    """
     command = shlex.join([sys.executable, "-P", *arguments])
     python_path = [os.path.abspath(entry) for entry in os.environ.get("PYTHONPATH", "").split(":") if entry]
-    return SERVER_SCRIPT.format(
-        help=shlex.quote(help_text), python_path=shlex.quote(":".join(python_path)), command=command
-    )
+    return PYTHON_SCRIPT.format(prologue=prologue, python_path=shlex.quote(":".join(python_path)), command=command)
 
 
 def write_scripts(directory: Path, scripts: Mapping[str, str]) -> None:

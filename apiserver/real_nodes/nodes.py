@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from contextvars import copy_context
 from functools import partial
@@ -47,6 +47,7 @@ class RealNodes:
         clock: The clock for delays and timestamps.
         runtime: An internal runtime name (see `RUNTIMES` in cluster/runtimes.py).
         first: The number of the first node.
+        names: The names of the nodes, instead of numbered ones.
         host: The address at which the kubelets listen for API servers that cannot use Unix sockets; "" disables it.
         open_node_host: Opens the nodes' network and runtimes. Tests can inject fakes.
     """
@@ -60,6 +61,7 @@ class RealNodes:
         runtime: str,
         features: FeatureSet,
         first: int = 0,
+        names: Sequence[str] = (),
         host: str = "",
         open_node_host: Callable[[str, TimerClock], AbstractAsyncContextManager[NodeHost]] = open_node_host,
     ) -> None:
@@ -68,7 +70,7 @@ class RealNodes:
         self._features = features
         self._client = client
         self._host = host
-        self._indexes = range(first, first + count)
+        self._names = names or [f"node-{index}" for index in range(first, first + count)]
         self._clock: TimerClock = clock or LoopClock()
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._lost: set[str] = set()
@@ -126,8 +128,8 @@ class RealNodes:
                     group.create_task(
                         ServiceProxy(self._client.with_user_agent(PROXY_AGENT), network, self._clock, SERVICES).run()
                     )
-                for index in self._indexes:
-                    start(f"node-{index}")
+                for name in self._names:
+                    start(name)
                 while network.is_running:
                     await self._clock.routine.sleep(CHECK_S)
                 raise RuntimeError("the pod network has stopped, which terminated all pods")

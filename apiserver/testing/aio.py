@@ -310,6 +310,11 @@ class AsyncLocalCluster:
         """Makes `start` use a store that is already open, instead of starting one."""
         self._store.adopted = store
 
+    def name_nodes(self, names: Sequence[str]) -> None:
+        """Makes `start` give the nodes these names, one for each node, instead of node-0, node-1, and so on."""
+        assert len(names) in (0, self._settings.nodes)
+        self._settings = self._settings._replace(node_names=tuple(names))
+
     async def start(self) -> None:
         """Starts all components, beginning with the store. If one fails to start, the others are stopped.
 

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from apiserver.client import Object, is_deleting, split_key
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, patch_status
-from apiserver.controllers.initial_objects import CLASSES, build_default_class
+from apiserver.controllers.initial_objects import CLASSES, IS_PROVISIONED_LOCALLY, build_default_class
 from apiserver.controllers.volume.binder import STORAGE_PROVISIONERS
 from apiserver.controllers.volume.expander import needs_expansion
 from apiserver.controllers.volume.protection import CLAIMS, VOLUMES
@@ -73,13 +73,25 @@ class LocalVolumeController(Controller):
         self._claims = context.informers.informer(CLAIMS)
         self._volumes = context.informers.informer(VOLUMES)
         self._nodes = context.informers.informer("nodes")
+        self._provisioners = {LOCAL_PROVISIONER}
+        self._classes.add_handler(on_change=self._class_changed)
         self._claims.add_handler(on_change=self._claim_changed)
         self._volumes.add_handler(on_change=self.enqueue)
         if context.resumption is None:
             self.queue.add(_CLASS_KEY)
 
+    def _class_changed(self, storage_class: Object) -> None:
+        """Takes the place of another provisioner, such as that of kind, for all StorageClasses that name it."""
+        annotations = storage_class["metadata"].get("annotations") or {}
+        if annotations.get(IS_PROVISIONED_LOCALLY) == "true" and storage_class["provisioner"] not in self._provisioners:
+            self._provisioners.add(storage_class["provisioner"])
+            for claim in self._claims.list():
+                self._claim_changed(claim)
+            for volume in self._volumes.list():
+                self.enqueue(volume)
+
     def _claim_changed(self, claim: Object) -> None:
-        if (claim["metadata"].get("annotations") or {}).get(STORAGE_PROVISIONERS[0]) == LOCAL_PROVISIONER:
+        if (claim["metadata"].get("annotations") or {}).get(STORAGE_PROVISIONERS[0]) in self._provisioners:
             self.enqueue(claim)
 
     async def reconcile(self, key: str) -> None:
@@ -138,7 +150,9 @@ class LocalVolumeController(Controller):
     async def _reclaim(self, name: str) -> None:
         """Deletes a volume that the binder has released."""
         volume = self._volumes.get(name)
-        if volume is None or (volume["metadata"].get("annotations") or {}).get(PROVISIONED_BY) != LOCAL_PROVISIONER:
+        if volume is None:
+            return
+        if (volume["metadata"].get("annotations") or {}).get(PROVISIONED_BY) not in self._provisioners:
             return
         if volume["status"].get("phase") == "Released" and volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete":
             if self._directory is not None:
@@ -155,7 +169,7 @@ def _build_volume(claim: Object, storage_class: Object, directory: Path) -> Obje
     spec, name = claim["spec"], _name_for(claim)
     reference = {field: claim["metadata"][field] for field in ("namespace", "name", "uid")}
     return {
-        "metadata": {"name": name, "annotations": {PROVISIONED_BY: LOCAL_PROVISIONER}},
+        "metadata": {"name": name, "annotations": {PROVISIONED_BY: storage_class["provisioner"]}},
         "spec": {
             "capacity": {"storage": spec["resources"]["requests"]["storage"]},
             "accessModes": spec["accessModes"],

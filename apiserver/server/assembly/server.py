@@ -118,7 +118,7 @@ class ApiServer:
         listener: Listener | None = None,
     ) -> None:
         kinds = kinds or build_catalog(config)
-        kinds = _with_metrics(kinds) if config.has_own_nodes else kinds
+        kinds = _with_metrics(kinds) if config.has_own_nodes and config.has_metrics_api else kinds
         clock = clock or LoopClock()
         self._config = config
         self._kv = kv

@@ -1,0 +1,397 @@
+"""The commands and flags of the stand-in for kind. As in kind, results go to stdout, and all else goes to stderr.
+
+Upstream: pkg/cmd/kind in kind.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, redirect_stderr
+from io import StringIO
+from pathlib import Path
+from typing import Any
+
+import click
+import yaml
+
+from apiserver.cli.kind import kubeconfig as kubeconfigs
+from apiserver.cli.kind.config import DEFAULT_NAME, OPTIONS_VARIABLE, KindError, read_config
+from apiserver.cli.kind.state import ClusterInfo, Clusters, Order
+from kvcluster.support.configuration.settings import parse_duration
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.fast_exit import INTERRUPTED
+from kvcluster.support.process.private_dir import PrivateDir, write_private_file
+from kvcluster.support.process.user_files import read_file
+from kvcluster.support.terminal import echo
+
+VERSION = "0.31.0+kvcluster"
+"""The release of kind that the stand-in follows. Comparisons of semantic versions ignore what comes after the plus."""
+ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+"""Go's names for them."""
+NO_IMAGES = {
+    "simulated": "No image is run: pods are simulated, and only have a status.",
+    "process": "No image is run: pods run the binaries of this host.",
+}
+"""What `create` and `load` say, by runtime."""
+WHY_TIMEOUT_S = 60.0
+"""The timeout of the diagnosis in `export logs`. It takes a second, unless the cluster hangs."""
+
+
+def _silence(context: click.Context, _: click.Parameter, is_quiet: bool) -> None:
+    if is_quiet:
+        context.meta["is_quiet"] = True
+        context.find_root().with_resource(redirect_stderr(StringIO()))
+
+
+def _add_global_flags(command: click.Command) -> None:
+    """Adds the flags that kind accepts at every position."""
+    command.params += [
+        click.Option(["-q", "--quiet"], is_flag=True, expose_value=False, callback=_silence, help="Print no messages."),
+        click.Option(["-v", "--verbosity"], type=int, expose_value=False, help="Accepted and ignored."),
+    ]
+    if isinstance(command, click.Group):
+        for subcommand in command.commands.values():
+            _add_global_flags(subcommand)
+
+
+def _name_option(default: str = DEFAULT_NAME) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    def convert(value: str) -> str:
+        return value.removeprefix("=") or default  # Go also reads -n=NAME
+
+    return click.option("-n", "--name", default="", envvar="KIND_CLUSTER_NAME", type=convert, help="Cluster name.")
+
+
+kubeconfig_option = click.option("--kubeconfig", default="", help="File to use, and not $KUBECONFIG or ~/.kube/config.")
+internal_option = click.option("--internal", is_flag=True, help="Not supported.")
+nodes_option = click.option("--nodes", multiple=True, help="Nodes to load into, separated by commas.")
+
+
+def _say(message: str) -> None:
+    echo(message, file=sys.stderr, flush=True)
+
+
+def _quote(names: Sequence[str]) -> str:
+    """Formats a list as Go's %q does."""
+    return f"[{' '.join(map(json.dumps, names))}]"
+
+
+@contextmanager
+def _failing_to(action: str) -> Iterator[None]:
+    try:
+        yield
+    except (KvClusterError, OSError) as error:
+        raise KindError(f"failed to {action}: {error}") from error
+
+
+@click.group(context_settings={"help_option_names": ["-h", "--help"]}, invoke_without_command=True)
+@click.version_option(VERSION, message="kind version %(version)s")
+@click.pass_context
+def kind(context: click.Context) -> None:
+    """kvcluster's stand-in for kind. Its clusters need no Docker, and by default they run no images.
+
+    The variable KVCLUSTER_KIND_OPTIONS takes flags of `apiserver up`, such as --runtime process.
+    """
+    if context.invoked_subcommand is None:
+        echo(context.get_help())
+
+
+@kind.command()
+@click.pass_context
+def version(context: click.Context) -> None:
+    """Print the version of kind that the stand-in follows."""
+    echo(VERSION if context.meta.get("is_quiet") else _describe_version())
+
+
+def _describe_version() -> str:
+    architecture = ARCHITECTURES.get(platform.machine(), platform.machine())
+    return f"kind v{VERSION} python{platform.python_version()} {sys.platform}/{architecture}"
+
+
+# -- create and delete --------------------------------------------------------------------------------------------------
+
+
+@kind.group()
+def create() -> None:
+    """Create a cluster."""
+
+
+@create.command(name="cluster")
+@_name_option(default="")
+@click.option("--config", default="", help='Config file of kind; "-": standard input.')
+@click.option("--image", default="", help="Node image, such as kindest/node:v1.34.3. Only its version counts.")
+@click.option("--wait", default="0", help="How long to wait for the workloads in kube-system, such as 5m.")
+@click.option("--retain", is_flag=True, expose_value=False, help="Accepted and ignored: an error has the whole log.")
+@kubeconfig_option
+@click.pass_obj
+def create_cluster(clusters: Clusters, name: str, config: str, image: str, wait: str, kubeconfig: str) -> None:
+    """Start a fake cluster in the background, and add it to the kubeconfig. Its nodes are Ready afterwards."""
+    with _failing_to("create cluster"):
+        cluster_config = read_config(_read_config_file(config), name, image)
+        name = cluster_config.name
+        order = Order(cluster_config, _read_options(), parse_duration("--wait", wait))
+        files = kubeconfigs.list_files(kubeconfig)
+        kubeconfigs.check_free(files, name)
+
+        _say(f'Creating cluster "{name}" ...')
+        cluster = clusters.start(order)
+        try:
+            kubeconfigs.add_cluster(files, name, cluster.kubeconfig)
+        except BaseException:
+            clusters.stop(name)
+            raise
+
+    context = kubeconfigs.context_name(name)
+    flag = f" --kubeconfig {shlex.quote(kubeconfig)}" if kubeconfig else ""
+    _say(f" • This is kvcluster's stand-in for kind, with the API of Kubernetes {cluster.release}.")
+    if cluster.runtime in NO_IMAGES:
+        _say(f" • {NO_IMAGES[cluster.runtime]}")
+    _say(f'Set kubectl context to "{context}"')
+    _say(f"You can now use your cluster with:\n\nkubectl cluster-info --context {context}{flag}")
+
+
+def _read_config_file(name: str) -> bytes | None:
+    if name == "-":
+        return sys.stdin.buffer.read()
+    return read_file(name) if name else None
+
+
+def _read_options() -> list[str]:
+    try:
+        return shlex.split(os.environ.get(OPTIONS_VARIABLE, ""))
+    except ValueError as error:
+        raise KindError(f"{OPTIONS_VARIABLE}: {error}") from None
+
+
+@kind.group()
+def delete() -> None:
+    """Delete clusters."""
+
+
+@delete.command(name="cluster")
+@_name_option()
+@kubeconfig_option
+@click.pass_obj
+def delete_cluster(clusters: Clusters, name: str, kubeconfig: str) -> None:
+    """Stop a cluster, and remove it from the kubeconfig. It is no error if there is no such cluster."""
+    _say(f'Deleting cluster "{name}" ...')
+    _delete(clusters, name, kubeconfig)
+
+
+@delete.command(name="clusters")
+@click.argument("names", nargs=-1)
+@click.option("-A", "--all", "is_all", is_flag=True, help="Delete all clusters of the stand-in.")
+@kubeconfig_option
+@click.pass_obj
+def delete_clusters(clusters: Clusters, names: Sequence[str], is_all: bool, kubeconfig: str) -> None:
+    """Delete several clusters."""
+    if is_all:
+        names = clusters.list_names()
+    elif not names:
+        raise KindError("no cluster names provided")
+    for name in names:
+        _delete(clusters, name, kubeconfig)
+    _say(f"Deleted clusters: {_quote(names)}")
+
+
+def _delete(clusters: Clusters, name: str, kubeconfig: str) -> None:
+    with _failing_to(f'delete cluster "{name}"'):
+        cluster = clusters.find(name)
+        clusters.stop(name)  # first, so that a broken kubeconfig leaves no process behind
+        if cluster is not None:
+            _say(f"Deleted nodes: {_quote(cluster.nodes)}")
+        for path in kubeconfigs.remove_cluster(kubeconfigs.list_files(kubeconfig), name):
+            _say(
+                f'{path} keeps its entries "{kubeconfigs.context_name(name)}": the stand-in for kind has not written them'
+            )
+
+
+# -- get and export -----------------------------------------------------------------------------------------------------
+
+
+@kind.group()
+def get() -> None:
+    """Print the clusters, their nodes or a kubeconfig."""
+
+
+@get.command(name="clusters")
+@click.pass_obj
+def get_clusters(clusters: Clusters) -> None:
+    """List the running clusters of the stand-in."""
+    names = [name for name in clusters.list_names() if clusters.find(name) is not None]
+    _print_list(names, "No kind clusters found.")
+
+
+@get.command(name="nodes")
+@_name_option()
+@click.option("-A", "--all-clusters", is_flag=True, help="List the nodes of all clusters.")
+@click.pass_obj
+def get_nodes(clusters: Clusters, name: str, all_clusters: bool) -> None:
+    """List the nodes of a cluster."""
+    nodes = []
+    for cluster in map(clusters.find, clusters.list_names() if all_clusters else [name]):
+        if cluster is not None:
+            nodes += cluster.nodes
+    _print_list(
+        nodes, "No kind nodes for any cluster." if all_clusters else f'No kind nodes found for cluster "{name}".'
+    )
+
+
+def _print_list(names: Sequence[str], if_empty: str) -> None:
+    if names:
+        echo("\n".join(names))
+    else:
+        _say(if_empty)
+
+
+@get.command(name="kubeconfig")
+@_name_option()
+@internal_option
+@click.pass_obj
+def get_kubeconfig(clusters: Clusters, name: str, internal: bool) -> None:
+    """Print the kubeconfig of a cluster."""
+    yaml.safe_dump(_find_kubeconfig(clusters, name, internal=internal), sys.stdout)
+
+
+def _find_kubeconfig(clusters: Clusters, name: str, *, internal: bool) -> dict[str, object]:
+    if internal:
+        raise KindError(
+            "kvcluster's stand-in for kind does not support --internal: its clusters have no Docker network"
+        )
+    cluster = clusters.find(name)
+    if cluster is None:
+        raise KindError(
+            f"could not locate any control plane nodes for cluster named '{name}'. "
+            "Use the --name option to select a different cluster"
+        )
+    return cluster.kubeconfig
+
+
+@kind.group()
+def export() -> None:
+    """Write a kubeconfig or the logs."""
+
+
+@export.command(name="kubeconfig")
+@_name_option()
+@kubeconfig_option
+@internal_option
+@click.pass_obj
+def export_kubeconfig(clusters: Clusters, name: str, kubeconfig: str, internal: bool) -> None:
+    """Add a cluster to the kubeconfig."""
+    document = _find_kubeconfig(clusters, name, internal=internal)
+    kubeconfigs.add_cluster(kubeconfigs.list_files(kubeconfig), name, document)
+    _say(f'Set kubectl context to "{kubeconfigs.context_name(name)}"')
+
+
+@export.command(name="logs")
+@click.argument("output_dir", default="")
+@_name_option()
+@click.pass_obj
+def export_logs(clusters: Clusters, output_dir: str, name: str) -> None:
+    """Write the cluster's log, and the output of `apiserver why`, to OUTPUT_DIR or to a temporary directory."""
+    log = clusters.find_log(name)
+    if log is None:
+        raise KindError(f'unknown cluster "{name}"')
+    directory = Path(output_dir or tempfile.mkdtemp())
+    directory.mkdir(parents=True, exist_ok=True)
+    _say(f'Exporting logs for cluster "{name}" to:')
+    echo(directory)
+    shutil.copyfile(log, directory / log.name)
+    write_private_file(directory / "kind-version.txt", _describe_version())
+    write_private_file(directory / "why.txt", _diagnose(clusters.find(name)))
+
+
+def _diagnose(cluster: ClusterInfo | None) -> bytes:
+    if cluster is None:
+        return b"the cluster does not run\n"
+    with PrivateDir() as private:
+        path = Path(private, "kubeconfig")
+        write_private_file(path, yaml.safe_dump(cluster.kubeconfig))
+        command = [sys.executable, "-P", "-m", "apiserver", "why", f"--kubeconfig={path}"]
+        try:
+            return subprocess.run(
+                command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=WHY_TIMEOUT_S
+            ).stdout
+        except subprocess.TimeoutExpired:
+            return b"the cluster does not respond\n"
+
+
+# -- images -------------------------------------------------------------------------------------------------------------
+
+
+@kind.group()
+def load() -> None:
+    """Accept images. They are not loaded, because no image is run."""
+
+
+@load.command(name="docker-image")
+@click.argument("images", nargs=-1, required=True)
+@_name_option()
+@nodes_option
+@click.pass_obj
+def load_docker_image(clusters: Clusters, images: Sequence[str], name: str, nodes: Sequence[str]) -> None:
+    """Accept images of the local Docker."""
+    _skip_loading(clusters, name, nodes, images)
+
+
+@load.command(name="image-archive")
+@click.argument("archives", nargs=-1, required=True, type=click.Path(exists=True))
+@_name_option()
+@nodes_option
+@click.pass_obj
+def load_image_archive(clusters: Clusters, archives: Sequence[str], name: str, nodes: Sequence[str]) -> None:
+    """Accept archives of images."""
+    _skip_loading(clusters, name, nodes, archives)
+
+
+def _skip_loading(clusters: Clusters, name: str, nodes: Sequence[str], images: Sequence[str]) -> None:
+    cluster = clusters.find(name)
+    if cluster is None:
+        raise KindError(f'no nodes found for cluster "{name}"')
+    for node in filter(None, ",".join(nodes).split(",")):
+        if node not in cluster.nodes:
+            raise KindError(f'unknown node: "{node}"')
+    if cluster.runtime not in NO_IMAGES:
+        raise KindError("kvcluster's stand-in for kind cannot load images for --runtime cri; see `apiserver image`")
+    _say(f"Not loaded: {', '.join(images)}. {NO_IMAGES[cluster.runtime]}")
+
+
+@kind.command(name="build", hidden=True, context_settings={"ignore_unknown_options": True, "allow_extra_args": True})
+@click.pass_context
+def unsupported(context: click.Context) -> None:
+    """Not supported."""
+    raise KindError(f"kvcluster's stand-in for kind does not support `kind {context.info_name}`")
+
+
+_add_global_flags(kind)
+kind.add_command(unsupported, "completion")
+
+
+def main(state_dir: Path, arguments: Sequence[str]) -> int:
+    """Runs a command, and returns its exit code. Like kind, it has 1 for all errors."""
+    # A CI job that is cancelled gets SIGTERM. As Ctrl-C does, that must stop a cluster that is still starting.
+    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        kind.main(arguments, "kind", standalone_mode=False, obj=Clusters(state_dir))
+    except click.Abort:
+        return INTERRUPTED
+    except click.exceptions.NoArgsIsHelpError as error:
+        _say(f"{error.format_message()}\nERROR: Subcommand is required")
+    except click.ClickException as error:
+        _say(f"ERROR: {error.format_message()}")
+    except (KvClusterError, OSError) as error:
+        _say(f"ERROR: {error}")
+    else:
+        return 0
+    finally:
+        signal.signal(signal.SIGTERM, previous)
+    return 1

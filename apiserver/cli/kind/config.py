@@ -1,0 +1,225 @@
+"""Reads kind's config file, and plans the cluster that it describes.
+
+A field that the stand-in cannot honour is an error, because a suite that needs the field would test something else without
+it. The user can accept that with --ignore-field.
+
+Upstream: pkg/apis/config/v1alpha4 and pkg/internal/apis/config in kind.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Mapping
+from typing import Any, NamedTuple
+
+import yaml
+
+from apiserver.features import RELEASES
+from kvcluster.support.errors import KvClusterError
+
+API_VERSION = "kind.x-k8s.io/v1alpha4"
+DEFAULT_NAME = "kind"
+CONTROL_PLANE, WORKER = "control-plane", "worker"
+OPTIONS_VARIABLE = "KVCLUSTER_KIND_OPTIONS"
+NAME_PATTERN = "^[a-z0-9.-]+$"
+
+FIELDS: Mapping[str, Mapping[str, type]] = {
+    "Cluster": {
+        "apiVersion": str, "kind": str, "name": str, "nodes": list, "networking": dict, "featureGates": dict,
+        "runtimeConfig": dict, "kubeadmConfigPatches": list, "kubeadmConfigPatchesJSON6902": list,
+        "containerdConfigPatches": list, "containerdConfigPatchesJSON6902": list,
+    },
+    "Node": {
+        "role": str, "image": str, "labels": dict, "extraMounts": list, "extraPortMappings": list,
+        "kubeadmConfigPatches": list, "kubeadmConfigPatchesJSON6902": list,
+    },
+    "Networking": {
+        "ipFamily": str, "apiServerPort": str, "apiServerAddress": str, "podSubnet": str, "serviceSubnet": str,
+        "disableDefaultCNI": str, "kubeProxyMode": str, "dnsSearch": list,
+    },
+}  # fmt: skip
+"""The fields of each type of the config file. All scalars are read as strings, so that a label keeps the value 1.10."""
+YAML_TYPES: Mapping[type, str] = {str: "a single value", list: "a list", dict: "a mapping"}
+
+
+class Unsupported(NamedTuple):
+    """Why the stand-in cannot honour a field, and the values that it can honour nevertheless."""
+
+    reason: str
+    harmless: tuple[str, ...] = ()
+
+
+_NO_KUBEADM = Unsupported(f"kubeadm does not run; use `labels` for nodes, and {OPTIONS_VARIABLE} for the API server")
+_NO_CONTAINERD = Unsupported("the nodes have no containerd of their own")
+UNSUPPORTED = {
+    "kubeadmConfigPatches": _NO_KUBEADM,
+    "kubeadmConfigPatchesJSON6902": _NO_KUBEADM,
+    "containerdConfigPatches": _NO_CONTAINERD,
+    "containerdConfigPatchesJSON6902": _NO_CONTAINERD,
+    "extraMounts": Unsupported("the nodes are no containers"),
+    "extraPortMappings": Unsupported("the nodes are no containers"),
+    "ipFamily": Unsupported("nodes and pods have only IPv4 addresses", ("ipv4",)),
+    "podSubnet": Unsupported("the nodes choose the addresses of pods", ("10.244.0.0/16",)),
+    "disableDefaultCNI": Unsupported("no other network plugin can run", ("false",)),
+    "kubeProxyMode": Unsupported("kube-proxy does not run", ("iptables",)),
+    "dnsSearch": Unsupported("the nodes have no DNS settings of their own"),
+}
+
+
+class KindError(KvClusterError):
+    """A command of the stand-in has failed. It prints the message after "ERROR: ", and exits with 1."""
+
+
+class Node(NamedTuple):
+    """A node of the config file, with the name that kind gives its container."""
+
+    name: str
+    role: str
+    image: str
+    labels: Mapping[str, str]
+
+
+class ClusterConfig(NamedTuple):
+    """A validated config file.
+
+    Attributes:
+        flags: The flags of `apiserver up` that its fields stand for.
+        unsupported: The names of its fields that the stand-in cannot honour.
+    """
+
+    name: str
+    nodes: list[Node]
+    flags: list[str]
+    unsupported: list[str]
+
+
+def read_config(content: bytes | None, name: str, image: str) -> ClusterConfig:
+    """Parses a config file; None stands for kind's default. `name` and `image` override it unless they are empty.
+
+    Raises:
+        KindError: kind would reject the file.
+    """
+    cluster = {} if content is None else _parse(content)
+    networking = _check_fields(cluster.get("networking", {}), "Networking")
+    entries = [_check_fields(entry, "Node") for entry in cluster.get("nodes", [{}])]
+    name = name or cluster.get("name", DEFAULT_NAME)
+    check_name(name)
+
+    nodes = []
+    counts: Counter[str] = Counter()
+    for index, entry in enumerate(entries):
+        role = entry.get("role", CONTROL_PLANE)
+        if role not in (CONTROL_PLANE, WORKER):
+            raise KindError(f'invalid configuration for node {index}: "{role}" is not a valid node role')
+        counts[role] += 1
+        number = str(counts[role]) if counts[role] > 1 else ""
+        labels = _check_strings(entry, "labels")
+        nodes.append(Node(f"{name}-{role}{number}", role, image or entry.get("image", ""), labels))
+    if not counts[CONTROL_PLANE]:
+        raise KindError(f"must have at least one {CONTROL_PLANE} node")
+
+    unsupported = []
+    for fields in (cluster, networking, *entries):
+        for field, value in fields.items():
+            if field in UNSUPPORTED and value not in UNSUPPORTED[field].harmless and field not in unsupported:
+                unsupported.append(field)
+    return ClusterConfig(name, nodes, _build_flags(cluster, networking), unsupported)
+
+
+def check_name(name: str) -> None:
+    """Raises KindError for a name that kind rejects."""
+    if not re.fullmatch(NAME_PATTERN, name):
+        raise KindError(f"'{name}' is not a valid cluster name, cluster names must match `{NAME_PATTERN}`")
+
+
+def _parse(content: bytes) -> dict[str, Any]:
+    try:
+        document = next(yaml.load_all(content, _StringLoader), None) or {}  # kind reads only the first document
+    except (yaml.YAMLError, RecursionError) as error:
+        raise KindError(f"unable to decode config: {' '.join(str(error).split())}") from None
+    if not isinstance(document, dict):
+        raise KindError("unable to decode config: it must be a mapping")
+    if document.get("apiVersion") != API_VERSION:
+        raise KindError(f"unknown apiVersion: {document.get('apiVersion') or ''}")
+    if document.get("kind") != "Cluster":
+        raise KindError(f"unknown kind {document.get('kind') or ''} for apiVersion: {API_VERSION}")
+    return _check_fields(document, "Cluster")
+
+
+class _StringLoader(yaml.SafeLoader):
+    """Reads each scalar but null as a string, as Go does for a field of that type."""
+
+
+for _tag in ("bool", "int", "float", "timestamp"):
+    _StringLoader.add_constructor(f"tag:yaml.org,2002:{_tag}", lambda _, node: node.value)
+
+
+def _check_fields(fields: object, type_name: str) -> dict[str, Any]:
+    """Returns the fields that are not empty. Raises KindError for an unknown field, or a value of the wrong type."""
+    if not isinstance(fields, dict):
+        raise KindError(f"unable to decode config: a v1alpha4.{type_name} must be a mapping")
+    for field, value in fields.items():
+        expected = FIELDS[type_name].get(field)
+        if expected is None:
+            raise KindError(f"unable to decode config: field {field} not found in type v1alpha4.{type_name}")
+        if value is not None and not isinstance(value, expected):
+            raise KindError(f"unable to decode config: field {field} must be {YAML_TYPES[expected]}")
+    return {field: value for field, value in fields.items() if value}
+
+
+def _check_strings(fields: Mapping[str, Any], field: str) -> dict[str, str]:
+    """Returns the mapping in a field such as `labels`. Raises KindError unless its keys and values are scalars."""
+    strings = {}
+    for key, value in fields.get(field, {}).items():
+        if not isinstance(key, str) or not isinstance(value, str | None):
+            raise KindError(f"unable to decode config: {field}.{key} must be {YAML_TYPES[str]}")
+        strings[key] = value or ""
+    return strings
+
+
+def _build_flags(cluster: Mapping[str, Any], networking: Mapping[str, Any]) -> list[str]:
+    flags = []
+    for field, flag in (("featureGates", "--feature-gates"), ("runtimeConfig", "--runtime-config")):
+        for key, value in _check_strings(cluster, field).items():
+            flags.append(f"{flag}={key}={value}")
+    if "apiServerAddress" in networking:
+        flags.append(f"--host={networking['apiServerAddress']}")
+    if networking.get("apiServerPort", "-1") != "-1":  # in kind, both -1 and 0 mean any free port
+        flags.append(f"--port={networking['apiServerPort']}")
+    if "serviceSubnet" in networking:
+        flags.append(f"--service-cluster-ip-range={networking['serviceSubnet']}")
+    return flags
+
+
+def check_supported(config: ClusterConfig, ignored: Collection[str]) -> None:
+    """Raises KindError if the config file has fields that the stand-in cannot honour, other than the `ignored` ones."""
+    fields = [field for field in config.unsupported if field not in ignored]
+    if fields:
+        reasons = ", ".join(f"{field} ({UNSUPPORTED[field].reason})" for field in fields)
+        options = " ".join(f"--ignore-field {field}" for field in fields)
+        raise KindError(
+            f"kvcluster's stand-in for kind does not support {reasons}. "
+            f"If your tests can do without, set {OPTIONS_VARIABLE}='{options}'"
+        )
+
+
+def find_version(config: ClusterConfig) -> str | None:
+    """Returns the Kubernetes version in the tags of the nodes' images, such as "1.34"; None if no node has an image.
+
+    Raises:
+        KindError: A tag has no version, the nodes have different ones, or the version is not served.
+    """
+    hint = f"{OPTIONS_VARIABLE}='--kubernetes-version {max(RELEASES)}' overrides the image"
+    versions = set()
+    for image in filter(None, (node.image for node in config.nodes)):
+        match = re.search(r":v?(\d+\.\d+)[^:/]*$", image.partition("@")[0])
+        if match is None:
+            raise KindError(f'the tag of the image "{image}" names no Kubernetes version; {hint}')
+        if match[1] not in RELEASES:
+            served = ", ".join(RELEASES)
+            raise KindError(f"kvcluster's stand-in for kind serves Kubernetes {served}, but not {match[1]}; {hint}")
+        versions.add(match[1])
+    if len(versions) > 1:
+        raise KindError(f"all nodes must have the same Kubernetes version, not {' and '.join(sorted(versions))}")
+    return versions.pop() if versions else None

@@ -1,0 +1,108 @@
+"""The process of one cluster of the stand-in for kind. It is an `apiserver up` with kind's nodes and objects.
+
+Its argument is an `Order` as JSON. When the cluster is ready, it prints a `ClusterInfo` as JSON. If the start fails, it
+prints the reason to stderr and exits.
+"""
+
+# ruff: noqa: E402 - the garbage collector is tuned for the imports
+
+from __future__ import annotations
+
+import gc
+
+gc.disable()  # until the cluster is ready; what the start loads stays in memory
+
+import asyncio
+import json
+import sys
+from functools import partial
+
+import click
+
+from apiserver.cli.kind import objects
+from apiserver.cli.kind.config import (
+    OPTIONS_VARIABLE,
+    UNSUPPORTED,
+    ClusterConfig,
+    KindError,
+    Node,
+    check_supported,
+    find_version,
+)
+from apiserver.cli.kind.kubeconfig import rename_entries
+from apiserver.cli.kind.state import ClusterInfo, Order
+from apiserver.cli.options import UpOptions
+from apiserver.cli.running import LEVELS, fail
+from apiserver.cli.up import RunningCluster, run_cluster
+from apiserver.cluster import build_kubeconfig
+from apiserver.features import RELEASES
+from kvcluster.cli.click_flags import option, with_flags
+from kvcluster.support.process.fast_exit import fast_exit
+from kvcluster.support.terminal import echo
+
+DEFAULTS = {
+    "authorization_mode": ["Node,RBAC"],
+    "service_account_issuer": ["https://kubernetes.default.svc.cluster.local"],
+    "cloud": "none",
+}
+"""The flags of `apiserver up` that have other defaults here: those of kubeadm, and no load balancers."""
+UNAVAILABLE_FLAGS = (
+    "nodes", "processes", "data-dir", "from-snapshot", "kubeconfig", "json", "ready-file", "exit-with-stdin", "test-api",
+    "time",
+)  # fmt: skip
+"""The flags of `apiserver up` that kind's own flags replace, or that need another kind of cluster."""
+
+
+@click.command(add_help_option=False, context_settings={"default_map": DEFAULTS})
+@with_flags("options", UpOptions, without=UNAVAILABLE_FLAGS)
+@option("--ignore-field", "ignored", type=click.Choice(list(UNSUPPORTED)), multiple=True)
+@option("--log-level", type=click.Choice(LEVELS), default="warning")
+@click.pass_context
+def serve(context: click.Context, options: UpOptions, ignored: tuple[str, ...], log_level: str) -> int:
+    """Runs the cluster until SIGTERM. Its flags are those for the config file, followed by the user's own options."""
+    order: Order = context.obj
+    config = order.config
+    check_supported(config, ignored)
+    for field in config.unsupported:
+        echo(f" • Ignoring {field}: {UNSUPPORTED[field].reason}", file=sys.stderr)
+    server = options.server._replace(has_metrics_api=False)
+    if context.get_parameter_source("kubernetes_version") is click.ParameterSource.DEFAULT:
+        server = server._replace(version=find_version(config) or server.version)  # type: ignore[arg-type]
+    names = tuple(node.name for node in config.nodes)
+    options = options._replace(nodes=len(names), node_names=names, json=True, server=server)
+    objects.check_nodes(config)
+
+    async def report(running: RunningCluster) -> int:
+        gc.freeze()
+        gc.enable()
+        if order.wait_s:
+            try:
+                async with asyncio.timeout(order.wait_s):
+                    await objects.wait_ready(running.client)
+            except TimeoutError:  # no error in kind either
+                echo(" • WARNING: Timed out waiting for Ready", file=sys.stderr)
+        kubeconfig = rename_entries(build_kubeconfig(running.cluster.url, running.cluster.credentials), config.name)
+        echo(
+            json.dumps(ClusterInfo(list(names), kubeconfig, RELEASES[server.version], options.runtime.kind)), flush=True
+        )
+        raise await running.wait_failed()
+
+    prepare = partial(objects.imitate_kind, config=config, options=options)
+    return run_cluster(options, log_level, report, is_version_given=True, prepare=prepare)
+
+
+def _main(argument: str) -> int:
+    (name, nodes, flags, unsupported), own_options, wait_s = json.loads(argument)
+    order = Order(ClusterConfig(name, [Node(*node) for node in nodes], flags, unsupported), own_options, wait_s)
+    try:
+        code: int = serve.main([*flags, *own_options], standalone_mode=False, obj=order)
+    except click.ClickException as error:
+        return fail(f"in the config file or in {OPTIONS_VARIABLE}: {error.format_message()}", 2)
+    except KindError as error:
+        return fail(str(error), 2)
+    return code
+
+
+if __name__ == "__main__":
+    with fast_exit():
+        sys.exit(_main(sys.argv[1]))

@@ -1,0 +1,133 @@
+"""Starts, finds and stops the processes of the stand-in's clusters.
+
+Each cluster has a state directory like that of `apiserver up --detach`, which only one process can claim. A cluster exists
+while its process runs. Its data is in memory, so a cluster whose process has died is gone, and its name is free again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import NamedTuple
+
+from apiserver.cli.background import STOP_S, spawn
+from apiserver.cli.kind.config import ClusterConfig, KindError, check_name
+from kvcluster.cluster import StateDir, is_alive, terminate_cluster
+from kvcluster.cluster.processes.state import locked
+from kvcluster.support.process.private_dir import write_private_file
+from kvcluster.support.process.user_files import read_file, read_text_file
+from kvcluster.support.terminal import echo
+
+PREFIX = "kind-"
+"""The prefix of the name of each state directory. Without it, the valid cluster name ".." would name the parent."""
+
+
+class Order(NamedTuple):
+    """What the process of a cluster is told.
+
+    Attributes:
+        options: The user's own options, from the environment variable.
+        wait_s: How long to wait for the workloads in kube-system before the cluster is reported; 0 does not wait.
+    """
+
+    config: ClusterConfig
+    options: list[str]
+    wait_s: float
+
+
+class ClusterInfo(NamedTuple):
+    """What the process of a cluster reports when the cluster is ready.
+
+    Attributes:
+        kubeconfig: The administrator's kubeconfig, with kind's names.
+        release: The served Kubernetes release, such as "1.34.3".
+        runtime: How pods run: "simulated", "process" or "cri".
+    """
+
+    nodes: list[str]
+    kubeconfig: dict[str, object]
+    release: str
+    runtime: str
+
+
+class Clusters:
+    """The clusters whose state directories are in `path`."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def _open(self, name: str) -> StateDir:
+        check_name(name)
+        return StateDir(self._path / f"{PREFIX}{name}", "kind create cluster", "kind delete cluster")
+
+    def list_names(self) -> list[str]:
+        """Returns the name of each state directory, including those of clusters that are starting or have died."""
+        return sorted(path.name.removeprefix(PREFIX) for path in self._path.glob(f"{PREFIX}*"))
+
+    def _is_running(self, name: str) -> bool:
+        directory = self._open(name)
+        try:
+            with directory.locked():  # `claim` does not write its file atomically
+                return any(is_alive(process.pid, process.started) for process in directory.members())
+        except FileNotFoundError:
+            return False
+
+    def _locked(self) -> AbstractContextManager[None]:
+        """Returns the lock that a command holds while it starts or stops a process.
+
+        Without it, a command that has stopped one cluster could clear the directory that the next one has just claimed.
+        """
+        self._path.mkdir(parents=True, exist_ok=True)
+        return locked(self._path)
+
+    def find(self, name: str) -> ClusterInfo | None:
+        """Returns a cluster if it runs and is ready."""
+        if not self._is_running(name):
+            return None
+        try:
+            return ClusterInfo(*json.loads(read_file(self._open(name).ready_file)))
+        except FileNotFoundError:
+            return None
+
+    def find_log(self, name: str) -> Path | None:
+        """Returns the log of a cluster, even if the cluster has died."""
+        return next((Path(process.log) for process in self._open(name).members()), None)
+
+    def start(self, order: Order) -> ClusterInfo:
+        """Starts a cluster in the background, and waits until it is ready. Raises KindError, and then leaves nothing."""
+        name = order.config.name
+        directory = self._open(name)
+        with self._locked():
+            if self._is_running(name):
+                raise KindError(f'node(s) already exist for a cluster with the name "{name}"')
+            directory.claim()
+            directory.ready_file.unlink(missing_ok=True)  # that of a cluster that has died
+            process, log = spawn(directory, ["-P", "-m", "apiserver.cli.kind.server", json.dumps(order)])
+        assert process.stdout is not None
+        try:
+            with process.stdout:
+                line = process.stdout.readline()
+            messages = read_text_file(log).strip()
+            if not line:
+                raise KindError(messages.removeprefix("apiserver: ") or f"its process exited with {process.wait()}")
+            if messages:  # warnings, for example about ignored fields
+                echo(messages, file=sys.stderr)
+            write_private_file(directory.ready_file, line)
+        except BaseException:
+            self.stop(name, pid=process.pid)
+            raise
+        return ClusterInfo(*json.loads(line))
+
+    def stop(self, name: str, *, pid: int | None = None) -> None:
+        """Stops a cluster, and removes its state directory. Does nothing if there is no such cluster.
+
+        Args:
+            pid: Stop the cluster only if this is its process, because another command may have taken the name since.
+        """
+        directory = self._open(name)
+        with self._locked():
+            if any(pid in (None, process.pid) for process in directory.members()):
+                asyncio.run(terminate_cluster(directory, STOP_S))

@@ -1,0 +1,331 @@
+"""The stand-in for kind: its clusters look like kind's, and it edits a kubeconfig without harm to other entries."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from apiserver.cli.app import app
+from apiserver.cli.kind import kubeconfig as kubeconfigs
+from apiserver.cli.kind.commands import main
+from apiserver.cli.kind.config import KindError, check_supported, find_version, read_config
+from apiserver.cluster import build_kubeconfig
+from tests.processes import kubectl_command
+from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.skipif(os.name != "posix", reason="the stand-in is a shell script")
+
+HEADER = "kind: Cluster\napiVersion: kind.x-k8s.io/v1alpha4\n"
+THREE_NODES = f"""{HEADER}
+name: shop
+nodes:
+- role: control-plane
+- role: worker
+  labels: {{release: 1.10, ready: true}}
+- role: worker
+"""
+REAL_KIND = """\
+apiVersion: v1
+clusters:
+- cluster:
+    server: https://127.0.0.1:40001
+  name: kind-real
+contexts:
+- context:
+    cluster: kind-real
+    namespace: "1e3"
+    user: kind-real
+  name: kind-real
+kind: Config
+users:
+- name: kind-real
+  user:
+    auth-provider:
+      config:
+        expiry: 2026-01-02T03:04:05Z
+        prompt: "y"
+"""
+"""The entries of a real kind cluster, with values that PyYAML would write in a way that Go reads differently."""
+CLAIM_AND_POD = """
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data},
+ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: web},
+ spec: {containers: [{name: web, image: nginx}], volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]}}
+"""
+
+
+class Kind:
+    """Runs the script of `apiserver kind`, and kubectl, as a user whose home directory is `home`."""
+
+    def __init__(self, home: Path) -> None:
+        self.home = home
+        self.kubeconfig = home / ".kube" / "config"
+        written = CliRunner(env={"XDG_STATE_HOME": str(home)}).invoke(app, ["kind", f"--bin-dir={home}/it's a cache"])
+        assert written.exit_code == 0, written.output
+        self._environment = {"PATH": f"{written.stdout.strip()}:{os.environ['PATH']}", "HOME": str(home)}
+
+    def _run(self, command: list[str], stdin: str, **variables: str) -> subprocess.CompletedProcess[str]:
+        environment = self._environment | variables
+        return subprocess.run(
+            command, input=stdin, env=environment, cwd=self.home, capture_output=True, text=True, timeout=WAIT_S
+        )
+
+    def __call__(self, arguments: str, stdin: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
+        return self._run(["kind", *arguments.split()], stdin, **variables)
+
+    def kubectl(self, arguments: str, stdin: str = "") -> str:
+        result = self._run([*kubectl_command(self.kubeconfig), *arguments.split()], stdin)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
+
+    def list_objects(self, arguments: str) -> dict[str, Any]:
+        objects = json.loads(self.kubectl(f"get {arguments} --output=json"))["items"]
+        return {f"{obj['kind']}/{obj['metadata']['name']}": obj for obj in objects}
+
+    def list_state(self) -> list[Path]:
+        return list(self.home.glob("kvcluster/kind/*"))
+
+
+@pytest.fixture
+def kind(tmp_path: Path) -> Iterator[Kind]:
+    kind = Kind(tmp_path)
+    yield kind
+    if kind.list_state():
+        kind("delete clusters --all")
+
+
+def add(files: list[Path], name: str, url: str = "https://127.0.0.1:1") -> None:
+    kubeconfigs.add_cluster(files, name, kubeconfigs.rename_entries(build_kubeconfig(url), name))
+
+
+def list_contexts(path: Path) -> list[str]:
+    return [context["name"] for context in yaml.safe_load(path.read_text()).get("contexts", ())]
+
+
+# -- clusters -----------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.integration
+def test_a_cluster_looks_like_one_of_kind(kind: Kind) -> None:
+    created = kind("create cluster --config - --image kindest/node:v1.34.0@sha256:0123 --wait 1m", THREE_NODES)
+    assert (created.returncode, created.stdout) == (0, ""), created.stderr
+    assert "Kubernetes 1.34.3" in created.stderr
+    assert "No image is run" in created.stderr
+    assert yaml.safe_load(kind.kubeconfig.read_text())["current-context"] == "kind-shop"
+    assert kind("get nodes", KIND_CLUSTER_NAME="shop").stdout == "shop-control-plane\nshop-worker\nshop-worker2\n"
+
+    objects = kind.list_objects("nodes,storageclasses,deployments,daemonsets,pods,apiservices --all-namespaces")
+    control_plane, worker = objects["Node/shop-control-plane"], objects["Node/shop-worker"]
+    assert control_plane["spec"]["taints"] == [{"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}]
+    assert worker["status"]["nodeInfo"]["kubeletVersion"] == "v1.34.3"
+    own_labels = {key: value for key, value in worker["metadata"]["labels"].items() if "kubernetes.io/" not in key}
+    assert own_labels == {"release": "1.10", "ready": "true"}
+    assert not [key for key in worker["metadata"]["labels"] if "topology" in key]
+    assert objects["StorageClass/standard"]["provisioner"] == "rancher.io/local-path"
+    assert objects["Deployment/coredns"]["status"]["readyReplicas"] == 2
+    assert objects["DaemonSet/kube-proxy"]["status"]["numberReady"] == 3
+    assert objects["Pod/etcd-shop-control-plane"]["spec"]["nodeName"] == "shop-control-plane"
+    assert "APIService/v1.apps" in objects
+    assert not [name for name in objects if "metrics" in name]
+
+    kind.kubectl("create --validate=false --filename=-", CLAIM_AND_POD)
+    kind.kubectl("wait pvc/data --for=jsonpath={.status.phase}=Bound")
+    with pytest.raises(AssertionError, match="Forbidden"):
+        kind.kubectl("get pods --as=system:serviceaccount:default:default")
+
+    loaded = kind("load docker-image shop:dev --name shop")
+    assert (loaded.returncode, "No image is run" in loaded.stderr) == (0, True)
+    assert kind("delete cluster --name shop").returncode == 0
+    assert list_contexts(kind.kubeconfig) == []
+    assert not kind.list_state()
+
+
+@pytest.mark.slow
+def test_concurrent_commands_create_each_name_once(kind: Kind) -> None:
+    with ThreadPoolExecutor() as pool:
+        results = list(pool.map(kind, [f"create cluster --name {name}" for name in "aab"]))
+    failures = [result.stderr for result in results if result.returncode]
+    assert len(failures) == 1
+    assert 'node(s) already exist for a cluster with the name "a"' in failures[0]
+    assert sorted(list_contexts(kind.kubeconfig)) == ["kind-a", "kind-b"]
+    assert kind("get clusters").stdout == "a\nb\n"
+    kind.kubectl("get node a-control-plane --context kind-a")
+
+
+@pytest.mark.slow
+def test_a_cluster_that_has_died_is_replaced(kind: Kind) -> None:
+    assert kind("create cluster").returncode == 0
+    (directory,) = kind.list_state()
+    os.kill(json.loads((directory / "cluster.json").read_text())["members"][0]["pid"], signal.SIGKILL)
+    assert kind("get clusters").stdout == ""
+    assert kind("export logs logs").stdout == "logs\n"
+    assert kind("create cluster", KVCLUSTER_KIND_OPTIONS="--kubernetes-version 1.35").returncode == 0
+    node = kind.list_objects("nodes")["Node/kind-control-plane"]
+    assert node["status"]["nodeInfo"]["kubeletVersion"].startswith("v1.35.")
+    assert "taints" not in node["spec"]
+    assert kind("export kubeconfig --kubeconfig other").returncode == 0
+    assert (kind.home / "other").read_text() == kind("get kubeconfig").stdout
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("arguments", "config", "options", "message"),
+    [
+        ("--image kindest/node:v1.28.0", "", "", "but not 1.28"),
+        ("", "", "--nodes 5", "KVCLUSTER_KIND_OPTIONS: No such option"),
+        ("--name ..", "", "", "no valid node name"),
+        ("", "featureGates: {Teleport: true}", "", "Teleport"),
+        ("", "nodes: [{labels: {a: 'no spaces'}}]", "", "Invalid value"),
+        ("", "nodes: [{extraMounts: [{hostPath: /}]}]", "", "--ignore-field extraMounts"),
+    ],
+)
+def test_a_failed_start_leaves_nothing(kind: Kind, arguments: str, config: str, options: str, message: str) -> None:
+    result = kind(f"create cluster --config - {arguments}", HEADER + config, KVCLUSTER_KIND_OPTIONS=options)
+    assert result.returncode == 1
+    assert result.stderr.splitlines()[-1].startswith("ERROR: failed to create cluster: ")
+    assert message in result.stderr
+    assert not kind.list_state()
+    assert not kind.kubeconfig.exists()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "out", "err"),
+    [
+        ("version", 0, "kind v0.31.0+kvcluster ", ""),
+        ("-q version", 0, "0.31.0+kvcluster\n", ""),
+        ("get clusters", 0, "", "No kind clusters found."),
+        ("get nodes -n=a -v 3", 0, "", 'No kind nodes found for cluster "a".'),
+        ("get kubeconfig", 1, "", "ERROR: could not locate any control plane nodes for cluster named 'kind'."),
+        ("get kubeconfig --internal", 1, "", "does not support --internal"),
+        ("load docker-image a", 1, "", 'ERROR: no nodes found for cluster "kind"'),
+        ("export logs", 1, "", 'ERROR: unknown cluster "kind"'),
+        ("build node-image --type source", 1, "", "does not support `kind build`"),
+        ("create", 1, "", "ERROR: Subcommand is required"),
+        ("create cluster --wait 5", 1, "", "--wait"),
+        ("create cluster --name A", 1, "", "'A' is not a valid cluster name"),
+        ("create cluster --name real", 1, "", "probably those of a real kind cluster"),
+        ("delete cluster", 0, "", 'Deleting cluster "kind" ...'),
+        ("delete cluster --name real", 0, "", 'keeps its entries "kind-real"'),
+        ("delete clusters", 1, "", "ERROR: no cluster names provided"),
+    ],
+)
+def test_commands_without_a_cluster(
+    arguments: str, code: int, out: str, err: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:  # fmt: skip
+    kubeconfig = tmp_path / "config"
+    kubeconfig.write_text(REAL_KIND)
+    monkeypatch.setenv("KUBECONFIG", str(kubeconfig))
+    assert main(tmp_path / "state", arguments.split()) == code
+    printed = capsys.readouterr()
+    assert printed.out.startswith(out) if out else not printed.out
+    assert err in printed.err
+    assert kubeconfig.read_text() == REAL_KIND
+
+
+# -- the config file ----------------------------------------------------------------------------------------------------
+
+
+def test_fields_become_flags() -> None:
+    fields = """
+featureGates: {HPAScaleToZero: true}
+runtimeConfig: {batch/v1: "false"}
+networking: {apiServerPort: 6444, serviceSubnet: 10.97.0.0/16, ipFamily: ipv4, disableDefaultCNI: false, dnsSearch: []}
+"""
+    config = read_config((HEADER + fields).encode(), "", "")
+    assert [node.name for node in config.nodes] == ["kind-control-plane"]
+    assert config.unsupported == []
+    assert config.flags == [
+        "--feature-gates=HPAScaleToZero=true",
+        "--runtime-config=batch/v1=false",
+        "--port=6444",
+        "--service-cluster-ip-range=10.97.0.0/16",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        ("", "unknown apiVersion"),
+        ("[", "unable to decode config"),
+        (HEADER + "nodez: []", "field nodez not found in type v1alpha4.Cluster"),
+        (HEADER + "nodes: 3", "field nodes must be a list"),
+        (HEADER + "nodes: [worker]", "must be a mapping"),
+        (HEADER + "nodes: [{role: worker}]", "must have at least one control-plane node"),
+        (HEADER + "nodes: [{role: master}]", '"master" is not a valid node role'),
+        (HEADER + "nodes: [{labels: {a: [b]}}]", "labels.a must be a single value"),
+        (HEADER + "nodes: [{image: 'localhost:5000/node'}]", "names no Kubernetes version"),
+        (HEADER + "nodes: [{image: 'kindest/node:v1.28.15'}]", "but not 1.28"),
+        (HEADER + "nodes: [{image: 'a:v1.34.0'}, {image: 'a:v1.35.0'}]", "not 1.34 and 1.35"),
+        (HEADER + "networking: {disableDefaultCNI: true}", "--ignore-field disableDefaultCNI"),
+    ],
+)
+def test_a_config_that_cannot_be_honoured_is_rejected(content: str, message: str) -> None:
+    def plan() -> None:
+        config = read_config(content.encode(), "", "")
+        check_supported(config, ["extraMounts"])
+        find_version(config)
+
+    with pytest.raises(KindError, match=message):
+        plan()
+
+
+# -- the kubeconfig -----------------------------------------------------------------------------------------------------
+
+
+def test_other_entries_keep_their_text_and_a_symlink_stays(tmp_path: Path) -> None:
+    target, link = tmp_path / "target", tmp_path / "link"
+    target.write_text(REAL_KIND)
+    link.symlink_to(target)
+    add([link], "a")
+    add([link], "a", "https://127.0.0.1:2")
+    merged = yaml.safe_load(target.read_text())
+    assert [entry["cluster"]["server"] for entry in merged["clusters"]][1:] == ["https://127.0.0.1:2"]
+    assert (merged["current-context"], target.stat().st_mode & 0o777) == ("kind-a", 0o600)
+    kubeconfigs.remove_cluster([link], "a")
+    assert target.read_text() == REAL_KIND
+    assert sorted(tmp_path.iterdir()) == [link, target]
+
+
+def test_the_first_existing_file_gets_the_entries_or_else_the_last(tmp_path: Path) -> None:
+    first, second, last = files = [tmp_path / "first", tmp_path / "second", tmp_path / "new" / "last"]
+    add(files, "a")
+    second.write_text(json.dumps({"clusters": None, "contexts": []}))
+    add(files, "b")
+    assert (first.exists(), list_contexts(second), list_contexts(last)) == (False, ["kind-b"], ["kind-a"])
+    kubeconfigs.remove_cluster(files, "a")
+    assert (first.exists(), list_contexts(second), list_contexts(last)) == (False, ["kind-b"], [])
+
+
+@pytest.mark.parametrize("content", [REAL_KIND, "users: [{name: kind-real}]", "clusters: 5", "{", "text"])
+def test_a_file_with_foreign_entries_or_errors_is_neither_changed_nor_hidden(content: str, tmp_path: Path) -> None:
+    first, second = files = [tmp_path / "first", tmp_path / "second"]
+    first.touch()
+    second.write_text(content)
+    with pytest.raises(KindError, match="second"):
+        add(files, "real")
+    assert (first.read_text(), second.read_text()) == ("", content)
+
+
+def test_concurrent_edits_lose_nothing_and_respect_the_lock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = tmp_path / "config"
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda name: add([path], name), "abcd"))
+    assert sorted(list_contexts(path)) == ["kind-a", "kind-b", "kind-c", "kind-d"]
+
+    monkeypatch.setattr(kubeconfigs, "LOCK_TIMEOUT_S", kubeconfigs.LOCK_POLL_S)
+    (tmp_path / "config.lock").touch()
+    with pytest.raises(KindError, match=r"config\.lock exists"):
+        add([path], "e")
+    assert (tmp_path / "config.lock").exists()

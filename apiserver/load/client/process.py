@@ -113,14 +113,15 @@ class ClientProcess:
     async def wait_until(self, is_done: Callable[[], bool], progress: Callable[[], object] = lambda: None) -> bool:
         """Waits for a condition. Returns False after the timeout, or sooner if the client does nothing.
 
-        The client does something if it computes, or if the value of `progress` changes.
+        The client does something if it computes, if it waits for a list, or if the value of `progress` changes. On a busy
+        host, the server has needed over 30 s to encode 50,000 pods in protobuf.
         """
         started_s = active_s = perf_counter()
         last_progress = progress()
         while not is_done():
             await self.tick()
             now_s = perf_counter()
-            if self.usage.is_computing or progress() != last_progress:
+            if self.usage.is_computing or self.watches.in_flight or progress() != last_progress:
                 active_s, last_progress = now_s, progress()
             if now_s - started_s > self._timeout_s or now_s - active_s > PATIENCE_SHARE * self._timeout_s:
                 return is_done()
@@ -171,6 +172,8 @@ class ClientProcess:
         plural = self._copies.resource.plural
         if self.watches.has_watched:
             return f"the client has not read all {plural} from its watch within {waited_s:.0f} s"
+        if self.watches.in_flight:
+            return f"the fake cluster has not answered the client's list of {plural} within {waited_s:.0f} s; raise --timeout"
         if self.requests.missing_rules:
             reason = f"a request was denied: {next(iter(self.requests.missing_rules))}"
         elif self.watches.unselected:

@@ -156,6 +156,7 @@ class WatchFollower:
         first_request_s: When the client has first asked for the copies, or None.
         listed_s: When it was last sent all copies, or None.
         unselected: The URL of a watch of the resource that does not select the copies, or "".
+        in_flight: The lists and watches whose response the server is still preparing.
         on_first_request: Called before that first request is served.
     """
 
@@ -164,6 +165,7 @@ class WatchFollower:
         self.first_request_s: float | None = None
         self.listed_s: float | None = None
         self.unselected = ""
+        self.in_flight = 0
         self.on_first_request: Callable[[], None] = lambda: None
         self._supervisor = supervisor
         self._copies = copies
@@ -237,7 +239,11 @@ class WatchFollower:
         if self.first_request_s is None:
             self.first_request_s = perf_counter()
             self.on_first_request()
-        response = await serve(request)
+        self.in_flight += 1
+        try:
+            response = await serve(request)
+        finally:
+            self.in_flight -= 1
         if response.status != HTTPStatus.OK or response.is_lost:
             return response
         if info.verb == "list":

@@ -36,6 +36,10 @@ Causes = Iterable[Cause]
 """The field errors of a value. Most validation functions yield them."""
 
 
+_DETAIL_FIELDS = ("name", "group", "kind", "uid", "causes", "retryAfterSeconds")
+"""The fields of metav1.StatusDetails, in their order."""
+
+
 class StatusError(Exception):
     """An error response from the API server, with the fields of its Status object.
 
@@ -70,7 +74,8 @@ class StatusError(Exception):
         """Converts the error to a Status object.
 
         Returns:
-            The Status object, as the server sends it in a response body.
+            The Status object, as the server sends it in a response body. Its fields are in the order of Go's struct,
+            because some clients compare the body as a string.
         """
         status: dict[str, Any] = {
             "kind": "Status",
@@ -79,12 +84,13 @@ class StatusError(Exception):
             "status": "Failure",
             "message": self.message,
             "reason": self.reason,
-            "code": self.code,
         }
         if not self.reason:
             del status["reason"]  # some errors have none
         if self.details is not None:
-            status["details"] = self.details
+            known = {field: self.details[field] for field in _DETAIL_FIELDS if field in self.details}
+            status["details"] = known | self.details
+        status["code"] = self.code
         return status
 
 

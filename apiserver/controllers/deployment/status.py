@@ -62,10 +62,13 @@ def build_status(deployment: Object, new: Object | None, old: Objects, now_s: fl
     """Computes the status during and after a rollout."""
     status = calculate_status(deployment, new, old, now_s)
     _update_progressing(deployment, new, status, now_s)
+    reported = find_condition(deployment, "ReplicaFailure") or {}
     conditions = [condition for condition in status["conditions"] if condition["type"] != "ReplicaFailure"]
     for replica_set in [*([new] if new is not None else []), *old]:
         failure = find_condition(replica_set, "ReplicaFailure")
         if failure is not None and failure.get("status") == "True":
+            if reported.get("reason") == failure.get("reason") and reported.get("status") == "True":
+                return status  # the condition keeps its message and its position
             conditions.append({**failure, "lastUpdateTime": failure.get("lastTransitionTime")})
             break
     status["conditions"] = conditions
@@ -75,9 +78,15 @@ def build_status(deployment: Object, new: Object | None, old: Objects, now_s: fl
 def set_deployment_condition(
     status: Object, type: str, value: str, reason: str, message: str, now_s: float, **fields: str
 ) -> None:
-    """Sets a condition in the status, in place. `fields` are additional fields of the condition."""
+    """Sets a condition in the status, in place. `fields` are additional fields of the condition.
+
+    Unlike other controllers, upstream's moves a changed condition to the end. So a Deployment starts with
+    [Progressing, Available], and has [Available, Progressing] when it is rolled out.
+    """
     condition = {"type": type, "status": value, "reason": reason, "message": message, **fields}
-    set_condition(status, condition, format_time(now_s), "lastUpdateTime")
+    is_changed = set_condition(status, condition, format_time(now_s), "lastUpdateTime")
+    if is_changed or "lastUpdateTime" in fields:  # progress within the same second is a change, too
+        status["conditions"] = sorted(status["conditions"], key=lambda other: other["type"] == type)
 
 
 def sync_paused_condition(deployment: Object, now_s: float) -> bool:

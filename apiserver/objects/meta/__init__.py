@@ -77,6 +77,7 @@ from apiserver.objects.meta.codec import (
     reencode,
     shorten_floats,
     shrink_to_fit,
+    sorted_copy,
     sorted_json,
     summarize_body,
 )

@@ -213,6 +213,11 @@ def deep_copy(obj: Any) -> Any:
     return orjson.loads(orjson.dumps(obj))
 
 
+def sorted_copy(obj: Any) -> Any:
+    """Copies decoded JSON, and sorts the keys at every level, as Go does when it encodes an object without a Go type."""
+    return orjson.loads(orjson.dumps(obj, option=orjson.OPT_SORT_KEYS))
+
+
 def decode_json(body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_BYTES) -> Decoded:
     """Parses a request body that must be a JSON object. Errors name `kind` as the expected kind.
 

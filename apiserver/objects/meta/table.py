@@ -71,7 +71,11 @@ def _row(obj: dict[str, Any], cells: list[Any], include_object: str) -> dict[str
 
 def partial_object(obj: dict[str, Any]) -> dict[str, Any]:
     """Returns the PartialObjectMetadata of an object."""
-    return {"kind": "PartialObjectMetadata", "apiVersion": API_VERSION, "metadata": obj.get("metadata") or {}}
+    metadata = obj.get("metadata") or {}
+    for field in ("labels", "annotations"):  # the maps of a custom resource are sorted only in its JSON
+        if len(metadata.get(field) or ()) > 1:
+            metadata = {**metadata, field: dict(sorted(metadata[field].items()))}
+    return {"kind": "PartialObjectMetadata", "apiVersion": API_VERSION, "metadata": metadata}
 
 
 def partial_object_list(objects: Iterable[dict[str, Any]], metadata: dict[str, Any]) -> dict[str, Any]:

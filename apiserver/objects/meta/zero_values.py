@@ -5,6 +5,8 @@ the tag `omitempty`, which has no effect on structs, times and quantities. The d
 functions here add them to objects that the server has built or changed. They do not change their arguments, and their
 results share all complete subtrees with them.
 
+Go also writes the keys of a map in sorted order, which a client in Python sees. The same functions sort them.
+
     with_zero_values({"name": "c"}, find_type("core.v1.Container"))        # {"name": "c", "resources": {}}
 
 Upstream: encoding/json, and the generated protobuf code of k8s.io/api.
@@ -22,17 +24,20 @@ _NOTHING: Object = {}
 
 
 class _Plan(NamedTuple):
-    """The places in a struct that can lack a zero value. Other fields are not visited.
+    """The places in a struct that can lack a zero value, or have an unsorted map. Other fields are not visited.
 
     Attributes:
         nested: For each field that contains such a struct: its plan, and whether the field is a STRUCT, LIST or MAP.
+        maps: The fields that are maps.
         collections: The lists and maps that are always present.
         present: The fields that are always present.
-        visited: The names in `nested` and `collections`. A struct with all of `present` and none of these is complete.
+        visited: The names in `nested`, `maps` and `collections`. A struct with all of `present` and none of these is
+            complete.
     """
 
     type: Type
     nested: dict[str, tuple[_Plan, str]]
+    maps: frozenset[str]
     collections: tuple[str, ...]
     present: frozenset[str]
     visited: frozenset[str]
@@ -57,13 +62,13 @@ def after_protobuf(obj: Object, type_: Type, known: Object | None = None) -> Obj
 
 
 def _complete(obj: Object, plan: _Plan, drops_empty: bool, known: Object) -> Object:
-    type_, nested, collections, _, _ = plan
+    type_, nested, maps, collections, _, _ = plan
     result = obj
     for name in obj:
         if name in nested and (value := obj[name]) is not None and value is not known.get(name):
             inner, kind = nested[name]
             completed: Any = value
-            _, _, _, present, visited = inner  # hot path: most structs need no call
+            _, _, _, _, present, visited = inner  # hot path: most structs need no call
             if kind is STRUCT:
                 if not visited.isdisjoint(value) or (present and not present <= value.keys()):
                     completed = _complete(value, inner, drops_empty, _NOTHING)
@@ -76,6 +81,8 @@ def _complete(obj: Object, plan: _Plan, drops_empty: bool, known: Object) -> Obj
                         completed[key] = completed_item
             if completed is not value:
                 result = {**result, name: completed}
+        if name in maps and (value := result[name]) and len(value) > 1 and (keys := sorted(value)) != list(value):
+            result = {**result, name: {key: value[key] for key in keys}}
     for name in type_.present:
         if name not in obj:
             result = {**result, name: type_.zero_of(name)}
@@ -88,14 +95,21 @@ def _complete(obj: Object, plan: _Plan, drops_empty: bool, known: Object) -> Obj
 
 @cache
 def _find_plan(type_: Type) -> _Plan | None:
-    """Returns the plan of a struct, or None if neither it nor any struct in it has a field that is always present."""
+    """Returns the plan of a struct, or None if neither it nor any struct in it has a map or a field that is always present."""
     nested = {}
+    recursive = []
     for name, field in type_.fields.items():
         inner = field.type.item or field.type
-        # The only recursive type is the schema in a CRD, which has no zero values.
-        if inner.kind is STRUCT and inner is not type_ and (plan := _find_plan(inner)) is not None:
+        if inner is type_:  # the only recursive type is the schema in a CRD
+            recursive.append(name)
+        elif inner.kind is STRUCT and (plan := _find_plan(inner)) is not None:
             nested[name] = plan, field.type.kind
     collections = tuple(name for name in type_.present if type_.fields[name].type.kind in (LIST, MAP))
-    if not nested and not type_.present:
+    maps = frozenset(name for name, field in type_.fields.items() if field.type.kind is MAP)
+    if not nested and not maps and not type_.present:
         return None
-    return _Plan(type_, nested, collections, frozenset(type_.present), frozenset((*nested, *collections)))
+    visited = frozenset((*nested, *recursive, *maps, *collections))
+    plan = _Plan(type_, nested, maps, collections, frozenset(type_.present), visited)
+    for name in recursive:
+        nested[name] = plan, type_.fields[name].type.kind
+    return plan

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from apiserver.errors import PatchError, StatusError, internal_error
 from apiserver.objects.kinds import Resource
-from apiserver.objects.meta import Object, json_patch, parse_json, split_api_version, with_zero_values
+from apiserver.objects.meta import Object, json_patch, parse_json, split_api_version, sorted_copy, with_zero_values
 from apiserver.server.admission.chain import CONNECT, Attributes
 from apiserver.server.admission.kinds import body_type, request_kind
 
@@ -64,6 +64,8 @@ def as_review_object(attributes: Attributes, obj: Object | None, version: Resour
     """Returns an object as webhooks receive it. `obj` must be in `version`."""
     if obj is None or attributes.operation == CONNECT:
         return obj
+    if version.is_custom and attributes.subresource != "scale":
+        return sorted_copy(obj)
     return with_zero_values(obj, body_type(version, attributes.subresource))
 
 

@@ -211,7 +211,8 @@ class ApiAggregator:
         match [segment for segment in request.path.split("/") if segment]:
             case ["apis"] if "APIGroupDiscoveryList" in request.headers.get("accept", ""):
                 document = add_discovery(await _read(own, "/apis", AGGREGATED_MEDIA_TYPE), extensions, self._priorities)
-                return Response(200, {"Content-Type": AGGREGATED_MEDIA_TYPE, "Vary": "Accept"}, encode(document))
+                headers = {"Content-Type": AGGREGATED_MEDIA_TYPE, "Vary": "Accept"}
+                return Response(200, headers, encode(document) + b"\n")
             case ["apis"]:
                 return object_response(request, await self._list_groups(own, extensions))
             case ["apis", group] if any(extension.group == group for extension in extensions):

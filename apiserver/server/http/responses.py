@@ -1,5 +1,7 @@
 """Responses: objects, lists and errors in the negotiated format.
 
+As in kube-apiserver, compact JSON ends with a newline, and indented JSON does not.
+
 The JSON of an object is its stored bytes. Its protobuf message is encoded once and cached with it, for all responses and watches.
 
 Upstream: apiserver/pkg/endpoints/handlers/responsewriters.
@@ -26,6 +28,7 @@ from apiserver.objects.meta import (
     build_table,
     decode_yaml,
     encode,
+    encode_sorted,
     encode_yaml,
     offload,
     partial_object,
@@ -251,7 +254,7 @@ class Responder:
         elif form != OBJECT:
             body = encode_form(self.format, as_partial_object(form, stored.obj))
         elif media == JSON:
-            body = stored.encoded
+            body = stored.encoded + b"\n"
         elif media == PROTOBUF:
             body = wrap(resource.api_version, resource.kind, protobuf_message(resource, stored))
         else:
@@ -298,7 +301,8 @@ class Responder:
                 {**_list_head(resource, metadata), "items": [_item(resource, stored) for stored in items]}
             )
         else:
-            body = encode(_list_head(resource, metadata))[:-1] + _list_tail(resource, items)
+            head, tail = _frame_json_list(resource, metadata)
+            body = b"".join((head, b",".join(_encode_items(resource, items)), tail))
         return Response(200, self._headers, body)
 
     def _check_list_form(self) -> None:
@@ -337,9 +341,11 @@ class Responder:
                 if form == OBJECT and media == PROTOBUF:
                     await encode_messages(resource, page.items)
                 return await offload(self.encoding_cost(page.items), self.list, page.items, metadata)
-            cached = _list_tail(resource, page.items), len(page.items)
+            cached = _join_items(resource, page.items), len(page.items)
             shared.put(resource, *cached)
-        head = encode(_list_head(resource, metadata))[:-1]
+        head, tail = _frame_json_list(resource, metadata)
+        if resource.is_custom:  # the metadata follows the items, and differs from one response to the next
+            return Response(200, self._headers, b"".join((head, cached[0], tail)))
         return Response(200, self._headers, head, rest=cached[0])
 
     async def _chunked_list(self, page: Page, metadata: Object) -> Response:
@@ -383,8 +389,9 @@ class Responder:
             before, _, tail = empty.partition(name + b" []\n")
             head, separator = before + name + b"\n", b""
         else:
-            tail = b"\n  ]\n}" if is_indented else b"]}"
-            head, separator = empty[: empty.rindex(b"]")], b","
+            end = empty.rindex(b"]")
+            head, separator = empty[:end], b","
+            tail = b"\n  " + empty[end:] if is_indented else empty[end:]
         is_quick = form == OBJECT and media == JSON and not is_indented
         return Encoding(head, encode_batch, separator, tail, CHUNK_BYTES if is_quick else SLOW_CHUNK_BYTES)
 
@@ -447,13 +454,19 @@ def _encode_items(resource: Resource, items: Sequence[Stored]) -> list[bytes]:
     ]
 
 
-def _list_tail(resource: Resource, items: Sequence[Stored]) -> bytes:
-    """Encodes the items of a list in JSON, with the closing brackets."""
-    if not items:
-        return b',"items":[]}'
-    encoded_items = _encode_items(resource, items)
-    encoded_items[0] = b',"items":[' + encoded_items[0]
-    encoded_items[-1] += b"]}"
+def _frame_json_list(resource: Resource, metadata: Object) -> tuple[bytes, bytes]:
+    """Returns the JSON before and after the items of a list. A list of custom resources is a Go map, with sorted keys."""
+    empty = {**_list_head(resource, metadata), "items": []}
+    encoded = encode_sorted(empty) if resource.is_custom else encode(empty)
+    end = encoded.rindex(b"]")  # ListMeta has no brackets
+    return encoded[:end], encoded[end:] + b"\n"
+
+
+def _join_items(resource: Resource, items: Sequence[Stored]) -> bytes:
+    """Returns the part of a JSON list that responses share: the items, and the tail unless it has the metadata."""
+    encoded_items = _encode_items(resource, items) or [b""]
+    if not resource.is_custom:
+        encoded_items[-1] += b"]}\n"
     return b",".join(encoded_items)
 
 
@@ -533,7 +546,12 @@ def encode_as(media: str, obj: Object) -> bytes:
     """Encodes an object that has its own apiVersion and kind. Raises KeyError if it has no protobuf message."""
     if media == PROTOBUF:
         return encode_object(message_name(obj.get("apiVersion", "v1"), obj["kind"]), obj)
-    return encode_yaml(obj) if media == YAML else encode(obj)
+    if media == YAML:
+        return encode_yaml(obj)
+    encoded = encode(obj)
+    if obj.get("kind") == "Status":  # Go escapes these characters everywhere, but only errors are compared as strings
+        encoded = encoded.replace(b"<", rb"\u003c").replace(b">", rb"\u003e").replace(b"&", rb"\u0026")
+    return encoded + b"\n"
 
 
 def message_name(api_version: str, kind: str) -> str:

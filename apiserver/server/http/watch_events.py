@@ -11,7 +11,7 @@ from collections.abc import Hashable, Mapping
 
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource
-from apiserver.objects.meta import Object, build_table, encode, partial_object, with_zero_values
+from apiserver.objects.meta import Object, build_table, encode, partial_object, sorted_copy, with_zero_values
 from apiserver.objects.protobuf import encode_message, watch_frame, wrap
 from apiserver.server.http.media import OBJECT, PROTOBUF, TABLE, ResponseFormat, in_requested_version
 from apiserver.server.http.responses import encode_as, parse_include_object, protobuf_message
@@ -119,7 +119,9 @@ def encode_bookmark(resource: Resource, revision: int, format: ResponseFormat, *
         }
     elif format.form != OBJECT:
         obj = partial_object(obj)
-    elif not resource.is_custom:  # it has no zero values, and the hub of its versions has no schema
+    elif resource.is_custom:  # it has no zero values, and its keys are sorted
+        obj = sorted_copy(obj)
+    else:
         obj = with_zero_values(obj, resource.schema)
     if format.form == OBJECT and format.media == PROTOBUF:
         message = encode_message(resource.schema_name, obj)

@@ -46,7 +46,8 @@ class RecentEvents:
         key = metadata.get("namespace", ""), metadata["name"], metadata["resourceVersion"]
         stored = self._objects.get(key)
         if stored is None:
-            stored = self._objects[key] = Stored(b"", encode_value(obj), int(metadata["resourceVersion"]))
+            value = encode_value(obj, is_custom=True)
+            stored = self._objects[key] = Stored(b"", value, int(metadata["resourceVersion"]))
             if len(self._objects) > MAX_RECENT_EVENTS:
                 self._objects.pop(next(iter(self._objects))).drop_views()
         return stored

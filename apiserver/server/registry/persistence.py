@@ -18,7 +18,7 @@ from weakref import WeakValueDictionary
 from apiserver.errors import conflict, too_large
 from apiserver.features import FeatureSet
 from apiserver.objects.kinds import Catalog, Resource
-from apiserver.objects.meta import Object, check_deadline, deep_copy, encode, without_deadline
+from apiserver.objects.meta import Object, check_deadline, deep_copy, encode, encode_sorted, without_deadline
 from apiserver.server.admission import EMPTY_VALUES, Attributes, RelatedUpdate, Step, WriteOptions
 from apiserver.server.registry import deletion
 from apiserver.server.registry.leases import Leases
@@ -138,21 +138,21 @@ class Persistence(ServedResources):
         obj = attributes.obj if resource.hub is None else await self.to_stored(resource, attributes.obj)
         if old is not None and deletion.is_ready_for_removal(resource, obj):
             is_removed = options.dry_run or await self._remove(resource, old, obj) is not None
-            return Stored(old.key, encode_value(obj), old.revision) if is_removed else None
+            return Stored(old.key, encode_value(obj, resource.is_custom), old.revision) if is_removed else None
         obj = resource.as_stored(obj, attributes.old if old is before else None)
         raw_texts = choose_texts(self, attributes, obj, before) if resource.raw_field else None
         if old is None:
             if options.dry_run:
                 store = self.store(resource)
                 is_taken = await store.find(namespace, name) is not None
-                return None if is_taken else _unstored(store.key(namespace, name), obj, sent_version)
+                return None if is_taken else _unstored(resource, store.key(namespace, name), obj, sent_version)
         else:
             decoded = attributes.old if old is before else None  # because `old.obj` may have to decode it again
             # A write would wake every watcher, and a controller that writes on each event would never rest.
             if is_unchanged(obj, decoded or old.obj):
                 return old
             if options.dry_run:
-                return Stored(old.key, encode_value(obj), old.revision)
+                return Stored(old.key, encode_value(obj, resource.is_custom), old.revision)
         return await self._write(
             resource,
             namespace,
@@ -174,7 +174,7 @@ class Persistence(ServedResources):
         if resource.hub is not None:
             obj = await self.to_stored(resource, deep_copy(obj))
         if attributes.options.dry_run:
-            return Stored(old.key, encode_value(obj), old.revision)
+            return Stored(old.key, encode_value(obj, resource.is_custom), old.revision)
         raw_texts = find_texts(old.value, resource.raw_field.path) if resource.raw_field else None
         return await self._write(
             resource, attributes.namespace, attributes.name, old, obj, needs_owners=False, raw_texts=raw_texts
@@ -221,7 +221,7 @@ class Persistence(ServedResources):
         if cache is None:  # hot path: the usual case makes no call
             cache = self._find_cache(resource)
         try:
-            value = encode_value(with_texts(obj, raw_texts) if raw_texts else obj)
+            value = encode_value(with_texts(obj, raw_texts) if raw_texts else obj, resource.is_custom)
             if cache is not None:
                 # Before the write, because the store watch may deliver the event before the response arrives.
                 cache.expect(key, value, obj)
@@ -248,9 +248,10 @@ class Persistence(ServedResources):
         return stored
 
 
-def _unstored(key: bytes, obj: Object, sent_version: str) -> Stored:
+def _unstored(resource: Resource, key: bytes, obj: Object, sent_version: str) -> Stored:
     """Returns the result of a create in a dry run, which repeats the resourceVersion that was sent, even an invalid one."""
     revision = revision_or_zero(sent_version)
     if revision or not sent_version:
-        return Stored(key, encode_value(obj), revision)
-    return Stored(key, encode({**obj, "metadata": {**obj["metadata"], "resourceVersion": sent_version}}), 0)
+        return Stored(key, encode_value(obj, resource.is_custom), revision)
+    obj = {**obj, "metadata": {**obj["metadata"], "resourceVersion": sent_version}}
+    return Stored(key, encode_sorted(obj) if resource.is_custom else encode(obj), 0)

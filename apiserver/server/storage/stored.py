@@ -14,6 +14,7 @@ Upstream: apiserver/pkg/storage/cacher/caching_object.go.
 
 from __future__ import annotations
 
+import re
 import weakref
 from collections import deque
 from collections.abc import Callable, Hashable
@@ -26,18 +27,27 @@ from kvcluster.support.encoding.packed import Packed
 
 _FIRST: Object = {"kind": "", "apiVersion": "", "metadata": None}
 _METADATA = b'"metadata":{'
+_BUILTIN_START = b'{"kind":'
+"""How the value of a built-in object starts. That of a custom resource cannot, because `apiVersion` sorts before `kind`."""
+_LAST_UID = re.compile(rb',"uid":"[^"]*"\}(?:\}|,")')
+"""Matches the field `uid` at the end of a JSON object that is no list item, such as the metadata of a custom resource."""
 _MARGIN = 5
 """The nesting levels reserved below orjson's limit, because lists, tables and webhook reviews wrap a stored object."""
 
 
-def encode_value(obj: Object) -> bytes:
-    """Returns the bytes to store: JSON without the resourceVersion, with kind, apiVersion and metadata first.
+def encode_value(obj: Object, is_custom: bool = False) -> bytes:
+    """Returns the bytes to store: JSON without the resourceVersion.
+
+    A built-in object starts with kind, apiVersion and metadata. A custom resource consists of Go maps, so all of its keys
+    are sorted.
 
     Raises TypeError for an object with more than about 240 levels of nesting.
     """
     metadata = obj["metadata"]
     if "resourceVersion" in metadata:
         metadata = {key: value for key, value in metadata.items() if key != "resourceVersion"}
+    if is_custom:
+        return orjson.dumps([[[[[{**obj, "metadata": metadata}]]]]], option=orjson.OPT_SORT_KEYS)[_MARGIN:-_MARGIN]
     ordered = {**_FIRST, **obj, "metadata": metadata}
     return orjson.dumps([[[[[ordered]]]]])[_MARGIN:-_MARGIN]  # slicing copies the bytes, as `shrink_to_fit` does
 
@@ -165,6 +175,8 @@ class Stored:
         value = self.value
         if not self.revision:
             return value
+        if not value.startswith(_BUILTIN_START):
+            return self._splice_sorted(value)
         offset = value.find(_METADATA)
         # Splicing is safe only if `"metadata":{` is at the top level, that is, after a single opening brace.
         if offset < 0 or value.count(b"{", 0, offset) != 1:
@@ -172,6 +184,15 @@ class Stored:
         offset += len(_METADATA)
         comma = b"" if value[offset : offset + 1] == b"}" else b","
         return b'%b"resourceVersion":"%d"%b%b' % (value[:offset], self.revision, comma, value[offset:])
+
+    def _splice_sorted(self, value: bytes) -> bytes:
+        """Inserts the resourceVersion into a custom resource: before `uid`, the last of the sorted keys of its metadata."""
+        found = _LAST_UID.search(value)
+        # With a second match, such as a reference in the spec, only a parser can tell which one is in the metadata.
+        if found is None or _LAST_UID.search(value, found.start() + 1) or value.find(_METADATA, 0, found.start()) < 0:
+            return shrink_to_fit(orjson.dumps(self._obj or self.decode(), option=orjson.OPT_SORT_KEYS))
+        offset = found.start()
+        return b'%b,"resourceVersion":"%d"%b' % (value[:offset], self.revision, value[offset:])
 
     @property
     def obj(self) -> Object:
@@ -289,7 +310,7 @@ class Stored:
         """Caches and returns the object in another version, replacing an earlier conversion."""
         if self._views is None:
             self._views = {}
-        value = encode_value(obj)
+        value = encode_value(obj, is_custom=not self.value.startswith(_BUILTIN_START))
         # Versions of a custom resource are usually equal; then they share this object. None avoids a reference cycle.
         view = self._views[key] = None if value == self.value else Stored(self.key, value, self.revision, self)
         return view or self

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Mapping
 from typing import Annotated, Literal, NamedTuple
 
+from apiserver.delays import Delays
 from apiserver.features import DEFAULT_VERSION, RELEASES, FeatureSet, KubernetesVersion, find_features, parse_gates
 from kvcluster.support.configuration.go_flags import parse_int
 from kvcluster.support.configuration.settings import DURATION, LIST, Flag, FlagCodec, repr_non_defaults, split_list
@@ -268,6 +269,12 @@ class ApiServerConfig(NamedTuple):
         tuple[str, ...],
         Flag("API versions and resources to enable or disable, separated by commas, such as batch/v1=false.", LIST),
     ] = ()
+    delays: Annotated[
+        Delays,
+        Flag(
+            "With realistic, effects take as long as in Kubernetes, such as 5 s for deleting a namespace. It finds missing waits."
+        ),
+    ] = "fast"
     compaction_interval_s: Annotated[
         float,
         Flag(

@@ -15,6 +15,7 @@ from apiserver.cli.options import RuntimeOptions, SchedulerOptions, UpOptions
 from apiserver.cli.serve_command import main_serve
 from apiserver.cli.serve_flags import ComponentOptions
 from apiserver.config import KUBERNETES_VERSION, PATIENCE_S
+from apiserver.delays import DELAY_TABLES, Delays
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
 from kvcluster.cli.click_flags import (
     PASS_ON_UNKNOWN,
@@ -44,6 +45,12 @@ feature_gates_option = list_option(
     "--feature-gates",
     default="",
     help="Feature gates to set, separated by commas. Use the same ones as for the API server.",
+)
+delays_option = option(
+    "--delays",
+    type=click.Choice(list(DELAY_TABLES)),
+    default="fast",
+    help="With realistic, namespaces and simulated pods take as long as in Kubernetes.",
 )
 leader_elect_option = option(
     "--leader-elect", is_flag=True, help="Elect a leader, so that only one of several instances works at a time."
@@ -621,6 +628,7 @@ def simulate(
 )
 @leader_elect_option
 @feature_gates_option
+@delays_option
 @log_level_option
 def controllers_(
     kubeconfig: Path,
@@ -631,6 +639,7 @@ def controllers_(
     service_account_private_key_file: Path | None,
     leader_elect: bool,
     feature_gates: str,
+    delays: Delays,
     log_level: str,
 ) -> None:
     """Run only the controllers, for an existing API server."""
@@ -639,7 +648,14 @@ def controllers_(
     files = SigningFiles(cluster_signing_cert_file, cluster_signing_key_file, service_account_private_key_file)
     sys.exit(
         run_controllers(
-            kubeconfig, controllers, cloud, files, log_level, leader_elect=leader_elect, feature_gates=feature_gates
+            kubeconfig,
+            controllers,
+            cloud,
+            files,
+            log_level,
+            leader_elect=leader_elect,
+            feature_gates=feature_gates,
+            delays=delays,
         )
     )
 
@@ -662,6 +678,7 @@ def controllers_(
 @devices_option
 @control_socket_option
 @feature_gates_option
+@delays_option
 @log_level_option
 def nodes(
     kubeconfig: Path,
@@ -673,6 +690,7 @@ def nodes(
     devices: tuple[str, ...],
     control_socket: Path | None,
     feature_gates: str,
+    delays: Delays,
     log_level: str,
 ) -> None:
     """Run only nodes, for an existing API server."""
@@ -690,6 +708,7 @@ def nodes(
             control_socket,
             log_level,
             feature_gates=feature_gates,
+            delays=delays,
         )
     )
 

@@ -12,6 +12,7 @@ from apiserver.client import Client, load_kubeconfig
 from apiserver.cluster import check_cloud
 from apiserver.controllers import ControllerManager, choose_controllers
 from apiserver.controllers.clouds import simulated_cloud
+from apiserver.delays import Delays
 from apiserver.server.auth import KeyFileError, SigningKeys, issue_for_secret
 from kvcluster.cli.running import UsageError
 from kvcluster.support.configuration.settings import split_list
@@ -58,6 +59,7 @@ def run_controllers(
     *,
     leader_elect: bool = False,
     feature_gates: str = "",
+    delays: Delays = "fast",
 ) -> int:
     """Runs the controllers and returns the exit code. `cloud` is "simulated" or "none"."""
 
@@ -75,7 +77,7 @@ def run_controllers(
         features = await read_server_features(client, feature_gates)
         manager = ControllerManager(
             client, names=split_list(names), root_ca=root_ca, signing=signing, sign_account_token=sign_account_token,
-            others=cloud_controllers, version=features.version, feature_gates=features.overrides,
+            others=cloud_controllers, version=features.version, feature_gates=features.overrides, delays=delays,
         )  # fmt: skip
         await run_with_leader_election(client, "kube-controller-manager", leader_elect, manager.run)
 

@@ -46,7 +46,7 @@ UP = {
     "Common options": "nodes apply detach kubernetes-version runtime kubeconfig port log-level help",
     "Nodes, scheduler and controllers": "devices runtime-socket scheduler-plugin scheduler-config controllers cloud",
     "Data and processes": "data-dir from-snapshot members processes state-dir",
-    "Tests and scripts": "test-api time seed json ready-file exit-with-stdin",
+    "Tests and scripts": "test-api time delays seed json ready-file exit-with-stdin",
     "Addresses": "host store-port",
     **_API_SERVER,
 }
@@ -63,7 +63,7 @@ SERVE = {
     "Connection to the store": "etcd-cafile etcd-certfile etcd-keyfile etcd-prefix",
     "Addresses": "host bind-address secure-port",
     "Other components": "controllers nodes node-metrics default-service-accounts control-socket",
-    "Tests": "test-api time envtest",
+    "Tests": "test-api time delays envtest",
     **_API_SERVER,
 }
 

@@ -14,6 +14,7 @@ from apiserver.cli.clients import read_server_features, run_client
 from apiserver.cli.running import fail, lock_names
 from apiserver.client import Client, is_ready, wait_for
 from apiserver.cluster import NodeControl, check_runtime, find_free_nodes, serve_control
+from apiserver.delays import Delays
 from apiserver.errors import ignoring
 from apiserver.nodes.simulated import DeviceSource, Fleet, add_rules
 from kvcluster.cli.running import UsageError
@@ -38,6 +39,7 @@ def run_nodes(
     devices: Sequence[str], control_socket: Path | None, log_level: str,
     *,
     feature_gates: str = "",
+    delays: Delays = "fast",
 ) -> int:  # fmt: skip
     """Runs the nodes and returns the exit code.
 
@@ -77,6 +79,7 @@ def run_nodes(
                     devices=source,
                     version=features.version,
                     feature_gates=features.overrides,
+                    delays=delays,
                 )
                 if rules is not None:
                     try:

@@ -289,6 +289,7 @@ class BuiltinComponents:
             others=controllers,
             version=features.version,
             feature_gates=features.overrides,
+            delays=self.server.config.delays,
         )
         return self._manager
 
@@ -325,6 +326,7 @@ class BuiltinComponents:
             renew_leases=self._renew_leases,
             version=features.version,
             feature_gates=features.overrides,
+            delays=self.server.config.delays,
         )
         return self.fleet
 

@@ -237,11 +237,12 @@ class SupervisedCluster:
             self._supervised.append(asyncio.create_task(self._wait_exited(server)))
             if self._scheduler_args is not None:
                 self._supervise("scheduler", *self._scheduler_args)
+            delays = f"--delays={self._server.delays}"
             if self._controllers:
-                flags = f"--controllers={self._controllers}", f"--cloud={self._cloud}"
+                flags = f"--controllers={self._controllers}", f"--cloud={self._cloud}", delays
                 self._supervise("controllers", *flags, *self._signing_args())
             if self._nodes:
-                nodes = ["--first", "0", "--count", str(self._nodes), "--runtime", self._runtime]
+                nodes = ["--first", "0", "--count", str(self._nodes), "--runtime", self._runtime, delays]
                 nodes += ["--host="]  # no TCP address: the API server uses the kubelets' Unix sockets
                 nodes += [f"--devices={source}" for source in self._devices]
                 self._supervise("nodes", *nodes, f"--control-socket={self._socket('nodes')}")

@@ -25,8 +25,9 @@ from apiserver.client import (
     WorkQueue,
     key_of,
 )
+from apiserver.delays import Delays
 from apiserver.errors import ignoring
-from apiserver.objects.meta import format_time
+from apiserver.objects.meta import build_conditions_patch, format_time
 
 
 class Resumption(NamedTuple):
@@ -57,6 +58,8 @@ class ControllerContext(NamedTuple):
     sign_account_token: Callable[[Object, str], str] | None = None
     # Set if a fake cluster builds a built-in controller on demand, after its own start.
     resumption: Resumption | None = None
+    # Whether the controllers wait where those of Kubernetes do.
+    delays: Delays = "fast"
 
     def with_user_agent(self, user_agent: str) -> ControllerContext:
         """Returns a context whose requests carry this user agent."""
@@ -284,4 +287,4 @@ async def mark_disrupted(client: Client, pod: Object, reason: str, message: str,
     }
     if pod["metadata"].get("generation"):
         condition["observedGeneration"] = pod["metadata"]["generation"]
-    await patch_status(client, "pods", pod, {**status, "conditions": [condition]})
+    await patch_status(client, "pods", pod, {**status, **build_conditions_patch(pod, [condition])})

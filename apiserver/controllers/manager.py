@@ -30,6 +30,7 @@ from apiserver.client import (
 )
 from apiserver.controllers.catalog import Factory, choose_controllers
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
+from apiserver.delays import Delays
 from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from kvcluster.support.configuration.argument_types import checked
@@ -53,6 +54,7 @@ class ControllerManager:
         others: Factories of additional controllers by name. Use it to pass extra arguments, such as a cloud provider.
         version: The Kubernetes version to behave like, which should be that of the API server.
         feature_gates: The feature gates that differ from the defaults of that version.
+        delays: With "realistic", a deleted namespace stays for five seconds, as in Kubernetes.
 
     Raises:
         ValueError: A controller name is unknown.
@@ -80,6 +82,7 @@ class ControllerManager:
         others: Mapping[str, Callable[[ControllerContext], Controller]] = {},
         version: KubernetesVersion = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
+        delays: Delays = "fast",
     ) -> None:
         clock = clock if clock is not None else LoopClock()
         self._informers = InformerFactory(client, clock)
@@ -88,7 +91,7 @@ class ControllerManager:
         self._features = find_features(version, feature_gates)
         self.recorders: list[EventRecorder] = []
         self._context = ControllerContext(
-            client, self._informers, clock, self._recorder, root_ca, signing, sign_account_token
+            client, self._informers, clock, self._recorder, root_ca, signing, sign_account_token, delays=delays
         )
         self._added: asyncio.Queue[tuple[str, list[Informer]]] = asyncio.Queue()
         chosen = {**choose_controllers(names), **others}

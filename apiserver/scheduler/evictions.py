@@ -9,6 +9,7 @@ import logging
 
 from apiserver.client import Client, EventRecorder
 from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.objects.meta import build_conditions_patch
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.reports import build_condition
 from kvcluster.support.timing.clock import Clock
@@ -26,7 +27,8 @@ async def evict(
         victim, "DisruptionTarget", "True", "PreemptionByScheduler", condition_message, clock.now_s()
     )
     try:
-        await client.patch_status("pods", key.name, {"status": {"conditions": [condition]}}, namespace=key.namespace)
+        patch = {"status": build_conditions_patch(victim.pod, [condition])}
+        await client.patch_status("pods", key.name, patch, namespace=key.namespace)
         await client.delete("pods", key.name, key.namespace, uid=key.uid)
     except (StatusError, ServerUnreachableError) as failure:
         if isinstance(failure, StatusError) and failure.reason == "NotFound":

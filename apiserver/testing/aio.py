@@ -49,6 +49,7 @@ from apiserver.config import (
     features_of,
 )
 from apiserver.controllers import Controller, choose_controllers
+from apiserver.delays import DELAY_TABLES, Delays
 from apiserver.errors import not_found
 from apiserver.features import KubernetesVersion
 from apiserver.nodes.simulated import Devices, DeviceSource
@@ -142,6 +143,7 @@ class AsyncLocalCluster:
         feature_gates: Switches = "",
         runtime_config: Switches = "",
         time: Time = "real",
+        delays: Delays = "fast",
         seed: int | None = None,
         devices: Devices = (),
         runtime: Runtime = "simulated",
@@ -174,6 +176,8 @@ class AsyncLocalCluster:
             runtime_config: The API versions and resources to disable, such as {"batch/v1/cronjobs": False}.
             time: The clock mode. "real" follows the wall clock, "manual" moves only with `advance`, and "auto" skips
                 waiting times. `AsyncLocalCluster` accepts only "real" or the `VirtualClock` of its event loop.
+            delays: With "realistic", effects take as long as in Kubernetes, such as 5 s for deleting a namespace, so that a
+                missing wait fails (docs/limits.md). A shorthand for `server`.
             seed: A random seed that gives the same UIDs, names, addresses and placements in every run. None means
                 random.
             devices: The DRA devices of every simulated node: a preset such as "h100", a file, objects, or several of
@@ -221,6 +225,10 @@ class AsyncLocalCluster:
             access = access._replace(authorization_modes=modes)
         access = access_control_for(access, runtime)
         server = add_features(server, version, feature_gates, runtime_config)
+        if delays != "fast":
+            server = server._replace(delays=delays)
+        if server.delays not in DELAY_TABLES:
+            raise ValueError(f"delays is {server.delays!r}; it must be one of: {', '.join(DELAY_TABLES)}")
         features = features_of(server)
 
         # All arguments are validated now, so that a mistake is reported at the line that has made it.

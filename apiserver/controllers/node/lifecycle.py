@@ -31,7 +31,7 @@ from apiserver.controllers.initial_objects import NODE_CONTROLLER, describe_regi
 from apiserver.controllers.node.zones import Zones, zone_of
 from apiserver.controllers.workload.pods import index_by_node, pods_on
 from apiserver.errors import ignoring
-from apiserver.objects.meta import format_time, is_condition_true
+from apiserver.objects.meta import build_conditions_patch, format_time, is_condition_true
 
 NODES = "nodes"
 LEASES = "coordination.k8s.io/v1/leases"
@@ -220,7 +220,7 @@ class NodeLifecycleController(Controller):
             conditions.append({"type": type, "status": "Unknown", "reason": reason, "message": message, **times})
         if conditions:
             name = node["metadata"]["name"]
-            await self._client.patch_status(NODES, name, {"status": {"conditions": conditions}})
+            await self._client.patch_status(NODES, name, {"status": build_conditions_patch(node, conditions)})
             self._marked_s = self._clock.monotonic_s()
             self._recorder.event(node, "Normal", "NodeNotReady", f"Node {name} status is now: NodeNotReady")
 

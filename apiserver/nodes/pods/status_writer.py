@@ -13,7 +13,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 
 from apiserver.client import Client, Object, ServerUnreachableError, TimerClock, key_of
 from apiserver.errors import StatusError
-from apiserver.nodes.reports import build_status_patch, is_overwritten, is_reported
+from apiserver.nodes.reports import build_status_patch, is_overwritten, is_reported, order_conditions
 from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
@@ -122,7 +122,8 @@ class StatusWriter:
     async def _patch(self) -> Object:
         metadata, status = self._pod["metadata"], self.status
         before = None if self.is_overwritten else self._stored
-        patch = {"metadata": {"uid": metadata["uid"]}, "status": build_status_patch(status, before)}
+        changes = build_status_patch(status, before) | order_conditions(status, self._pod)
+        patch = {"metadata": {"uid": metadata["uid"]}, "status": changes}
         self._stored = None
         response = await self._client.patch_status("pods", metadata["name"], patch, metadata["namespace"])
         self._written = self._stored = status

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
         is_overwritten,
         is_reported,
         is_stale,
+        order_conditions,
         preserve_timestamps,
     )
     from apiserver.nodes.reports.resizing import (
@@ -61,6 +62,7 @@ else:
             "apiserver.nodes.reports.pod_conditions": [
                 "build_pod_conditions",
                 "build_status_patch",
+                "order_conditions",
                 "format_delay",
                 "format_os_error",
                 "format_pod",

@@ -171,6 +171,19 @@ def is_reported(status: Object, stored: Object) -> bool:
     )
 
 
+def order_conditions(status: Object, pod: Object) -> Object:
+    """Returns the directive for a status patch that puts the conditions of other clients first, as the kubelet does.
+
+    Examples are DisruptionTarget and readiness gates. The result is empty if the pod has none.
+    """
+    own = [condition["type"] for condition in status.get("conditions") or ()]
+    stored = [condition["type"] for condition in (pod.get("status") or {}).get("conditions") or ()]
+    others = [type for type in stored if type not in own and type not in RESIZE_CONDITIONS]
+    if not others or not own:
+        return {}
+    return {"$setElementOrder/conditions": [{"type": type} for type in (*others, *own)]}
+
+
 def build_status_patch(status: Object, before: Object | None) -> Object:
     """Builds a strategic merge patch for the status. `before` is None if the stored status is unknown.
 

@@ -29,6 +29,7 @@ from apiserver.client import (
     is_mirror,
     resource_name,
 )
+from apiserver.delays import DELAY_TABLES, Delays
 from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.nodes.pods import ActionFailure, Sources
@@ -82,6 +83,7 @@ class Fleet:
         renew_leases: Renews the leases of many nodes in one call, if the API server is in this process.
         version: The Kubernetes version to behave like, which should be that of the API server.
         feature_gates: The feature gates that differ from the defaults of that version.
+        delays: With "realistic", pods take a moment to start and to stop.
 
     Raises:
         ValueError: `count` is negative, or exceeds the available addresses.
@@ -104,6 +106,7 @@ class Fleet:
         renew_leases: RenewLeases = renew_none,
         version: KubernetesVersion = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
+        delays: Delays = "fast",
     ) -> None:
         if not 0 <= count <= MAX_NODES - first:
             raise ValueError(f"the number of nodes is {count}; it must be between 0 and {MAX_NODES - first}")
@@ -129,7 +132,7 @@ class Fleet:
         references = PodReferenceChecker(client, self._sources, self._attachments)
         context = RunContext(
             client, self._clock, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
-            self._sizes.find_rejection, self._find_rejection,
+            self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays],
         )  # fmt: skip
         self._runs = PodRuns(context, Random(seed).random, self.rules.find_behaviors)
         self._pods.store.add_index(

@@ -27,6 +27,7 @@ from apiserver.client import (
     TimerClock,
     TimerHandle,
 )
+from apiserver.delays import DelayTable
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
 from apiserver.nodes.pods import (
@@ -87,6 +88,7 @@ class RunContext(NamedTuple):
     find_resize_rejection: Callable[[Object], ResizeRejection | None]
     # Returns why the node rejects a pod.
     find_rejection: Callable[[Object], ActionFailure | None]
+    delays: DelayTable
 
 
 RELEVANT_METADATA = ("generation", "deletionTimestamp", "deletionGracePeriodSeconds")
@@ -258,7 +260,7 @@ class PodRun:
     @property
     def _start_delay_s(self) -> float:
         """How long the pod waits before its containers are created; inf while a rule holds them."""
-        return max(behavior.start_s for behavior in self._behaviors.values())
+        return max(self._context.delays.pod_start_s, *(behavior.start_s for behavior in self._behaviors.values()))
 
     def _advance(self, now_s: float) -> bool:
         """Runs the next step. Returns whether there was one."""
@@ -455,9 +457,9 @@ class PodRun:
     def _stop(self, action: PodAction, now_s: float) -> None:
         end = self._behaviors[action.name].on_term
         after_s = end.after_s or self._jitter_s()
-        self._stops[action.id] = (
-            (now_s + after_s, end.exit_code) if after_s < action.time_s else (now_s + action.time_s, KILLED)
-        )
+        exit_code = end.exit_code if after_s < action.time_s else KILLED
+        after_s = max(after_s, self._context.delays.pod_stop_s)
+        self._stops[action.id] = now_s + min(after_s, action.time_s), exit_code
 
     def _run_hook(self, action: PodAction, now_s: float) -> None:
         """Simulates a hook.

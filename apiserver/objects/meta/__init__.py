@@ -130,6 +130,7 @@ from apiserver.objects.meta.names import (
 )
 from apiserver.objects.meta.objects import (
     Object,
+    build_conditions_patch,
     find_condition,
     find_field,
     is_condition_true,

@@ -81,6 +81,19 @@ def set_condition(status: Object, condition: Object, now: str, *stamps: str) -> 
     return True
 
 
+def build_conditions_patch(obj: Object, conditions: list[Object]) -> Object:
+    """Returns a strategic merge patch for the status of a pod or a node that sets these conditions.
+
+    Existing conditions keep their positions, and new ones come last. A patch with only the conditions would put them first.
+    """
+    existing = (obj.get("status") or {}).get("conditions") or ()
+    types = list(dict.fromkeys(condition["type"] for condition in (*existing, *conditions)))
+    return {
+        "$setElementOrder/conditions": [{"type": type} for type in types],
+        "conditions": sorted(conditions, key=lambda condition: types.index(condition["type"])),
+    }
+
+
 def set_field(obj: Object, path: str | Path, value: Any) -> None:
     """Sets the value at `path`, and creates missing maps."""
     *steps, last = parse_path(path) if isinstance(path, str) else path

@@ -16,6 +16,7 @@ from functools import cache, lru_cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from apiserver.config import ApiServerConfig, features_of
+from apiserver.delays import DELAY_TABLES
 from apiserver.errors import service_unavailable
 from apiserver.features import FeatureSet, using_features
 from apiserver.objects.kinds import METRICS, Catalog, catalog_of
@@ -44,6 +45,7 @@ from apiserver.server.configuration import (
     sync_api_services,
 )
 from apiserver.server.http import (
+    ColdCaches,
     Extension,
     Handlers,
     InFlightLimiter,
@@ -133,11 +135,12 @@ class ApiServer:
         """The addresses of webhooks and aggregated API servers. Tests can set them."""
         self._access = AccessControl(config.access, self.registry, self._listener.admin_token)
         self._switching = asyncio.Lock()
-        self._watches = ConfigurationWatches(self.registry)
+        delays = DELAY_TABLES[config.delays]
+        self._watches = ConfigurationWatches(self.registry, clock)
         decide = self._access.decide
         self.webhooks = StoredWebhooks(self.registry, self._watches, self.service_addresses, decide)
         self.registry.call_webhook = self.webhooks.call
-        self._policies = build_policy_plugins(self.registry, self._watches, decide)
+        self._policies = build_policy_plugins(self.registry, self._watches, decide, delays.policy_change_s)
         self._empty = EmptyResources(self.registry, self._watches, "limitranges", "resourcequotas")
         self._allocators: dict[str, Allocator] = {
             ServiceAllocator.storage_prefix: self._services,
@@ -145,7 +148,8 @@ class ApiServer:
             **self._watches.write_hooks(),
         }
         self._set_up_admission()
-        self.custom_resources = CrdController(self.registry, kinds)
+        self._cold_caches = ColdCaches(clock, delays)
+        self.custom_resources = CrdController(self.registry, kinds, clock, delays.crd_change_s, self._cold_caches.serve)
         self._aggregator: ApiAggregator | None = None
         self.control: Extension | None = None
         """The handler for requests below /kvcluster/, which inspect and control this server's cluster."""
@@ -232,6 +236,7 @@ class ApiServer:
                 handlers=cache(partial(_build_handlers, kubelets, self.service_addresses)),
                 in_flight=InFlightLimiter(config.max_requests_in_flight, config.max_mutating_in_flight),
                 interceptor=self._interceptor, auditor=self._auditor, extension=self._serve_extensions,
+                cold_caches=self._cold_caches,
             )  # fmt: skip
             self._access.trust_clients(identity.client_ca)
             now = format_time(self.registry.clock.now_s())

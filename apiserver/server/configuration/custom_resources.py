@@ -48,6 +48,7 @@ from apiserver.server.registry import (
 )
 from apiserver.server.storage import Stored
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing.timers import TimerClock
 
 log = logging.getLogger(__name__)
 
@@ -65,9 +66,27 @@ Declared = dict[str, tuple[Any, list[Resource]]]
 
 
 class CrdController:
-    """Syncs the catalog with the CRDs. `builtin` has the resources that are always served."""
+    """Syncs the catalog with the CRDs.
 
-    def __init__(self, registry: Registry, builtin: Catalog) -> None:
+    Args:
+        registry: The registry whose catalog is replaced.
+        builtin: The resources that are always served.
+        clock: The clock for `delay_s`.
+        delay_s: How long a change of a CRD waits before it is reconciled.
+        on_served: Called with all custom resources whenever the catalog has changed.
+    """
+
+    def __init__(
+        self,
+        registry: Registry,
+        builtin: Catalog,
+        clock: TimerClock,
+        delay_s: float,
+        on_served: Callable[[Sequence[Resource]], None],
+    ) -> None:
+        self._clock = clock
+        self._delay_s = delay_s
+        self._on_served = on_served
         self._registry = registry
         self._builtin = builtin
         self._resource = builtin.builtin(GROUP, VERSION, PLURAL)
@@ -107,7 +126,9 @@ class CrdController:
             if len(self._settled) < len(crds):
                 self._changed.set()
             self._declared = self._declare(crds)
-            self._registry.serve(share_catalog(self._builtin, _all_resources(self._declared)))
+            served = _all_resources(self._declared)
+            self._registry.serve(share_catalog(self._builtin, served))
+            self._on_served(served)
 
     async def start(self) -> None:
         """Starts the controller, after `load` and the start of the registry."""
@@ -134,6 +155,8 @@ class CrdController:
         while True:
             try:
                 await self._changed.wait()
+                if self._delay_s:
+                    await self._clock.sleep(self._delay_s)
                 self._changed.clear()
                 await self._reconcile()
             except StatusError as error:
@@ -240,6 +263,7 @@ class CrdController:
         served = _all_resources(declared)
         removed_caches = self._registry.serve(self._builtin.with_custom_resources(served))
         self._declared = declared
+        self._on_served(served)
         for cache in removed_caches:
             await cache.stop()
         await self._registry.follow(resource.stored for resource in served)

@@ -83,14 +83,19 @@ class StoredWebhooks:
             await self._calls.close()
 
 
-def build_policy_plugins(registry: Registry, watches: ConfigurationWatches, decide: Decide) -> tuple[Plugin, ...]:
-    """Builds the admission policy plugins, which `watches` configure. `decide` is the server's authorizer."""
+def build_policy_plugins(
+    registry: Registry, watches: ConfigurationWatches, decide: Decide, delay_s: float
+) -> tuple[Plugin, ...]:
+    """Builds the admission policy plugins, which `watches` configure. `decide` is the server's authorizer.
+
+    A changed policy or binding takes effect after `delay_s`.
+    """
     mutating = _Configured("mutate", lambda: admission.MutatingPolicies(registry.versions_of, decide))
     validating = _Configured("validate", lambda: admission.ValidatingPolicies(registry.versions_of, decide))
-    watches.add_admission("mutatingadmissionpolicies", mutating.configure)
-    watches.add_admission("mutatingadmissionpolicybindings", mutating.configure_bindings)
-    watches.add_admission("validatingadmissionpolicies", validating.configure)
-    watches.add_admission("validatingadmissionpolicybindings", validating.configure_bindings)
+    watches.add_admission("mutatingadmissionpolicies", mutating.configure, delay_s)
+    watches.add_admission("mutatingadmissionpolicybindings", mutating.configure_bindings, delay_s)
+    watches.add_admission("validatingadmissionpolicies", validating.configure, delay_s)
+    watches.add_admission("validatingadmissionpolicybindings", validating.configure_bindings, delay_s)
     return (
         mutating.build_plugin("MutatingAdmissionPolicy", _WRITES),
         validating.build_plugin("ValidatingAdmissionPolicy", (*_WRITES, CONNECT)),

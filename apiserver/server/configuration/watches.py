@@ -21,6 +21,7 @@ from apiserver.server.registry import Allocator, Registry, Reservation
 from apiserver.server.storage import EncodedLines, Stored, WatchCache
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing.timers import TimerClock
 
 log = logging.getLogger(__name__)
 
@@ -171,8 +172,10 @@ class _PropagationHook:
 class ConfigurationWatches:
     """The watches of a server, which start and stop together."""
 
-    def __init__(self, registry: Registry) -> None:
+    def __init__(self, registry: Registry, clock: TimerClock) -> None:
         self._registry = registry
+        self._clock = clock
+        self._is_started = False
         self._watches: list[ConfigurationWatch] = []
 
     def add(self, group: str, plural: str, on_change: OnChange, needed: bytes = b"") -> None:
@@ -181,16 +184,27 @@ class ConfigurationWatches:
         if resource is not None:
             self._watches.append(ConfigurationWatch(self._registry, resource, on_change, needed))
 
-    def add_admission(self, plural: str, configure: OnChange) -> None:
-        """Adds a watch of objects that determine which writes admission plugins apply to."""
+    def add_admission(self, plural: str, configure: OnChange, delay_s: float = 0.0) -> None:
+        """Adds a watch of objects that determine which writes admission plugins apply to.
+
+        A change takes effect after `delay_s`. The objects that exist at the start take effect at once.
+        """
         was_empty = False
+
+        def take_effect(objects: list[Object]) -> None:
+            with using_features(self._registry.features):
+                configure(objects)
+            self._registry.invalidate_admission_chain()
 
         def on_change(objects: list[Object]) -> None:
             nonlocal was_empty
-            if objects or not was_empty:  # most relists find no objects again
-                was_empty = not objects
-                configure(objects)
-                self._registry.invalidate_admission_chain()
+            if was_empty and not objects:  # most relists find no objects again
+                return
+            was_empty = not objects
+            if delay_s and self._is_started:
+                self._clock.call_later(delay_s, take_effect, objects)
+            else:
+                take_effect(objects)
 
         self.add("admissionregistration.k8s.io", plural, on_change)
 
@@ -202,6 +216,7 @@ class ConfigurationWatches:
         """Starts all watches. Propagates store errors."""
         for watch in self._watches:
             await watch.start()
+        self._is_started = True
 
     async def stop(self) -> None:
         for watch in self._watches:

@@ -11,6 +11,7 @@ requests, responses      Request and RequestInfo; responses with objects, lists 
 chunked_lists            streaming encoding of large lists
 access                   authentication, authorization and origin checks
 in_flight                max-in-flight limits, and the seats reserved for Leases and system components
+cold_caches              429 for the first watch of a custom resource, with realistic delays
 objects                  the handlers of stored objects
 query, bodies            query parameters and request bodies
 media                    content negotiation
@@ -40,6 +41,7 @@ from apiserver.server.http.bodies import (
     read_subresource_body,
     write_options,
 )
+from apiserver.server.http.cold_caches import ColdCaches
 from apiserver.server.http.discovery import openapi_v2_response
 from apiserver.server.http.health import StoreHealth
 from apiserver.server.http.in_flight import InFlightLimiter

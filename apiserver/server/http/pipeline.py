@@ -24,6 +24,7 @@ from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import DEADLINE, MAX_BODY_BYTES, Deadline
 from apiserver.server.auth import AuthChain
 from apiserver.server.http.access import authenticate_and_authorize
+from apiserver.server.http.cold_caches import ColdCaches
 from apiserver.server.http.discovery import (
     find_document,
     find_openapi_document,
@@ -76,6 +77,7 @@ class Pipeline:
         extension: The handler for API groups of extension servers.
         scheme: The scheme of the server's URL: "http" or "https".
         in_flight: The limits on concurrent requests.
+        cold_caches: The custom resources that cannot be watched yet.
         interceptor: Middleware around every request. Replacing it does not affect requests in flight.
         auditor: The middleware that writes the audit log.
     """
@@ -91,12 +93,14 @@ class Pipeline:
         extension: Extension,
         scheme: str = "http",
         in_flight: InFlightLimiter | None = None,
+        cold_caches: ColdCaches | None = None,
         interceptor: Interceptor | None = None,
         auditor: Interceptor | None = None,
     ) -> None:
         self.interceptor = interceptor
         self.auditor = auditor
         self.in_flight = in_flight or InFlightLimiter()
+        self._cold_caches = cold_caches
         self._extension = extension
         self._counts = RequestCounts()
         self._url = f"{scheme}://{address}"
@@ -209,6 +213,8 @@ class Pipeline:
                     check_accept(target.resource, request)
                 if target.resource.deprecation:
                     request.warnings.append(target.resource.deprecation)
+                if target.resource.is_custom and self._cold_caches is not None:
+                    self._cold_caches.check(request, target.resource)
                 response = await handler(self.registry, request, target)
         except Exception as error:
             response = error_response(error, request.headers.get("accept", ""))

@@ -1,0 +1,52 @@
+"""The delays between a request and its effect: none by default, and those of Kubernetes with `delays="realistic"`.
+
+A fast cluster hides a missing wait. For example, a test that deletes a namespace and creates it again passes, although
+Kubernetes responds with 409 for five seconds. docs/limits.md has this table for users.
+
+All delays run on the cluster's clock. The measurements are five runs of benchmarks/delays.py against Kubernetes 1.34.3, on a
+busy machine. Where they vary, we take the slow end, so that a missing wait fails every time.
+"""
+
+from typing import Literal, NamedTuple
+
+Delays = Literal["fast", "realistic"]
+"""Whether effects follow a request at once ("fast"), or after as long as in Kubernetes ("realistic")."""
+
+
+class DelayTable(NamedTuple):
+    """The delays in seconds. `REALISTIC` gives the source of each."""
+
+    namespace_deletion_s: float = 0.0
+    """From the deletion of a namespace until its controller starts to delete the content."""
+    crd_change_s: float = 0.0
+    """From the creation, change or deletion of a CRD until the API server acts on it."""
+    crd_cache_s: float = 0.0
+    """From the first request for a custom resource until its watch cache is ready. Lists and watches get 429 meanwhile."""
+    crd_discovery_s: float = 0.0
+    """The age of a CRD at which kube-controller-manager has sent that first request."""
+    policy_change_s: float = 0.0
+    """From a change of an admission policy or its binding until it applies to requests."""
+    pod_start_s: float = 0.0
+    """From the arrival of a pod on a simulated node until its containers are created."""
+    pod_stop_s: float = 0.0
+    """From SIGTERM until a simulated node reports that the container has exited, at most the grace period."""
+
+
+REALISTIC = DelayTable(
+    # namespaceDeletionGracePeriod in pkg/controller/namespace. An empty namespace was gone after 5.2 to 5.4 s.
+    namespace_deletion_s=5.0,
+    # A new CRD was in discovery after 0.01 to 0.04 s, and a deleted one was gone after 0.09 to 0.10 s.
+    crd_change_s=0.1,
+    # After the first watch, which usually got 429, another one was accepted within 0.015 s.
+    crd_cache_s=0.02,
+    # The period with which the garbage collector reads discovery, in cmd/kube-controller-manager. Not measured.
+    crd_discovery_s=30.0,
+    # policyRefreshInterval in apiserver/pkg/admission/plugin/policy/generic. A new policy denied after 0.3 to 0.8 s.
+    policy_change_s=1.0,
+    # Estimates, for an image that the node has: the kubelet polls its containers once a second (genericPlegRelistPeriod), and
+    # we add half a second for the runtime. They also exceed the waits that a manual clock skips, so a test can see both states.
+    pod_start_s=1.5,
+    pod_stop_s=1.5,
+)
+
+DELAY_TABLES: dict[Delays, DelayTable] = {"fast": DelayTable(), "realistic": REALISTIC}

@@ -1,0 +1,62 @@
+"""Imitates the time that kube-apiserver needs to fill the watch cache of a new custom resource (`delays="realistic"`).
+
+kube-apiserver creates that cache at the first request for the resource. Until the cache is ready, it rejects watches and
+most lists with 429. client-go retries them, but many other clients do not. Our own watch caches are ready at once.
+
+Upstream: apiserver/pkg/storage/cacher (ResilientWatchCacheInitialization).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from apiserver.delays import DelayTable
+from apiserver.errors import StatusError
+from apiserver.objects.kinds import Resource
+from apiserver.server.http.requests import Request
+from kvcluster.support.timing.timers import TimerClock
+
+_CONTROLLERS_AGENT = "kube-controller-manager/"
+
+
+class ColdCaches:
+    """Tracks the custom resources whose watch cache kube-apiserver would not have filled yet."""
+
+    def __init__(self, clock: TimerClock, delays: DelayTable) -> None:
+        self._clock = clock
+        self._delays = delays
+        self._served: frozenset[Resource] = frozenset()
+        self._cold: dict[Resource, float] = {}  # with the monotonic time since which each is served
+
+    def serve(self, resources: Iterable[Resource]) -> None:
+        """Sets the custom resources that are served now. Those of a new or changed CRD start with a cold cache."""
+        if not self._delays.crd_cache_s:
+            return
+        served = frozenset(resources)
+        self._cold = {resource: since_s for resource, since_s in self._cold.items() if resource in served}
+        self._cold |= dict.fromkeys(served - self._served, self._clock.monotonic_s())
+        self._served = served
+
+    def check(self, request: Request, resource: Resource) -> None:
+        """Starts to fill the cache of a custom resource. Raises TooManyRequests if the request needs the cache before that."""
+        since_s = self._cold.get(resource)
+        if since_s is None or self._clock.monotonic_s() - since_s >= self._delays.crd_discovery_s:
+            return
+        # Our controllers notice a CRD at once. They must not take the 429 that the user's client would get in Kubernetes.
+        if request.headers.get("user-agent", "").startswith(_CONTROLLERS_AGENT):
+            return
+        self._clock.call_later(self._delays.crd_cache_s, self._mark_ready, resource)
+        if _needs_cache(request):
+            raise StatusError(429, "TooManyRequests", "storage is (re)initializing", {"retryAfterSeconds": 1})
+
+    def _mark_ready(self, resource: Resource) -> None:
+        self._cold.pop(resource, None)
+
+
+def _needs_cache(request: Request) -> bool:
+    """Returns false for the requests that kube-apiserver passes on to etcd: all but watches, and lists that may be expensive."""
+    query = request.query
+    if request.info.verb != "list":
+        return request.info.verb == "watch"
+    has_limit = query.get("limit", "0") not in ("", "0")
+    return not has_limit or bool(query.get("labelSelector") or query.get("fieldSelector"))

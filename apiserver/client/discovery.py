@@ -56,6 +56,14 @@ class Discovery(NamedTuple):
         """Returns the resource of this kind, in any version, or None."""
         return next((served for served in self.resources if served.name.group == group and served.kind == kind), None)
 
+    def find_referenced(self, group: str, kind: str) -> ServedResource | None:
+        """Works like `find_kind`, for the kind in a reference to another object, such as an owner reference.
+
+        Like client-go's RESTMapper, it also knows each kind in lower case: "configmap", but not "Configmap".
+        """
+        in_group = (served for served in self.resources if served.name.group == group)
+        return self.find_kind(group, kind) or next((served for served in in_group if served.kind.lower() == kind), None)
+
     def serves(self, api_version: str, kind: str) -> bool:
         """Whether the kind is served in exactly this version."""
         return (api_version, kind) in self.kinds

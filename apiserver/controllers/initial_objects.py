@@ -63,12 +63,14 @@ async def aggregate_role(client: Client, role: Object, roles: list[Object]) -> O
     rules = aggregate_rules(role, roles)
     if rules == (role.get("rules") or []):
         return None
-    wanted = {
+    wanted: Object = {
         "apiVersion": "rbac.authorization.k8s.io/v1",
         "kind": "ClusterRole",
         "metadata": {"name": role["metadata"]["name"]},
-        "rules": rules,
     }
+    # Without sources, upstream applies no rules. That removes the aggregated ones, but not those that a user has written.
+    if rules:
+        wanted["rules"] = rules
     with ignoring("NotFound"):
         return await client.apply(CLUSTER_ROLES, wanted, field_manager=AGGREGATION_MANAGER, force=True)
     return None

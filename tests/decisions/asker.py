@@ -227,7 +227,7 @@ class Asker:
         """Shows these fields of objects, or only their names. which: see _list."""
         for obj in await self._list(resource, which):
             name = [obj["metadata"]["name"]] if "*" in which or not paths else []
-            self._say(" ".join([*name, *(_text(_pick(obj, path.split(".")[1:])) for path in paths)]))
+            self._say(" ".join([*name, *(_text(obj, path.split(".")[1:]) for path in paths)]))
 
     async def events(self, text: str = "") -> None:
         """Shows the events with this text."""
@@ -282,14 +282,16 @@ def _pick(value: Any, path: list[str]) -> Any:
     return _pick(value.get(path[0]), path[1:])
 
 
-def _text(value: Any) -> str:
-    return value if isinstance(value, str) else json.dumps(_steady(value), sort_keys=True)
+def _text(obj: Object, path: list[str]) -> str:
+    value = _pick(obj, path)
+    return value if isinstance(value, str) else json.dumps(_steady(value, "conditions" in path), sort_keys=True)
 
 
-def _steady(value: Any) -> Any:
-    """Without fields and orders that differ in each run."""
+def _steady(value: Any, is_ordered: bool = False) -> Any:
+    """Without fields and orders that differ in each run. Conditions keep their order, because programs read the first."""
     if isinstance(value, list):
-        return sorted(map(_steady, value), key=partial(json.dumps, sort_keys=True))
+        items = [_steady(item) for item in value]
+        return items if is_ordered else sorted(items, key=partial(json.dumps, sort_keys=True))
     if isinstance(value, dict):
-        return {key: _steady(item) for key, item in value.items() if not VARYING.fullmatch(key)}
+        return {key: _steady(item, key == "conditions") for key, item in value.items() if not VARYING.fullmatch(key)}
     return value

@@ -122,9 +122,14 @@ def _lines(obj: Object) -> list[str]:
     lines = [what, *(f"{what}: {field}={status[field]}" for field in FIELDS if status.get(field))]
     if obj["kind"] == "Deployment":
         lines.append(f"{what}: generation={metadata['generation']}")
-    for condition in status.get("conditions") or ():
-        if obj["kind"] != "Pod":
-            lines.append(f"{what}: {condition['type']}={condition['status']} {condition.get('reason', '')}")
+    # The conditions of a pod are those of our simulated nodes, also in the recording.
+    conditions = [] if obj["kind"] == "Pod" else status.get("conditions") or []
+    for position, condition in enumerate(conditions):
+        summary = f"{condition['type']}={condition['status']} {condition.get('reason', '')}"
+        lines.append(f"{what}: conditions[{position}]: {summary}")
+    for field in ("labels", "annotations"):
+        if list(metadata.get(field, ())) != sorted(metadata.get(field, ())):
+            lines.append(f"{what}: the {field} are not sorted")
     for taint in (obj.get("spec") or {}).get("taints") or ():
         lines.append(f"{what}: taint {taint['key']}:{taint['effect']}")
     for subset in obj.get("subsets") or ():

@@ -222,7 +222,7 @@ class HorizontalPodAutoscalerController(Controller):
         """Returns the resource of a kind, in any served version. Raises MetricError."""
         group = api_version.rpartition("/")[0]
         if (group, kind) not in self._resources:
-            served = (await discover(self._client)).find_kind(group, kind)
+            served = (await discover(self._client)).find_referenced(group, kind)
             if served is None:
                 raise MetricError(f'no matches for kind "{kind}" in group "{group}"')
             self._resources[group, kind] = served.name

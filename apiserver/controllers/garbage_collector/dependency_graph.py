@@ -99,9 +99,10 @@ class DependencyGraph:
 
     def find_kind(self, api_version: str, kind: str) -> ServedResource | None:
         """Returns the resource of a kind, or None if it is not served in this version."""
-        if not self._discovery.serves(api_version, kind):
+        resource = self._discovery.find_referenced(api_version.rpartition("/")[0], kind)
+        if resource is None or not self._discovery.serves(api_version, resource.kind):
             return None
-        return self._discovery.find_kind(api_version.rpartition("/")[0], kind)
+        return resource
 
     def matches_owner(self, owner: Object, reference: Object) -> bool:
         """Returns whether an owner reference, whose UID matches `owner`, also matches its group, kind and name."""

@@ -105,6 +105,8 @@ class ApiAggregator:
         self._addresses = addresses
         self._certificate = certificate
         self._remotes: dict[str, _Remote] = {}
+        self.delegated: set[tuple[str, str]] = set()
+        """The (group, version) pairs that extension servers serve, even if a CRD has the same one. It changes in place."""
         self._priorities: dict[str, int] = {}
         self._merged: kinds.OpenApiDocument | None = None
         self._merged_sources: list[object] = []
@@ -139,9 +141,15 @@ class ApiAggregator:
                 remote.task = asyncio.get_running_loop().create_task(
                     self._check_periodically(name, remote), name=f"API service {name}"
                 )
+        self.delegated.clear()
+        for remote in self._remotes.values():
+            if not self._is_builtin(remote.spec):
+                self.delegated.add((remote.spec.get("group", ""), remote.spec["version"]))
 
-    def _serves(self, spec: Object) -> bool:
-        return self._registry.catalog.serves(spec.get("group", ""), spec["version"])
+    def _is_builtin(self, spec: Object) -> bool:
+        """Returns whether an APIService names a built-in group version, which this server always serves itself."""
+        resources = self._registry.catalog.resources(spec.get("group", ""))
+        return any(resource.version == spec["version"] and not resource.is_custom for resource in resources)
 
     def _build_tls(self, name: str, spec: Object) -> SSLContext:
         verifies = not spec.get("insecureSkipTLSVerify")
@@ -156,7 +164,7 @@ class ApiAggregator:
         described: list[Object] | None = None
         while True:
             try:
-                if self._serves(remote.spec):
+                if self._is_builtin(remote.spec):
                     availability = Availability(True, "Local", "Local APIServices are always available")
                 else:
                     availability = await check_availability(self._registry, self._addresses, remote.spec, remote.tls)
@@ -205,7 +213,7 @@ class ApiAggregator:
 
         Returns None if `own`, the handler of the local discovery and OpenAPI documents, must serve it.
         """
-        extensions = [remote.describe() for remote in self._remotes.values() if not self._serves(remote.spec)]
+        extensions = [remote.describe() for remote in self._remotes.values() if not self._is_builtin(remote.spec)]
         if not extensions:
             return None
         match [segment for segment in request.path.split("/") if segment]:

@@ -33,12 +33,17 @@ def add_groups(document: Object, extensions: Sequence[Extension], priorities: Ma
     """Adds the groups of extension servers to an APIGroupList, sorted by descending group priority."""
     groups = {group["name"]: group for group in document["groups"]}
     for group in dict.fromkeys(extension.group for extension in extensions):
-        versions = list((groups.get(group) or {}).get("versions") or ())
+        versions = _local_versions(groups.get(group), _versions(extensions, group))
         versions += [
             {"groupVersion": f"{group}/{version}", "version": version} for version in _versions(extensions, group)
         ]
         groups[group] = {"name": group, "versions": versions, "preferredVersion": versions[0]}
     return {**document, "groups": _sorted(groups, priorities)}
+
+
+def _local_versions(group: Object | None, delegated: list[str]) -> list[Object]:
+    """Returns the versions of a group in the local document, without those of CRDs that an extension server serves instead."""
+    return [entry for entry in (group or {}).get("versions") or () if entry["version"] not in delegated]
 
 
 def _versions(extensions: Sequence[Extension], group: str) -> list[str]:
@@ -58,7 +63,7 @@ def add_discovery(document: Object, extensions: Sequence[Extension], priorities:
     groups = {group["metadata"]["name"]: group for group in document["items"]}
     known = {(extension.group, extension.version): extension.resources for extension in extensions}
     for group in dict.fromkeys(extension.group for extension in extensions):
-        versions = list((groups.get(group) or {}).get("versions") or ())
+        versions = _local_versions(groups.get(group), _versions(extensions, group))
         for version in _versions(extensions, group):
             resources = known[group, version]
             entry: Object = {"version": version, "freshness": "Stale" if resources is None else "Current"}

@@ -236,7 +236,7 @@ class ApiServer:
                 handlers=cache(partial(_build_handlers, kubelets, self.service_addresses)),
                 in_flight=InFlightLimiter(config.max_requests_in_flight, config.max_mutating_in_flight),
                 interceptor=self._interceptor, auditor=self._auditor, extension=self._serve_extensions,
-                cold_caches=self._cold_caches,
+                delegated=self._aggregator.delegated, cold_caches=self._cold_caches,
             )  # fmt: skip
             self._access.trust_clients(identity.client_ca)
             now = format_time(self.registry.clock.now_s())

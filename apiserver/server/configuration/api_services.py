@@ -10,11 +10,13 @@ Upstream: kube-aggregator/pkg/controllers/autoregister.
 from __future__ import annotations
 
 import asyncio
+from functools import partial
+from typing import NamedTuple
 
 from apiserver.errors import ignoring
 from apiserver.objects.kinds import GROUPS, Catalog, Resource
 from apiserver.objects.meta import Object, join_api_version
-from apiserver.server.registry import DeleteOptions, Registry
+from apiserver.server.registry import DeleteOptions, Registry, Write, as_change
 
 GROUP = "apiregistration.k8s.io"
 MANAGED = "kube-aggregator.kubernetes.io/automanaged"
@@ -32,20 +34,56 @@ _VERSION_PRIORITY = 15
 
 
 async def sync_api_services(registry: Registry, catalog: Catalog, *, is_starting: bool = False) -> None:
-    """Creates missing APIServices, and deletes those of custom resources that are no longer served.
+    """Creates, corrects and deletes the APIServices of custom resources.
 
-    A server that `is_starting` also deletes those of built-in groups, left behind by another Kubernetes version.
+    A server that `is_starting` does the same for built-in groups, which another Kubernetes version may have left behind.
     """
-    managed = (ALWAYS, ON_START) if is_starting else (ALWAYS,)
     resource = registry.catalog.builtin(GROUP, "v1", "apiservices")
-    wanted = {api_service["metadata"]["name"]: api_service for api_service in local_api_services(catalog)}
-    known = {stored.obj["metadata"]["name"]: stored.obj for stored in (await registry.list(resource)).items}
-    missing = [service for name, service in wanted.items() if name not in known]
-    await asyncio.gather(*(_create(registry, resource, service) for service in missing))
-    for name, service in known.items():
-        if name not in wanted and (service["metadata"].get("labels") or {}).get(MANAGED) in managed:
-            with ignoring("NotFound"):
-                await registry.delete(resource, "", name, DeleteOptions())
+    existing = [stored.obj for stored in (await registry.list(resource)).items]
+    repairs = find_repairs(existing, catalog, is_starting=is_starting)
+    await asyncio.gather(*(_create(registry, resource, service) for service in repairs.missing))
+    for service in repairs.changed:
+        restore = as_change(partial(_restore_spec, service))
+        with ignoring("NotFound"):
+            await registry.update(Write(resource, "", service["metadata"]["name"], restore))
+    for name in repairs.obsolete:
+        with ignoring("NotFound"):
+            await registry.delete(resource, "", name, DeleteOptions())
+
+
+class Repairs(NamedTuple):
+    """How the stored APIServices differ from the automatic ones: those to create, to correct, and the names to delete."""
+
+    missing: list[Object]
+    changed: list[Object]
+    obsolete: list[str]
+
+
+def find_repairs(existing: list[Object], catalog: Catalog, *, is_starting: bool = False) -> Repairs:
+    """Compares the stored APIServices with the catalog. One without the label MANAGED is a user's, and stays as it is."""
+    managed = (ALWAYS, ON_START) if is_starting else (ALWAYS,)
+    wanted = {service["metadata"]["name"]: service for service in local_api_services(catalog)}
+    names = {service["metadata"]["name"] for service in existing}
+    missing = [service for name, service in wanted.items() if name not in names and _mode_of(service) in managed]
+    repairs = Repairs(missing, [], [])
+    for service in existing:
+        name = service["metadata"]["name"]
+        if _mode_of(service) not in managed:
+            continue
+        if name not in wanted:
+            repairs.obsolete.append(name)
+        elif service["spec"] != wanted[name]["spec"]:
+            repairs.changed.append(wanted[name])
+    return repairs
+
+
+def _mode_of(service: Object) -> str:
+    return str((service["metadata"].get("labels") or {}).get(MANAGED, ""))
+
+
+def _restore_spec(wanted: Object, service: Object) -> None:
+    if _mode_of(service):  # otherwise a user has taken it over meanwhile
+        service["spec"] = dict(wanted["spec"])
 
 
 def local_api_services(catalog: Catalog) -> list[Object]:

@@ -34,7 +34,8 @@ from apiserver.objects.kinds.apiextensions.crd_status import (
     structural_condition,
 )
 from apiserver.objects.meta import Object, deep_copy, format_time, is_condition_true
-from apiserver.server.configuration.api_services import sync_api_services
+from apiserver.server.configuration.api_services import GROUP as API_SERVICES
+from apiserver.server.configuration.api_services import find_repairs, sync_api_services
 from apiserver.server.configuration.compiled_crds import load_crd, share_catalog
 from apiserver.server.configuration.watches import ConfigurationWatch
 from apiserver.server.registry import (
@@ -91,6 +92,10 @@ class CrdController:
         self._builtin = builtin
         self._resource = builtin.builtin(GROUP, VERSION, PLURAL)
         self._watch = ConfigurationWatch(registry, self._resource, self._on_change)
+        self._service_watch: ConfigurationWatch | None = (
+            None  # from the first CRD on, because it decodes all APIServices
+        )
+        self._are_services_stale = False
         self._crds: list[Object] = []
         self._declared: Declared = {}
         # By uid: (spec, condition NonStructuralSchema).
@@ -132,11 +137,27 @@ class CrdController:
 
     async def start(self) -> None:
         """Starts the controller, after `load` and the start of the registry."""
+        await self._watch_api_services()
         self._start_tasks()
 
     async def stop(self) -> None:
         await self._watch.stop()
         await self._stop_tasks()
+        if self._service_watch is not None:
+            await self._service_watch.stop()
+
+    async def _watch_api_services(self) -> None:
+        """Starts to watch the APIServices at the first CRD, so that an automatic one is restored after a user's change."""
+        if self._declared and self._service_watch is None:
+            resource = self._builtin.builtin(API_SERVICES, "v1", "apiservices")
+            watch = ConfigurationWatch(self._registry, resource, self._on_services_change)
+            await watch.start()
+            self._service_watch = watch
+
+    def _on_services_change(self, services: list[Object]) -> None:
+        if any(find_repairs(services, self._registry.catalog)):
+            self._are_services_stale = True
+            self._changed.set()
 
     def _start_tasks(self) -> None:
         with using_features(self._registry.features):
@@ -185,8 +206,14 @@ class CrdController:
                     rejected = error
             if metadata.get("deletionTimestamp") and FINALIZER in (metadata.get("finalizers") or ()):
                 self._remove_objects(crd)
-        if is_changed:
-            await sync_api_services(self._registry, self._registry.catalog)
+        if is_changed or self._are_services_stale:
+            self._are_services_stale = False
+            try:
+                await sync_api_services(self._registry, self._registry.catalog)
+            except Exception:
+                self._are_services_stale = True  # for the retry
+                raise
+            await self._watch_api_services()
         if rejected is not None:
             raise rejected
 

@@ -14,7 +14,7 @@ Upstream: DefaultBuildHandlerChain in apiserver/pkg/server.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from time import perf_counter
 from typing import Protocol
 
@@ -75,6 +75,7 @@ class Pipeline:
         handlers: Returns the handlers of subresources that are not fields of their object, and of resources that are not
             stored.
         extension: The handler for API groups of extension servers.
+        delegated: The (group, version) pairs that go to `extension`, even if a CRD has them. The collection may change.
         scheme: The scheme of the server's URL: "http" or "https".
         in_flight: The limits on concurrent requests.
         cold_caches: The custom resources that cannot be watched yet.
@@ -91,6 +92,7 @@ class Pipeline:
         *,
         handlers: Callable[[], Handlers],
         extension: Extension,
+        delegated: Collection[tuple[str, str]] = (),
         scheme: str = "http",
         in_flight: InFlightLimiter | None = None,
         cold_caches: ColdCaches | None = None,
@@ -102,6 +104,7 @@ class Pipeline:
         self.in_flight = in_flight or InFlightLimiter()
         self._cold_caches = cold_caches
         self._extension = extension
+        self._delegated = delegated
         self._counts = RequestCounts()
         self._url = f"{scheme}://{address}"
         self.auth = auth
@@ -238,6 +241,8 @@ class Pipeline:
         if catalog is not self._routed:  # custom resources have changed
             self._routed, self._routes = catalog, {}
         verb, group, version, plural, namespace, name, subresource, _, extra = info
+        if self._delegated and (group, version) in self._delegated:
+            return None
         key = (verb, group, version, plural, subresource, bool(name), bool(namespace), bool(extra))
         # Only valid routes are cached, and without names, so clients cannot make the table grow.
         route = self._routes.get(key)

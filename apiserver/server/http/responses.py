@@ -596,12 +596,13 @@ def error_response(error: Exception, accept: str = "") -> Response:
 
 
 def status_response(error: StatusError, accept: str = "") -> Response:
-    """Responds with an error's Status. Falls back to JSON if the client accepts no supported media type."""
+    """Responds with an error's Status. As upstream, it is indented JSON if the client accepts no supported media type."""
     try:
         media = negotiate(accept).media
+        body = encode_as(media, error.to_status())
     except StatusError:
-        media = JSON
-    response = bytes_response(encode_as(media, error.to_status()), error.code, media)
+        media, body = JSON, indent(encode(error.to_status()))
+    response = bytes_response(body, error.code, media)
     retry = (error.details or {}).get("retryAfterSeconds")
     if retry:
         response.headers["Retry-After"] = str(retry)
@@ -620,7 +621,12 @@ Larger ones are long lists, which are indented chunk by chunk, or documents that
 
 
 def wants_pretty(request: Request) -> bool:
-    """Returns true for `?pretty=true`, and for curl, wget and browsers unless they send `?pretty=false`."""
+    """Returns true for `?pretty=true`, and for curl, wget and browsers unless they send `?pretty=false`.
+
+    A client can also ask for it in the header Accept.
+    """
+    if request.headers.get("accept", "").startswith("application/json;pretty=1"):
+        return True
     pretty = request.query.get("pretty")
     if pretty:
         return pretty in _TRUE

@@ -15,11 +15,12 @@ import base64
 import os
 import socket
 import ssl
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import lru_cache, partial
 from io import BytesIO
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlsplit
+from weakref import WeakKeyDictionary
 
 from apiserver.server.upstreams.services import Upstream
 from kvcluster.support.process.local_socket import connect_local
@@ -41,10 +42,20 @@ MAX_REJECTION_BYTES = 1024 * 1024
 
 It is usually a short Status; the rest is dropped.
 """
-_EXPIRED, _HOSTNAME_MISMATCH = (9, 10), 62  # X509_V_ERR_… of OpenSSL
+_EXPIRED, _SELF_SIGNED, _HOSTNAME_MISMATCH = (9, 10), 18, 62  # X509_V_ERR_… of OpenSSL
 _NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
 
 _REQUEST = "GET /portForward/{pod}?port={port} HTTP/1.1\r\nHost: kubelet\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"
+
+
+class _TlsSources(NamedTuple):
+    """The CA bundle and the client certificate of a TLS context, in PEM."""
+
+    ca_bundle: bytes
+    certificate: bytes
+
+
+_sources: WeakKeyDictionary[ssl.SSLContext, _TlsSources] = WeakKeyDictionary()
 
 
 @lru_cache(maxsize=64)
@@ -65,6 +76,8 @@ def tls_context(ca_bundle: str = "", *, verifies: bool = True, certificate: byte
         raise ValueError("unable to load root certificates: unable to parse bytes as PEM block") from error
     if certificate:
         load_certificate(context, certificate)
+    if certificates:
+        _sources[context] = _TlsSources(certificates, certificate)
     return context
 
 
@@ -105,32 +118,79 @@ async def connect(
     upstream: Upstream, tls: ssl.SSLContext | None, factory: Callable[[], P]
 ) -> tuple[asyncio.Transport, P]:
     """Connects to an Upstream, with the asyncio protocol that `factory` creates. Raises ConnectionError."""
-    loop = asyncio.get_running_loop()
     parsed = urlsplit(upstream.url)
     host, port = parsed.hostname or "", parsed.port or (443 if parsed.scheme == "https" else 80)
-    tls_options: dict[str, Any] = {}
-    if parsed.scheme == "https":
-        tls_options = {"ssl": tls or tls_context(), "server_hostname": upstream.server_name or host}
+    dial = partial(_dial, upstream, host, port)
     prefix = f"dial tcp {host}:{port}"
     try:
         async with asyncio.timeout(CONNECT_S):
-            if upstream.dial is not None:
-                return await loop.create_connection(factory, sock=await upstream.dial(port), **tls_options)
-            if upstream.socket and not upstream.pod:
-                return await loop.create_connection(factory, sock=await connect_local(upstream.socket))
-            if upstream.socket:
-                connection = await connect_pod(upstream.socket, upstream.pod, port)
-                return await loop.create_unix_connection(factory, sock=connection, **tls_options)
-            return await loop.create_connection(factory, host, port, **tls_options)
+            context = (tls or tls_context()) if parsed.scheme == "https" else None
+            try:
+                return await dial(context, factory)
+            except ssl.SSLCertVerificationError as error:
+                if error.verify_code != _SELF_SIGNED or context is None or context not in _sources:
+                    raise
+                return await _connect_self_issued(dial, _sources[context], factory, error)
     except TimeoutError as error:
         raise ConnectionError(f"{prefix}: i/o timeout") from error
     except ssl.SSLError as error:
-        raise ConnectionError(_explain_tls(error, tls_options["server_hostname"])) from error
+        raise ConnectionError(_explain_tls(error, upstream.server_name or host)) from error
     except socket.gaierror as error:
         raise ConnectionError(f"dial tcp: lookup {host}: no such host") from error
     except OSError as error:
         detail = os.strerror(error.errno).lower() if error.errno else str(error)
         raise ConnectionError(f"{prefix}: connect: {detail}") from error
+
+
+async def _dial(
+    upstream: Upstream, host: str, port: int, tls: ssl.SSLContext | None, factory: Callable[[], P]
+) -> tuple[asyncio.Transport, P]:
+    loop = asyncio.get_running_loop()
+    tls_options: dict[str, Any] = {} if tls is None else {"ssl": tls, "server_hostname": upstream.server_name or host}
+    if upstream.dial is not None:
+        return await loop.create_connection(factory, sock=await upstream.dial(port), **tls_options)
+    if upstream.socket and not upstream.pod:
+        return await loop.create_connection(factory, sock=await connect_local(upstream.socket))
+    if upstream.socket:
+        connection = await connect_pod(upstream.socket, upstream.pod, port)
+        return await loop.create_unix_connection(factory, sock=connection, **tls_options)
+    return await loop.create_connection(factory, host, port, **tls_options)
+
+
+async def _connect_self_issued(
+    dial: Callable[..., Awaitable[tuple[asyncio.Transport, Any]]],
+    sources: _TlsSources,
+    factory: Callable[[], P],
+    rejection: ssl.SSLCertVerificationError,
+) -> tuple[asyncio.Transport, P]:
+    """Connects to a server whose certificate OpenSSL takes for self-signed, if a CA of the bundle has signed it.
+
+    Otherwise it raises `rejection`. kvcluster/support/security/self_issued.py explains the case.
+    """
+    from kvcluster.support.security.self_issued import is_issued_by_bundle  # noqa: PLC0415 - cryptography is slow to load
+
+    # This connection only fetches the certificate. It has no client certificate, and carries no data.
+    probe, _ = await dial(tls_context(verifies=False), asyncio.Protocol)
+    leaf = _peer_certificate(probe)
+    probe.abort()
+    if not is_issued_by_bundle(leaf, sources.ca_bundle):
+        raise rejection
+
+    # With the certificate as its only trust anchor, OpenSSL still checks its names, dates and purpose, and the server's key.
+    pinned = build_client_context(ssl.DER_cert_to_PEM_cert(leaf).encode())
+    if sources.certificate:
+        load_certificate(pinned, sources.certificate)
+    transport, protocol = await dial(pinned, factory)
+    if _peer_certificate(transport) != leaf:  # the anchor must not vouch for another certificate
+        transport.abort()
+        raise rejection
+    return transport, protocol
+
+
+def _peer_certificate(transport: asyncio.Transport) -> bytes:
+    """Returns the server's certificate in DER, or b"" if the connection is already closed."""
+    connection = transport.get_extra_info("ssl_object")
+    return b"" if connection is None else connection.getpeercert(binary_form=True) or b""
 
 
 def _explain_tls(error: ssl.SSLError, server_name: str) -> str:

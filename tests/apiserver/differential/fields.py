@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 ABSENT = "(absent)"
@@ -28,6 +28,25 @@ def differing_fields(real: Any, ours: Any, path: str = "") -> Iterator[FieldDiff
             yield from differing_fields(*pair, f"{path}[{at}]")
     elif real != ours or isinstance(real, bool) != isinstance(ours, bool):
         yield FieldDifference(path, real, ours)
+
+
+def key_orders(value: Any, path: str = "") -> Iterator[tuple[str, list[str]]]:
+    """Yields the path and the keys, in their order, of each JSON object with several keys."""
+    if isinstance(value, dict):
+        if len(value) > 1:
+            yield path, list(value)
+        for key, inner in value.items():
+            yield from key_orders(inner, f"{path}.{key}")
+    elif isinstance(value, list):
+        for at, inner in enumerate(value):
+            yield from key_orders(inner, f"{path}[{at}]")
+
+
+def differing_orders(real: Mapping[str, list[str]], ours: Mapping[str, list[str]]) -> Iterator[FieldDifference]:
+    """Yields the JSON objects that have the same keys in another order. The arguments are results of `key_orders`."""
+    for path, keys in real.items():
+        if path in ours and keys != ours[path] and sorted(keys) == sorted(ours[path]):
+            yield FieldDifference(path, keys, ours[path])
 
 
 def merge_patch(old: Any, new: Any) -> Any:

@@ -1,4 +1,4 @@
-"""Compares two responses: the status code, the stored object, and the fields and reasons of the causes."""
+"""Compares two responses: the status code, the stored object with its order, and the fields and reasons of the causes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from tests.apiserver.differential.crds.scenarios import Request
 from tests.apiserver.differential.crds.servers import Cause, Response
-from tests.apiserver.differential.fields import differing_fields
+from tests.apiserver.differential.fields import differing_fields, differing_orders, key_orders
 
 EXPLAINED = {
     "not imitated: managedFields name an item -0, or round its number beyond 2^53": (
@@ -46,6 +46,9 @@ def compare(request: Request, real: Response, ours: Response) -> Difference | No
     summary = f"{subject}: real {real.code}, ours {ours.code}"
     if real.content is not None and ours.content is not None and real.code == ours.code:
         fields = list(map(str, differing_fields(real.content, ours.content)))
+        if request.name and not fields:  # a custom resource consists of maps, so the order of all its keys counts
+            orders = dict(key_orders(real.content)), dict(key_orders(ours.content))
+            fields = [f"{field} (order)" for field in differing_orders(*orders)]
         if not fields:
             return None
         where = re.match(r"(\.metadata)?\.[^.\[:]*", fields[0])

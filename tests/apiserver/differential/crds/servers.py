@@ -151,8 +151,9 @@ def _without_volatile_fields(resource: Object) -> Object:
     metadata = resource["metadata"]
     kept = {key: value for key, value in metadata.items() if key not in ("uid", "resourceVersion", "creationTimestamp")}
     identity = ("manager", "operation", "apiVersion", "subresource")
-    kept["managedFields"] = {
+    entries = {
         " ".join(entry[key] for key in identity if key in entry): entry.get("fieldsV1")
         for entry in metadata.get("managedFields", ())
     }
+    kept["managedFields"] = dict(sorted(entries.items()))
     return resource | {"metadata": kept}

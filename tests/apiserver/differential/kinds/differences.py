@@ -1,4 +1,6 @@
-"""Compares two responses: the status code, the object with its managedFields, the warnings, and the causes of an error."""
+"""Compares two responses: the status code, the object with its managedFields, the warnings, the causes of an error, and
+the layout of the JSON.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +10,8 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from apiserver.client import Object
-from tests.apiserver.differential.fields import ABSENT, FieldDifference, differing_fields
+from tests.apiserver.differential.fields import ABSENT, FieldDifference, differing_fields, differing_orders
+from tests.apiserver.differential.kinds.layout import ENDING
 from tests.apiserver.differential.kinds.session import DYNAMIC_PORT, Request, Response
 
 ACCEPTED, STORED, REPORTED = "accepted", "stored", "reported"
@@ -48,6 +51,12 @@ def compare(request: Request, real: Response, ours: Response) -> list[Difference
             Difference(REPORTED, f"{real.code} as {real.content_type}, ours as {ours.content_type}", request.accept)
         ]
     if real.code == ours.code:
+        for order in differing_orders(real.layout, ours.layout):
+            differences.append(Difference(REPORTED, f"the order of {_last_fields(order.path)}", str(order)))
+        if real.layout.get(ENDING) != ours.layout.get(ENDING) and not request.is_watch:
+            differences.append(
+                Difference(REPORTED, "the final newline", f"real {real.layout.get(ENDING)}: {_message(real)}")
+            )
         for side, one, other in (("real", real, ours), ("ours", ours, real)):
             for warning in Counter(one.warnings) - Counter(other.warnings):
                 field, _, text = warning.partition(": ")

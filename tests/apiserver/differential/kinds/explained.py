@@ -29,6 +29,11 @@ EXPLAINED = [
     Explanation("kube-apiserver lists the same cause twice", "", f"{_ANY}reported {REPEATED_CAUSE}"),
     Explanation("the descriptions of a Table's columns differ", "", rf"{_ANY}stored columnDefinitions\.description:"),
     Explanation(
+        "the error for an invalid timeout is never indented",
+        "",
+        rf"{_ANY}reported the final newline \| .*invalid timeout",
+    ),
+    Explanation(
         "kube-apiserver writes again what it has only defaulted on a read",
         "/(jobs|persistentvolumeclaims)/",
         r"(PUT|PATCH) \S+ stored metadata\.resourceVersion:",

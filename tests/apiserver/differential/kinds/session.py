@@ -18,6 +18,7 @@ from urllib.parse import parse_qsl
 import yaml
 
 from apiserver.client import Object, Transport
+from tests.apiserver.differential.kinds.layout import Layout, read_layout
 from tests.waiting import WAIT_S
 
 JSON = "application/json"
@@ -72,12 +73,16 @@ class Request(NamedTuple):
 
 
 class Response(NamedTuple):
-    """A response. The body of a watch is {"events": [...]}, and that of an unknown media type is empty."""
+    """A response. The body of a watch is {"events": [...]}, and that of an unknown media type is empty.
+
+    The keys of `body` are sorted. `layout` has what that loses (layout.py).
+    """
 
     code: int
     body: Object
     warnings: list[str]
     content_type: str
+    layout: Layout = {}
 
     @property
     def is_accepted(self) -> bool:
@@ -151,8 +156,9 @@ class Session:
             text = json.dumps(json.loads(text), separators=(",", ":"))
         if reply.status == HTTPStatus.NOT_FOUND and request.method == "GET" and request.url in self._created:
             self._held = ""  # the next create may get no 201, for example because of its Accept header
+        layout = read_layout(reply.body) if content_type.startswith(JSON) else {}
         if reply.status >= HTTPStatus.MULTIPLE_CHOICES:
-            return Response(reply.status, json.loads(text), warnings, content_type)
+            return Response(reply.status, json.loads(text), warnings, content_type, layout)
         if reply.status == HTTPStatus.CREATED:
             self._held = ""
             if request.may_write:
@@ -166,7 +172,8 @@ class Session:
             self._held = text
         body = json.loads(text)
         self._replace_times(body, "")
-        return Response(reply.status, body, [self._with_symbols(line, request) for line in warnings], content_type)
+        warnings = [self._with_symbols(line, request) for line in warnings]
+        return Response(reply.status, body, warnings, content_type, layout)
 
     def _remember(self, request: Request, created: Object) -> None:
         path, metadata = request.url.partition("?")[0], created.get("metadata", {})

@@ -43,6 +43,12 @@ class Faulty:
         return response._replace(body=json.dumps(body).encode())
 
 
+def _reverse_fields(body: Object) -> None:
+    for entry in body["metadata"].get("managedFields", ()):
+        fields = entry["fieldsV1"]
+        entry["fieldsV1"] = {key: dict(reversed(inner.items())) for key, inner in fields.items()}
+
+
 @pytest.mark.integration
 def test_the_responses_equal_those_of_kube_apiserver():
     comparison = replay_file(SAMPLE)
@@ -56,6 +62,9 @@ def test_planted_faults_are_found():
         "managedFields": lambda body: body["metadata"].pop("managedFields", None),
         "resourceVersion": lambda body: "uid" in body["metadata"] and body["metadata"].update(resourceVersion="7"),
         "only real has the cause": lambda body: body.get("details", {}).pop("causes", None),
+        "the order of": lambda body: body["kind"] == "Status" and body.update(kind=body.pop("kind")),
+        "the order of fieldsV1.f:spec": _reverse_fields,
+        "the final newline": lambda body: None,  # `Faulty` writes none
     }
     scenario = Recorded.from_row(next(recordings.load(SAMPLE, "/statefulsets/")))
 

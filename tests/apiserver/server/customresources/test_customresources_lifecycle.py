@@ -172,6 +172,36 @@ async def test_each_group_version_has_an_api_service(api: Api):
     await api.wait_for_status(404, f"{path}/v1.ex.io")
 
 
+async def test_the_automatic_api_service_of_a_crd_is_restored(api: Api):
+    path = "/apis/apiregistration.k8s.io/v1/apiservices/v1.ex.io"
+    await api.declare(make_crd())
+    await api.wait_for_status(200, path)
+    await api.call("DELETE", path)
+    await api.wait_for_status(200, path)
+
+    service = await api.get(path)
+    code, _ = await api.call("PUT", path, {**service, "spec": {**service["spec"], "versionPriority": 7}})
+    assert code == 200
+    async with asyncio.timeout(WAIT_S):
+        while (await api.get(path))["spec"] != service["spec"]:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+
+
+async def test_an_api_service_wins_over_a_crd_until_it_is_deleted(api: Api):
+    path = "/apis/apiregistration.k8s.io/v1/apiservices"
+    spec = {"group": "ex.io", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 10}
+    spec["service"] = {"namespace": "default", "name": "missing"}
+    await api.call("POST", path, {"metadata": {"name": "v1.ex.io"}, "spec": spec})
+    await api.call("POST", CRDS, make_crd())
+    await api.until("widgets.ex.io", lambda seen: condition(seen, "Established") == "True")
+    await api.wait_for_status(503, "/apis/ex.io/v1/widgets")
+    assert [each["version"] for each in (await api.get("/apis/ex.io"))["versions"]] == ["v1"]
+
+    await api.call("DELETE", f"{path}/v1.ex.io")
+    await api.wait_for_status(200, "/apis/ex.io/v1/widgets")
+    await api.wait_for_status(200, f"{path}/v1.ex.io")
+
+
 async def test_other_controllers_can_write_conditions(api: Api):
     made = await api.declare(make_crd())
     others = {"type": "Audited", "status": "True", "reason": "Test", "message": ""}

@@ -320,7 +320,7 @@ async def test_encoding_a_long_list_lets_other_tasks_run():
 async def test_json_is_indented_for_curl_and_on_request(http):
     await http.create("a", k="v")
     _, plain, _ = await raw(http, "GET", f"{CONFIGMAPS}/a")
-    assert b"\n" not in plain
+    assert plain.count(b"\n") == 1 and plain.endswith(b"}\n")
     for query, agent, indented in (
         ("?pretty=true", "x", True),
         ("?pretty=1", "x", True),

@@ -9,8 +9,8 @@ import sys
 from collections.abc import Mapping
 from typing import Annotated, Literal, NamedTuple
 
-from apiserver.delays import Delays
 from apiserver.features import DEFAULT_VERSION, RELEASES, FeatureSet, KubernetesVersion, find_features, parse_gates
+from apiserver.features.delays import Delays
 from kvcluster.support.configuration.go_flags import parse_int
 from kvcluster.support.configuration.settings import DURATION, LIST, Flag, FlagCodec, repr_non_defaults, split_list
 from kvcluster.support.errors import ConfigError

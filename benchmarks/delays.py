@@ -1,4 +1,4 @@
-"""Measures how long the effects of some requests take, for the table in apiserver/delays.py.
+"""Measures how long the effects of some requests take, for the table in apiserver/features/delays.py.
 
     kubectl proxy --port 8001 &
     python -m benchmarks.delays 127.0.0.1:8001

@@ -15,8 +15,8 @@ from apiserver.cli.options import RuntimeOptions, SchedulerOptions, UpOptions
 from apiserver.cli.serve_command import main_serve
 from apiserver.cli.serve_flags import ComponentOptions
 from apiserver.config import KUBERNETES_VERSION, PATIENCE_S
-from apiserver.delays import DELAY_TABLES, Delays
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
+from apiserver.features.delays import DELAY_TABLES, Delays
 from kvcluster.cli.click_flags import (
     PASS_ON_UNKNOWN,
     PATH,
@@ -660,7 +660,7 @@ def controllers_(
     )
 
 
-@app.command()
+@app.command(cls=CommandWithSections, sections=help_sections.NODES)
 @kubeconfig_option
 @option("--count", type=click.IntRange(1, 5000), default=3, help="Number of nodes.")
 @option(

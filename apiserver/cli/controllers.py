@@ -12,7 +12,7 @@ from apiserver.client import Client, load_kubeconfig
 from apiserver.cluster import check_cloud
 from apiserver.controllers import ControllerManager, choose_controllers
 from apiserver.controllers.clouds import simulated_cloud
-from apiserver.delays import Delays
+from apiserver.features.delays import Delays
 from apiserver.server.auth import KeyFileError, SigningKeys, issue_for_secret
 from kvcluster.cli.running import UsageError
 from kvcluster.support.configuration.settings import split_list

@@ -55,7 +55,7 @@ RUN = {
     **UP,
     "Common options": "nodes apply kubernetes-version runtime kubeconfig port log-level help",
     "Data and processes": "data-dir from-snapshot members processes",
-    "Tests and scripts": "test-api time seed",
+    "Tests and scripts": "test-api time delays seed",
 }
 
 SERVE = {
@@ -65,6 +65,13 @@ SERVE = {
     "Other components": "controllers nodes node-metrics default-service-accounts control-socket",
     "Tests": "test-api time delays envtest",
     **_API_SERVER,
+}
+
+NODES = {
+    "Common options": "kubeconfig count first runtime log-level help",
+    "Simulated nodes": "rules devices delays",
+    "Real nodes": "runtime-socket host",
+    "The cluster": "feature-gates control-socket",
 }
 
 EXPLORE = {

@@ -14,8 +14,8 @@ from apiserver.cli.clients import read_server_features, run_client
 from apiserver.cli.running import fail, lock_names
 from apiserver.client import Client, is_ready, wait_for
 from apiserver.cluster import NodeControl, check_runtime, find_free_nodes, serve_control
-from apiserver.delays import Delays
 from apiserver.errors import ignoring
+from apiserver.features.delays import Delays
 from apiserver.nodes.simulated import DeviceSource, Fleet, add_rules
 from kvcluster.cli.running import UsageError
 from kvcluster.support.process.listening import listen_tcp

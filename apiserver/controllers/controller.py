@@ -25,8 +25,8 @@ from apiserver.client import (
     WorkQueue,
     key_of,
 )
-from apiserver.delays import Delays
 from apiserver.errors import ignoring
+from apiserver.features.delays import Delays
 from apiserver.objects.meta import build_conditions_patch, format_time
 
 

@@ -30,9 +30,9 @@ from apiserver.client import (
 )
 from apiserver.controllers.catalog import Factory, choose_controllers
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
-from apiserver.delays import Delays
 from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
+from apiserver.features.delays import Delays
 from kvcluster.support.configuration.argument_types import checked
 
 log = logging.getLogger(__name__)

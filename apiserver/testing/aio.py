@@ -49,9 +49,9 @@ from apiserver.config import (
     features_of,
 )
 from apiserver.controllers import Controller, choose_controllers
-from apiserver.delays import DELAY_TABLES, Delays
 from apiserver.errors import not_found
 from apiserver.features import KubernetesVersion
+from apiserver.features.delays import DELAY_TABLES, Delays
 from apiserver.nodes.simulated import Devices, DeviceSource
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig

@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from apiserver.client import Object, ServedResource, discover, is_deleting, key_of
 from apiserver.controllers.controller import ControllerContext, ObjectController
-from apiserver.delays import DELAY_TABLES
 from apiserver.errors import StatusError, ignoring
+from apiserver.features.delays import DELAY_TABLES
 from apiserver.objects.meta import format_time, set_condition
 from kvcluster.support.timing.clock import backoff_s
 

@@ -29,9 +29,9 @@ from apiserver.client import (
     is_mirror,
     resource_name,
 )
-from apiserver.delays import DELAY_TABLES, Delays
 from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
+from apiserver.features.delays import DELAY_TABLES, Delays
 from apiserver.nodes.pods import ActionFailure, Sources
 from apiserver.nodes.registration import NODES
 from apiserver.nodes.reports import RejectedError, find_rejection

@@ -27,9 +27,9 @@ from apiserver.client import (
     TimerClock,
     TimerHandle,
 )
-from apiserver.delays import DelayTable
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
+from apiserver.features.delays import DelayTable
 from apiserver.nodes.pods import (
     IMAGE,
     PROBE_ERROR,

@@ -16,9 +16,9 @@ from functools import cache, lru_cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from apiserver.config import ApiServerConfig, features_of
-from apiserver.delays import DELAY_TABLES
 from apiserver.errors import service_unavailable
 from apiserver.features import FeatureSet, using_features
+from apiserver.features.delays import DELAY_TABLES
 from apiserver.objects.kinds import METRICS, Catalog, catalog_of
 from apiserver.objects.kinds.runtime_config import disable_resources, find_unserved_versions, parse_runtime_config
 from apiserver.objects.meta import format_time

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from apiserver.delays import DelayTable
 from apiserver.errors import StatusError
+from apiserver.features.delays import DelayTable
 from apiserver.objects.kinds import Resource
 from apiserver.server.http.requests import Request
 from kvcluster.support.timing.timers import TimerClock

@@ -7,7 +7,7 @@ Code checks a feature by name, never a version number:
 
 gates.py has the feature gates of Kubernetes. changes.py names the changes that had no gate. lifetimes.py has the
 admission plugins and API versions that flags accept only in some versions. removed_apis.py has the API versions that
-Kubernetes no longer serves.
+Kubernetes no longer serves. delays.py has the delays of Kubernetes that a cluster imitates on request.
 """
 
 from apiserver.features.feature_set import (

@@ -123,13 +123,14 @@ kinds: | $(BIN)/pip  ## Rebuild the tables about Kubernetes from the packages in
 	$(BIN)/python tools/build_kinds.py build/kinds
 
 # `make bench NAME=store` runs BENCH_store. benchmarks/README.md describes each benchmark and its variables.
-BENCHMARKS := basic client crds envtest etcd-watch explore growth kube-watch kubernetes large ordinary resets scale simulate store tests watchers
+BENCHMARKS := basic client crds envtest etcd-watch explore growth kind kube-watch kubernetes large ordinary resets scale simulate store tests watchers
 MEASURE = PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m
 FETCH = $(BIN)/python tools/binaries
 BEFORE_FLAG = $(if $(BEFORE),--before $(BEFORE))
 BENCH_basic = $(MEASURE) benchmarks.run
 BENCH_client = $(MEASURE) benchmarks.client_load $(PAIRS)
 BENCH_crds = $(FETCH) kube-apiserver kubectl && $(MEASURE) benchmarks.custom_resources $(PAIRS)
+BENCH_kind = $(FETCH) kube-apiserver kube-controller-manager kube-scheduler && $(MEASURE) benchmarks.kind $(PAIRS)
 BENCH_envtest = $(FETCH) kube-apiserver && $(MEASURE) benchmarks.envtest $(PAIRS)
 BENCH_etcd-watch = $(MEASURE) benchmarks.etcd_watch --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
 BENCH_explore = $(MEASURE) benchmarks.explore $(BEFORE_FLAG) $(if $(PAIRS),--pairs $(PAIRS))

@@ -63,6 +63,7 @@ nav:
       - policies.md
       - test-api.md
       - envtest.md
+      - kind.md
       - try.md
       - cluster.md
       - embedding.md

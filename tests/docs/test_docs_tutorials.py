@@ -66,6 +66,13 @@ def test_the_test_api_from_a_shell(tmp_path: Path):
     run(tmp_path, "sh", "-ec", f"trap 'apiserver down' EXIT\n{snippets('test-api.md', 'sh')}trap - EXIT")
 
 
+@pytest.mark.slow
+@pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
+def test_the_page_about_kind(tmp_path: Path):
+    commands = f"trap 'kind delete clusters --all' EXIT\n{snippets('kind.md', 'sh')}trap - EXIT"
+    assert re.search(r"^demo-control-plane +Ready +control-plane", run(tmp_path, "sh", "-ec", commands), re.M)
+
+
 @pytest.mark.skipif(not (find_binary("kubectl") and shutil.which("curl")), reason="kubectl or curl is not installed")
 async def test_the_tutorial_about_nodes(tmp_path: Path):
     await skip_without_namespaces()

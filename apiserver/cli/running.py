@@ -79,6 +79,21 @@ async def lock_names(directory: str | Path, name_lock: ExitStack) -> None:
         await asyncio.sleep(LOCK_POLL_S)
 
 
+def import_aiohttp() -> None:
+    """Imports aiohttp with the system CAs hidden from OpenSSL: parsing them twice takes a tenth of the startup time.
+
+    aiohttp loads them into its default TLS contexts. The server never uses those, but builds its own when it needs them.
+    """
+    ca_file = os.environ.get("SSL_CERT_FILE")
+    os.environ["SSL_CERT_FILE"] = os.devnull
+    import aiohttp  # noqa: F401, PLC0415 - loaded early
+
+    if ca_file is None:
+        del os.environ["SSL_CERT_FILE"]
+    else:
+        os.environ["SSL_CERT_FILE"] = ca_file
+
+
 def parse_variable(text: str) -> tuple[str, str]:
     """Parses a value of --env. Raises UsageError."""
     name, equals, value = text.partition("=")

@@ -7,7 +7,6 @@ from __future__ import annotations
 import asyncio
 import gc
 import logging
-import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import cache, partial
@@ -15,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import kvcluster
-from apiserver.cli.running import run_command, usage_errors
+from apiserver.cli.running import import_aiohttp, run_command, usage_errors
 from apiserver.cli.serve_flags import DEFAULT_PREFIX, ComponentOptions, ServeOptions
 from apiserver.config import features_of
 from apiserver.errors import StatusError
@@ -35,7 +34,7 @@ log = logging.getLogger(__name__)
 
 def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
     """Runs the API server and returns the exit code. `ignored` has the flags without effect, each with the reason."""
-    _import_aiohttp()
+    import_aiohttp()
     components = options.components
     clock = VirtualClock(components.time) if components.has_virtual_clock else None
 
@@ -61,21 +60,6 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
         command, options.effective_log_level, KvClusterError, StatusError, OSError,
         new_event_loop=None if clock is None else clock.new_event_loop,
     )  # fmt: skip
-
-
-def _import_aiohttp() -> None:
-    """Imports aiohttp with the system CAs hidden from OpenSSL: parsing them twice takes a tenth of the startup time.
-
-    aiohttp loads them into its default TLS contexts. The server never uses those, but builds its own when it needs them.
-    """
-    ca_file = os.environ.get("SSL_CERT_FILE")
-    os.environ["SSL_CERT_FILE"] = os.devnull
-    import aiohttp  # noqa: F401 - loaded early
-
-    if ca_file is None:
-        del os.environ["SSL_CERT_FILE"]
-    else:
-        os.environ["SSL_CERT_FILE"] = ca_file
 
 
 def _with_prefix(kv: KvClient, prefix: str) -> KvClient:

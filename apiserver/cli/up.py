@@ -218,7 +218,9 @@ async def _bring_up(
     async with AsyncExitStack() as stack:
         with usage_errors():  # the API server validates its settings when it starts
             await stack.enter_async_context(cluster)
-        write_kubeconfig(kubeconfig, cluster.url, cluster.credentials, lock=True)
+        # The components start meanwhile: with TLS, the administrator's RSA key takes a tenth of a second.
+        credentials = await asyncio.to_thread(lambda: cluster.credentials)
+        write_kubeconfig(kubeconfig, cluster.url, credentials, lock=True)
         stack.callback(kubeconfig.unlink, missing_ok=True)
         name_lock.close()
         client, names = cluster.client(), options.node_names
@@ -238,7 +240,7 @@ async def _bring_up(
         for obj in applied:
             if not options.json:
                 echo(f"{name_of(obj)} applied")
-        if options.node_count:
+        if options.node_count and applied:
             unready = await wait_workloads(client, applied)
             for problem in unready:
                 echo(f"{name_of(problem.object, problem.kind)} is not ready: {problem.obstacle}", file=sys.stderr)

@@ -4,13 +4,17 @@ Its argument is an `Order` as JSON. When the cluster is ready, it prints a `Clus
 prints the reason to stderr and exits.
 """
 
-# ruff: noqa: E402 - the garbage collector is tuned for the imports
+# ruff: noqa: E402 - the imports are most of the start-up time, so they are prepared
 
 from __future__ import annotations
 
 import gc
 
 gc.disable()  # until the cluster is ready; what the start loads stays in memory
+
+from apiserver.cli.running import LEVELS, fail, import_aiohttp
+
+import_aiohttp()  # before another module imports it
 
 import asyncio
 import json
@@ -32,7 +36,6 @@ from apiserver.cli.kind.config import (
 from apiserver.cli.kind.kubeconfig import rename_entries
 from apiserver.cli.kind.state import ClusterInfo, Order
 from apiserver.cli.options import UpOptions
-from apiserver.cli.running import LEVELS, fail
 from apiserver.cli.up import RunningCluster, run_cluster
 from apiserver.cluster import build_kubeconfig
 from apiserver.features import RELEASES

@@ -47,8 +47,9 @@ DEFAULTS = {
     "authorization_mode": ["Node,RBAC"],
     "service_account_issuer": ["https://kubernetes.default.svc.cluster.local"],
     "cloud": "none",
+    "delays": "realistic",
 }
-"""The flags of `apiserver up` that have other defaults here: those of kubeadm, and no load balancers."""
+"""The flags of `apiserver up` that have other defaults here: those of kubeadm, no load balancers, and real delays."""
 UNAVAILABLE_FLAGS = (
     "nodes", "processes", "data-dir", "from-snapshot", "kubeconfig", "json", "ready-file", "exit-with-stdin", "test-api",
     "time",

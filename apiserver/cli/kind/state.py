@@ -110,7 +110,7 @@ class Clusters:
         try:
             with process.stdout:
                 line = process.stdout.readline()
-            messages = read_text_file(log).strip()
+            messages = read_text_file(log).rstrip()
             if not line:
                 raise KindError(messages.removeprefix("apiserver: ") or f"its process exited with {process.wait()}")
             if messages:  # warnings, for example about ignored fields

@@ -164,6 +164,14 @@ def test_concurrent_commands_create_each_name_once(kind: Kind) -> None:
 
 
 @pytest.mark.slow
+def test_the_delays_are_realistic(kind: Kind) -> None:
+    assert kind("create cluster --wait 1m").returncode == 0
+    (pod,) = kind.list_objects("pods --namespace=kube-system --selector=k8s-app=kube-proxy").values()
+    (container,) = pod["status"]["containerStatuses"]
+    assert container["state"]["running"]["startedAt"] > pod["metadata"]["creationTimestamp"]  # in whole seconds
+
+
+@pytest.mark.slow
 def test_a_cluster_that_has_died_is_replaced(kind: Kind) -> None:
     assert kind("create cluster").returncode == 0
     (directory,) = kind.list_state()

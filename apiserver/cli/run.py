@@ -72,6 +72,7 @@ def _build_environment(running: RunningCluster, kubectl_cache: Path) -> dict[str
 
 async def _print_diagnosis(client: Client, outcome: str) -> None:
     """Prints what `apiserver why` would print."""
+    from apiserver.diagnosis.assumptions import describe_assumptions  # noqa: PLC0415 - as below
     from apiserver.diagnosis.health import fetch_health  # noqa: PLC0415 - a command that succeeds needs no diagnosis
     from apiserver.diagnosis.report import report_cluster  # noqa: PLC0415 - as above
 
@@ -87,6 +88,7 @@ async def _print_diagnosis(client: Client, outcome: str) -> None:
         lines.append(f"and {len(report.lines) - MAX_LINES} more")
     if summary := report.summarize():
         lines.append(summary)
+    lines += (await describe_assumptions(client)).splitlines()
     echo(f"apiserver: {outcome}. The state of the cluster:", file=sys.stderr)
     for line in lines:
         echo(f"  {line}", file=sys.stderr)

@@ -105,9 +105,12 @@ def _describe_unready(kube: KubeCluster, context: str) -> str:
 
 def _describe(kube: LocalCluster, context: str) -> str:
     """Returns the section of a failure report: what is not ready, the changes, the last requests and the operators."""
+    from apiserver.diagnosis.assumptions import describe_assumptions  # noqa: PLC0415 - only a failed test needs it
+
     changes = kube.history().about(context, MAX_CHANGES)
     requests = kube.requests.tail(MAX_REQUESTS)
-    report = _describe_unready(kube, context) + f"Changes:\n{changes}"
+    assumptions = thread_of(kube).run(lambda: describe_assumptions(backend_of(kube).client()))
+    report = _describe_unready(kube, context) + assumptions + f"Changes:\n{changes}"
     has_requests = "\n" in requests  # a table with rows has several lines
     if has_requests:
         report += f"\nLast requests:\n{requests}"

@@ -22,7 +22,7 @@ ITEM_VERBS = ("create", "get", "list", "watch", "update", "patch", "delete", "de
 FORMATS = ("table", "metadata", "protobuf")
 
 REASONS = {
-    "pods/exec": "unless a test provides a function for it",
+    "pods/exec": "except for simple commands, or if a test provides a function for it",
     "pods/attach": "nothing runs in simulated nodes",
     "pods/portforward": "nothing listens in simulated nodes",
     "shardSelector (alpha)": "off by default in Kubernetes, and ignored there, too",

@@ -22,7 +22,8 @@ from apiserver.nodes.pods.actions import ActionFailure, PodAction
 from apiserver.nodes.pods.container_checks import check_user, validate_image_name
 from apiserver.nodes.pods.container_tracker import IMAGE, POD, RESOURCES
 from apiserver.nodes.pods.environment import CONFIG_ERROR, Find, build_environment, expand, expand_sub_path
-from apiserver.nodes.pods.pod_fields import DownwardApiSource
+from apiserver.nodes.pods.hosts import hostname_of
+from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value
 from apiserver.nodes.pods.pod_report import HostInfo, build_status
 from apiserver.nodes.pods.probing import PROBE_ERROR, find_port
 from apiserver.nodes.pods.running_containers import MIN_GRACE_S

@@ -13,13 +13,14 @@ device_handle     fails, recovers or removes a device in tests
 pod_runs          tracks the pods that have pending work
 pod_run           a fake container runtime for one pod
 behaviors         container behavior, from images (image_names), commands (command_outcomes), annotations and rules
+shell             interprets commands and shell scripts, without running anything
 pod_rules         fault injection for pods, from tests and rule files
 pod_references    checks the objects that a pod references, and prepares its devices
 attachments       attaches a ReadWriteOnce volume to one node at a time
 pod_sizes         admission of in-place pod resizes
 annotations       annotations that control the simulation of a pod
-pod_access        the kubelet API: logs (container_logs), exec and resource usage
-callbacks         test callbacks that supply logs and handle exec (commands)
+pod_access        the kubelet API: logs (container_logs), exec (commands) and resource usage
+callbacks         test callbacks that supply logs and handle exec
 addresses         IP address allocation for nodes and pods
 
 The closest counterpart elsewhere is kwok (sigs.k8s.io/kwok).

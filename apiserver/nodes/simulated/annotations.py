@@ -18,6 +18,9 @@ START_AFTER = "nodes.kvcluster/start-after-seconds"
 TERMINATE_AFTER = "nodes.kvcluster/terminate-after-seconds"
 TERMINATION_CODE = "nodes.kvcluster/terminate-exit-code"
 
+ASSUMING = "simulated node: assuming that "
+"""Starts a line in the log of a container whose exit is a guess, because no annotation or rule sets it."""
+
 
 def annotation_of(pod: Object, name: str) -> str:
     """Returns the annotation's value, or "" if it is missing."""

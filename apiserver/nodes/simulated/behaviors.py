@@ -3,7 +3,8 @@
     image and command ─► pod annotations ─► test rules, the newest last ─► a Behavior for each container
 
 An unknown command runs forever if the pod's restartPolicy is Always. Otherwise the pod is meant to complete, like that
-of a Job, and the command succeeds after one second. Unknown init containers succeed at once.
+of a Job, and the command succeeds after one second. Unknown init containers succeed at once. A Behavior
+lists such assumptions, and the container's log shows them.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import Any, NamedTuple
 
 from apiserver.client import Object
 from apiserver.nodes.pods import ActionFailure, validate_image_name
+from apiserver.nodes.runtime import short_name
 from apiserver.nodes.simulated.annotations import (
     COMPLETE_AFTER,
     EXIT_CODE,
@@ -27,8 +29,9 @@ from apiserver.nodes.simulated.annotations import (
     exit_code_of,
     seconds_of,
 )
-from apiserver.nodes.simulated.command_outcomes import ENDLESS, Exit, predict_exit
+from apiserver.nodes.simulated.command_outcomes import ENDLESS, Exit, command_of, predict_container
 from apiserver.nodes.simulated.image_names import is_missing, not_found
+from apiserver.nodes.simulated.shell import SERVERS
 
 SUCCESS = Exit(0.0)
 QUICK_EXIT = Exit(1.0)
@@ -46,6 +49,7 @@ class Behavior(NamedTuple):
         pull_failure: Why its image cannot be pulled.
         is_ready: The result of its readiness probe.
         once_for: The rule that makes the container exit only once. With None, `end` applies to every run.
+        assumptions: The guesses on which `end` rests, as clauses. There are none if a rule or an annotation sets `end`.
     """
 
     end: Exit
@@ -54,6 +58,7 @@ class Behavior(NamedTuple):
     pull_failure: ActionFailure | None = None
     is_ready: bool = True
     once_for: Hashable = None
+    assumptions: tuple[str, ...] = ()
 
 
 class Override(NamedTuple):
@@ -114,14 +119,14 @@ def find_behaviors(pod: Object, rules: Iterable[ScopedOverride], done: Container
     """
     spec = pod["spec"]
     unknown = ENDLESS if (spec.get("restartPolicy") or "Always") == "Always" else QUICK_EXIT
-    behaviors = {container["name"]: _behavior_of(container, unknown) for container in spec["containers"]}
+    behaviors = {container["name"]: _behavior_of(pod, container, unknown) for container in spec["containers"]}
     main = tuple(behaviors)
     for container in spec.get("initContainers") or ():
         behaviors[container["name"]] = _behavior_of(
-            container, ENDLESS if container.get("restartPolicy") == "Always" else SUCCESS
+            pod, container, ENDLESS if container.get("restartPolicy") == "Always" else SUCCESS
         )
     for container in spec.get("ephemeralContainers") or ():
-        behaviors[container["name"]] = _behavior_of(container, ENDLESS)
+        behaviors[container["name"]] = _behavior_of(pod, container, ENDLESS)
     annotations = pod["metadata"].get("annotations")
     if annotations and any(name.startswith(PREFIX) for name in annotations):
         behaviors |= {name: _apply_annotations(pod, behaviors[name], is_server=unknown is ENDLESS) for name in main}
@@ -133,24 +138,35 @@ def find_behaviors(pod: Object, rules: Iterable[ScopedOverride], done: Container
     return behaviors
 
 
-def _behavior_of(container: Object, unknown: Exit) -> Behavior:
-    words = (*(container.get("command") or ()), *(container.get("args") or ()))
-    return _default_behavior(container.get("image", ""), words, unknown)
+def _behavior_of(pod: Object, container: Object, unknown: Exit) -> Behavior:
+    """Returns the behavior that follows from the image and the command. `unknown` is the exit of an unknown program."""
+    if not command_of(container):
+        return _behavior_of_image(container.get("image", ""), unknown)
+    prediction = predict_container(pod, container)
+    end, assumptions = prediction.end, prediction.assumptions
+    if prediction.may_serve and end.after_s < unknown.after_s:
+        end = unknown
+        if unknown is ENDLESS:
+            assumptions = (*assumptions, "the container keeps running")
+    return Behavior(end, pull_failure=_find_pull_failure(container.get("image", "")), assumptions=assumptions)
 
 
 @lru_cache(maxsize=1024)  # called for each change of a pod
-def _default_behavior(image: str, words: tuple[str, ...], unknown: Exit) -> Behavior:
-    """Returns the behavior that follows from the image and the command.
+def _behavior_of_image(image: str, unknown: Exit) -> Behavior:
+    """Returns the behavior of a container that runs the entrypoint of its image."""
+    pull_failure = _find_pull_failure(image)
+    # An init container has to exit, even if its image is that of a server.
+    if unknown is ENDLESS or (unknown is not SUCCESS and short_name(image) in SERVERS):
+        return Behavior(ENDLESS, pull_failure=pull_failure)
+    return Behavior(unknown, pull_failure=pull_failure, assumptions=(f"the entrypoint of {image} succeeds",))
 
-    `words` are command and args, or () for the image's entrypoint. `unknown` is the exit of an unknown command.
-    """
+
+@lru_cache(maxsize=1024)  # as above
+def _find_pull_failure(image: str) -> ActionFailure | None:
     pull_failure = validate_image_name(image)
     if pull_failure is None and is_missing(image):
-        pull_failure = ActionFailure("", not_found(image))
-    end = (
-        predict_exit(image, words) if words or unknown is not SUCCESS else None
-    )  # init containers follow only their command
-    return Behavior(end or unknown, pull_failure=pull_failure)
+        return ActionFailure("", not_found(image))
+    return pull_failure
 
 
 def _apply_annotations(pod: Object, behavior: Behavior, *, is_server: bool) -> Behavior:
@@ -162,6 +178,8 @@ def _apply_annotations(pod: Object, behavior: Behavior, *, is_server: bool) -> B
     if annotation_of(pod, EXIT_CODE):
         end = end._replace(exit_code=exit_code_of(pod))
     on_term = Exit(term_s or 0.0, exit_code_of(pod, TERMINATED.exit_code, TERMINATION_CODE))
+    if end is not behavior.end:
+        behavior = behavior._replace(assumptions=())
     return behavior._replace(end=end, on_term=on_term, start_s=seconds_of(pod, START_AFTER) or 0.0)
 
 
@@ -174,7 +192,7 @@ def _annotation_overrides(pod: Object) -> Iterator[ScopedOverride]:
 def _fields(rule: ScopedOverride) -> Mapping[str, Any]:
     """Returns the Behavior fields that a rule changes. If several rules set the exit, the last one wins."""
     fields, is_once = rule.override
-    return {**fields, "once_for": rule.key if is_once else None} if "end" in fields else fields
+    return {**fields, "once_for": rule.key if is_once else None, "assumptions": ()} if "end" in fields else fields
 
 
 def validate_annotations(pod: Object) -> Iterator[str]:

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from copy import deepcopy
 from typing import Any, TypeVar
 
-from apiserver.client import Object, key_of
+from apiserver.client import Object, TimerClock, key_of
 from apiserver.nodes.reports import LogQuery, RejectedError
 from apiserver.nodes.simulated.container_logs import Log, LogLine, read_log
 
@@ -42,7 +42,7 @@ def call_in_thread(function: Callable[..., R], *arguments: Any) -> asyncio.Futur
 
 @asynccontextmanager
 async def callback_log(
-    callback: LogFunction, pod: Object, container: str, query: LogQuery, now_s: Callable[[], float]
+    callback: LogFunction, pod: Object, container: str, query: LogQuery, clock: TimerClock
 ) -> AsyncIterator[AsyncIterator[bytes]]:
     """Yields the log in chunks.
 
@@ -53,7 +53,7 @@ async def callback_log(
 
     def add(lines: list[str]) -> None:
         for line in lines:
-            log.append(LogLine(now_s(), line))
+            log.append(LogLine(clock.now_s(), line))
         log.wake()
 
     def copy() -> None:
@@ -78,7 +78,7 @@ async def callback_log(
         await (started.wait() if query.follow else asyncio.wait({copying}))
         if copying.done() and (error := copying.exception()) is not None and not log.lines:
             raise RejectedError(500, f"the on_logs callback raised {error!r}")
-        yield read_log(log, query, log.lines)
+        yield read_log(log, query, log.lines, clock)
     finally:
         copying.cancel()
 

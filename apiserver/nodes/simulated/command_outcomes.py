@@ -1,46 +1,35 @@
-"""Predicts the run time and exit code of a container from its command. Pure functions.
+"""Predicts the run time, the exit code and the output of a container from its command. Pure functions.
 
     sleep 5                        exits after 5 s
     sleep infinity, nginx          runs forever, as other servers do
-    true, exit 3                   exits at once
     sh -c "sleep 5 && exit 1"      exits after 5 s with exit code 1
-    ./my-binary, sh -c "if …"      unknown
+    sh -c "./migrate; exit 1"      fails, whatever ./migrate does
+    ./migrate                      unknown: it is assumed to succeed, or to be a server
 
-In shell scripts, only command lists and infinite loops are understood, and only up to MAX_SCRIPT characters.
+The package `shell` interprets the command. This module tells it what is known about the container.
 """
 
 from __future__ import annotations
 
-import re
-import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from math import inf
 from typing import NamedTuple
 
+from apiserver.client import Object
+from apiserver.nodes.pods import DownwardApiSource, expand, field_value, hostname_of
 from apiserver.nodes.runtime import short_name
+from apiserver.nodes.simulated.shell import UNKNOWN, Environment, Input, Output, Result, run_command
 
-_SHELLS = frozenset(("sh", "bash", "ash", "dash", "zsh"))
-_SERVERS = frozenset(
-    (
-        "pause", "nginx", "httpd", "apache2", "caddy", "haproxy", "envoy", "traefik", "redis", "redis-server", "memcached",
-        "postgres", "mysql", "mysqld", "mariadb", "mongo", "mongod", "rabbitmq", "registry",
-    )
-)  # fmt: skip
-_SHORT_LIVED_COMMANDS = frozenset(
-    (
-        "true", ":", "echo", "printf", "date", "hostname", "id", "ls", "pwd", "uname", "whoami", "touch", "mkdir", "rm",
-        "cp", "mv", "ln", "chmod", "chown", "cd", "export", "set", "trap", "wait",
-    )
-)  # fmt: skip
-MAX_SCRIPT = 4096
-"""The outcome of a longer script counts as unknown. The scripts that can be recognized are a few commands long."""
-_UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
-_DURATION = re.compile(r"(\d+\.?\d*|\.\d+)([smhd]?)")
-_ASSIGNMENT = re.compile(r"[A-Za-z_]\w*=")
-_IGNORED = re.compile(r"(?m)(?:^|(?<=\s))#.*$|\\\n|\d*(?:>>?|<)(?:&\d|\s*[^\s;|&]+)")
-"""Matches comments, line continuations and redirections in a script."""
-_INFINITE_LOOP = re.compile(r"while\s+(true|:|\[\s*1\s*\])|until\s+false")
-_LOOP_EXITS = frozenset(("break", "exit", "return"))
+MAX_ALTERNATIVES = 8
+"""How many unknown conditions of a failing script are tried with the opposite status. Each try interprets the script."""
+
+_CONDITIONS = ("test ", "[", "((", "case ", "grep ", "pgrep ", "cmp ")
+"""The commands that ask a question, so that a failure is as normal as a success. All other programs succeed."""
+_IMAGES_WITHOUT_VARIABLES = frozenset(("busybox", "alpine", "debian", "ubuntu"))
+"""These images set only PATH. Any other image may set any variable."""
+_FIXED_FIELDS = ("metadata.name", "metadata.namespace", "metadata.uid", "spec.nodeName", "spec.serviceAccountName")
+"""The fields of the downward API that cannot change while a container runs, so that a prediction cannot either."""
 
 
 class Exit(NamedTuple):
@@ -57,76 +46,91 @@ class Exit(NamedTuple):
 ENDLESS = Exit(inf)
 
 
-def predict_exit(image: str, words: Sequence[str]) -> Exit | None:
-    """Predicts a container's exit, or returns None. `words` are command and args, or () for the image's entrypoint."""
-    return _exit_of(tuple(words) or (short_name(image),))
+class Prediction(NamedTuple):
+    """What a command does.
+
+    Attributes:
+        end: Its exit, if the assumptions hold and every unknown program returns at once.
+        assumptions: What was not known, as clauses such as "`./migrate` succeeds".
+        may_serve: Whether it succeeds after an unknown program, which could also be a server that never exits.
+        failing: The one unknown condition that is assumed to fail, or "".
+    """
+
+    end: Exit
+    assumptions: tuple[str, ...]
+    may_serve: bool
+    failing: str
 
 
-def _exit_of(words: tuple[str, ...]) -> Exit | None:
-    binary, arguments = words[0].rpartition("/")[2], words[1:]
-    if binary in _SERVERS:
-        return ENDLESS
-    if binary in _SHORT_LIVED_COMMANDS or (binary == "env" and not arguments):
-        return Exit(0.0)
-    if binary == "false":
-        return Exit(0.0, 1)
-    if binary == "exit":
-        is_code = arguments and arguments[0].isdecimal() and len(arguments[0]) < 10
-        return Exit(0.0, int(arguments[0]) & 255) if is_code else None
-    if binary == "sleep":
-        return _sleep(arguments)
-    if binary == "tail" and any(argument.startswith(("-f", "-F", "--follow")) for argument in arguments):
-        return ENDLESS
-    if binary in _SHELLS and len(arguments) > 1 and re.fullmatch(r"-[a-z]*c", arguments[0]):
-        return _run_script(arguments[1])
-    return None
+def command_of(container: Object) -> tuple[str, ...]:
+    """Returns a container's command and args, or () if it runs the entrypoint of its image."""
+    return (*(container.get("command") or ()), *(container.get("args") or ()))
 
 
-def _sleep(arguments: Sequence[str]) -> Exit | None:
-    total_s = 0.0
-    for argument in arguments:
-        match = _DURATION.fullmatch(argument)
-        if match is None:
-            return ENDLESS if argument in ("infinity", "inf") else None
-        total_s += float(match[1]) * _UNITS[match[2]]
-    return Exit(total_s) if arguments else None
+def environment_of(pod: Object, container: Object, started_s: float | None = None) -> Environment:
+    """Returns what the pod's spec tells about a container. The values of ConfigMaps and Secrets are unknown."""
+    variables: dict[str, str] = {}
+    for variable in container.get("env") or ():
+        source = variable.get("valueFrom") or {}
+        path = (source.get("fieldRef") or {}).get("fieldPath")
+        if path in _FIXED_FIELDS:
+            variables[variable["name"]] = field_value(DownwardApiSource(pod, "", "", {}), path)
+        elif source:
+            variables[variable["name"]] = UNKNOWN
+        else:
+            variables[variable["name"]] = expand(variable.get("value") or "", variables)
+    image = short_name(container.get("image", ""))
+    has_other_variables = bool(container.get("envFrom")) or image not in _IMAGES_WITHOUT_VARIABLES
+    hostname = UNKNOWN if pod["spec"].get("hostNetwork") else hostname_of(pod)
+    return Environment(image, variables, has_other_variables, hostname, started_s)
 
 
-def _run_script(script: str) -> Exit | None:
-    if len(script) > MAX_SCRIPT:
-        return None
-    after_s, exit_code = 0.0, 0
-    commands = _commands(script)
-    for operator, words in commands:
-        if (operator == "&&" and exit_code) or (operator == "||" and not exit_code):
-            continue
-        if words == ["exit"]:
-            break
-        if _INFINITE_LOOP.match(" ".join(words)):
-            return ENDLESS if all(_LOOP_EXITS.isdisjoint(later) for _, later in commands) else None
-        outcome = _exit_of(tuple(words[1:] if words[0] == "exec" and len(words) > 1 else words))
-        if outcome is None:
-            return None
-        after_s, exit_code = after_s + outcome.after_s, outcome.exit_code
-        if words[0] in ("exit", "exec") or after_s == inf:
-            break
-    return Exit(after_s, exit_code)
+def predict_container(pod: Object, container: Object) -> Prediction:
+    """Predicts a container's command. The container must have one."""
+    environment = environment_of(pod, container)
+    return predict(_expand(command_of(container), environment.variables), environment)
 
 
-def _commands(script: str) -> Iterator[tuple[str, list[str]]]:
-    """Yields the commands of a script without assignments, each with the preceding operator (;, &&, ||, | or &)."""
-    cleaned = _IGNORED.sub("", script).strip().replace("\n", ";")
-    lexer = shlex.shlex(cleaned, posix=True, punctuation_chars=";&|")
-    lexer.commenters = ""
-    operator, words = ";", list[str]()
-    try:
-        for token in (*lexer, ";"):
-            if not token or token.strip(";&|"):
-                if words or not _ASSIGNMENT.match(token):
-                    words.append(token)
-                continue
-            if words:
-                yield operator, words
-            operator, words = token, []
-    except ValueError:  # unbalanced quotes
-        yield ";", ["exit", "2"]
+def predict(words: Sequence[str], environment: Environment) -> Prediction:
+    """Predicts a program with its arguments."""
+    # The pods of a workload differ in their names. They share one prediction unless the command can see the difference.
+    text = " ".join((*words, *environment.variables.values()))
+    variables = tuple((name, value) for name, value in environment.variables.items() if name in text)
+    hostname = environment.hostname if "hostname" in text.lower() else UNKNOWN
+    return _predict(tuple(words), environment.image, variables, environment.has_other_variables, hostname)
+
+
+@lru_cache(maxsize=1024)  # called for each change of a pod
+def _predict(
+    words: tuple[str, ...], image: str, variables: tuple[tuple[str, str], ...], has_other_variables: bool, hostname: str
+) -> Prediction:
+    environment = Environment(image, dict(variables), has_other_variables, hostname)
+    result, failing = _run(words, environment), ""
+    if result.exit_code:
+        # The failure may come from a condition, as in `if grep -q error log; then exit 1; fi`. The script fails only
+        # if the opposite assumption does not help. It does not help to repeat a failing command forever.
+        conditions = [command for command in result.guesses if command.startswith(_CONDITIONS)]
+        for command in conditions[:MAX_ALTERNATIVES]:
+            alternative = _run(words, environment, command)
+            is_stuck = alternative.after_s == inf and alternative.guesses[command] > 1
+            if alternative.exit_code == 0 and not is_stuck:
+                result, failing = alternative, command
+                break
+    end = Exit(result.after_s, result.exit_code)
+    return Prediction(end, tuple(result.assumptions), result.may_serve and not result.exit_code, failing)
+
+
+def predict_output(pod: Object, container: Object, started_s: float) -> list[Output]:
+    """Returns what a container writes, if it has started at `started_s`, in seconds since the epoch."""
+    environment = environment_of(pod, container, started_s)
+    words = _expand(command_of(container), environment.variables)
+    return _run(words, environment, predict_container(pod, container).failing).outputs if words else []
+
+
+def _expand(words: Sequence[str], variables: Mapping[str, str]) -> tuple[str, ...]:
+    """Replaces `$(NAME)`, as the kubelet does."""
+    return tuple(expand(word, variables) for word in words)
+
+
+def _run(words: Sequence[str], environment: Environment, failing: str = "") -> Result:
+    return run_command(words, environment, Input(UNKNOWN), failing)

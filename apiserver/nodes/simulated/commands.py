@@ -1,4 +1,7 @@
-"""Serves exec requests for simulated containers by calling a test callback (PodSelection.on_exec).
+"""Serves exec requests for simulated containers.
+
+A test callback (PodSelection.on_exec) comes first. Without one, the package `shell` interprets the command. A command
+whose result would rest on an assumption is rejected, so exec never invents an output or a success.
 
 The callback takes and returns strings. Bytes that are not UTF-8 become surrogates, as in Python's file names.
 """
@@ -7,15 +10,20 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
+from collections import Counter
 from copy import deepcopy
+from math import inf
 
 from aiohttp import web
 
-from apiserver.client import Object, key_of
+from apiserver.client import Object, TimerClock, key_of
 from apiserver.nodes.reports import RejectedError
 from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.nodes.simulated import shell
 from apiserver.nodes.simulated.callbacks import ExecFunction, call_in_thread
-from apiserver.nodes.simulated.container_logs import check_started
+from apiserver.nodes.simulated.command_outcomes import environment_of
+from apiserver.nodes.simulated.container_logs import check_started, find_container
 from apiserver.nodes.streaming import serve_command
 
 log = logging.getLogger(__name__)
@@ -25,29 +33,61 @@ MAX_STDIN_BYTES = 16 * 1024 * 1024
 
 It allows for `kubectl cp` of small files; with more, the command fails.
 """
+MAX_INTERPRETED_BYTES = 1024 * 1024
+"""The input of a command without a callback, which is interpreted again for each chunk. With more, the command fails."""
 STDIN_IDLE_S = 1.0
 """The idle time after which stdin counts as complete, because some clients cannot close it.
 
 Such a command takes this much longer; a client that pauses for longer loses the rest.
 """
-REAL_PODS_HINT = 'pods really run with `apiserver up --runtime process`, or with runtime="process" in Python'
+REAL_PODS_HINT = 'pods really run with `--runtime process`, or with runtime="process" in Python'
+_IMAGES_WITHOUT_PROGRAMS = re.compile(r"(?:^|/)pause(?:[:@]|$)|distroless/(?!.*debug)")
 
 
 async def run_command(
-    request: web.BaseRequest, pod: Object, container: str, callback: ExecFunction | None
+    request: web.BaseRequest, pod: Object, container: str, callback: ExecFunction | None, clock: TimerClock
 ) -> web.StreamResponse:
     """Serves an exec request. `callback` is None if the container has none. Raises RejectedError."""
-    if callback is None:
-        message = "simulated pods cannot run commands without a callback (PodSelection.on_exec)"
-        raise RejectedError(400, f"{message}; {REAL_PODS_HINT}")
     if not _is_running(pod, container):
         raise RejectedError(500, f'container not found ("{container}")')
     command, has_stdin = request.query.getall("command", []), request.query.get("input") == "1"
+    if callback is not None:
 
-    async def start() -> CallbackCommand:
-        return CallbackCommand(callback, pod, container, command, has_stdin=has_stdin)
+        async def call() -> CallbackCommand:
+            return CallbackCommand(callback, pod, container, command, has_stdin=has_stdin)
 
-    return await serve_command(request, start)
+        return await serve_command(request, call)
+
+    if not command:
+        raise RejectedError(400, "you must specify at least one command for the container")
+    spec, has_terminal = find_container(pod, container), request.query.get("tty") == "1"
+    environment = environment_of(pod, spec, clock.now_s())
+    result = shell.run_command(command, environment, shell.Input(is_complete=not has_stdin))
+    has_programs = not _IMAGES_WITHOUT_PROGRAMS.search(spec.get("image", ""))
+    if has_programs and (problem := _find_problem(result)):
+        raise RejectedError(400, problem)
+    if has_terminal and has_stdin and result.after_s == inf:
+        raise RejectedError(400, f"simulated pods have no interactive terminal; {REAL_PODS_HINT}")
+
+    async def interpret() -> InterpretedCommand:
+        if not has_programs and command[0] != "/pause":
+            raise RuntimeFailure("", f'exec: "{command[0]}": executable file not found in $PATH')
+        return InterpretedCommand(command, environment, clock, has_stdin=has_stdin, has_terminal=has_terminal)
+
+    return await serve_command(request, interpret)
+
+
+def _find_problem(result: shell.Result) -> str:
+    """Returns why the result of a command is not known; "" if it is."""
+    if result.assumptions:
+        reason = f"it would have to assume that {result.assumptions[0]}"
+    elif any(shell.UNKNOWN in output.text for output in result.outputs):
+        reason = "its output depends on files or variables that are unknown"
+    else:
+        return ""
+    return (
+        f"a simulated pod cannot run this command without a callback (PodSelection.on_exec): {reason}; {REAL_PODS_HINT}"
+    )
 
 
 def _is_running(pod: Object, container: str) -> bool:
@@ -55,6 +95,91 @@ def _is_running(pod: Object, container: str) -> bool:
         return "running" in (check_started(pod, container, previous=False).get("state") or {})
     except RejectedError:
         return False
+
+
+class InterpretedCommand:
+    """Presents a command that the package `shell` understands as a process.
+
+    The interpreter cannot be suspended. So when input arrives, the command is interpreted again with all input so far.
+    The result starts with the same output as before, and only the rest is sent.
+    """
+
+    def __init__(
+        self, command: list[str], environment: shell.Environment, clock: TimerClock, *, has_stdin: bool, has_terminal: bool
+    ) -> None:  # fmt: skip
+        self.stdout = asyncio.StreamReader()
+        self.stderr = None if has_terminal else asyncio.StreamReader()
+        self._command = command
+        self._environment = environment
+        self._clock = clock
+        self._stdin = bytearray()
+        self._is_complete = not has_stdin
+        self._changed = asyncio.Event()
+        self._sent: Counter[int] = Counter()  # the bytes of stdout and of stderr
+        self._elapsed_s = 0.0
+        self._running = asyncio.ensure_future(self._run())
+
+    async def write(self, data: bytes) -> None:
+        if len(self._stdin) <= MAX_INTERPRETED_BYTES:
+            self._stdin += data
+            self._changed.set()
+
+    def close_stdin(self) -> None:
+        self._is_complete = True
+        self._changed.set()
+
+    def resize(self, columns: int, rows: int) -> None:
+        """Does nothing, because no command that is understood reads the size of the terminal."""
+
+    async def wait(self) -> int:
+        """Returns the exit code. Raises RuntimeFailure if the input leads to a command that is not understood."""
+        return await self._running
+
+    async def close(self) -> None:
+        self._running.cancel()
+        await asyncio.wait({self._running})
+
+    async def _run(self) -> int:
+        try:
+            while True:
+                self._changed.clear()
+                if len(self._stdin) > MAX_INTERPRETED_BYTES:
+                    message = f"the input is longer than {MAX_INTERPRETED_BYTES} bytes; {REAL_PODS_HINT}"
+                    raise RuntimeFailure("", message)
+                stdin = shell.Input(self._stdin.decode("utf-8", "surrogateescape"), self._is_complete)
+                result = shell.run_command(self._command, self._environment, stdin)
+                if problem := _find_problem(result):
+                    raise RuntimeFailure("", problem)
+                await self._send(result.outputs)
+                if result.after_s < inf:
+                    await self._sleep_until(result.after_s)
+                    return result.exit_code
+                await self._changed.wait()
+        finally:
+            self.stdout.feed_eof()
+            if self.stderr is not None:
+                self.stderr.feed_eof()
+
+    async def _send(self, outputs: list[shell.Output]) -> None:
+        """Sends each output at its time, unless it was sent before."""
+        skipped = self._sent.copy()
+        for output in outputs:
+            data = output.text.encode("utf-8", "surrogateescape")
+            fresh = data[max(skipped[output.descriptor], 0) :]
+            skipped[output.descriptor] -= len(data)
+            self._sent[output.descriptor] += len(fresh)
+            await self._sleep_until(output.after_s)
+            if self.stderr is None:  # A terminal has one stream, and translates newlines.
+                self.stdout.feed_data(fresh.replace(b"\n", b"\r\n"))
+            elif output.descriptor == shell.STDOUT:
+                self.stdout.feed_data(fresh)
+            else:
+                self.stderr.feed_data(fresh)
+
+    async def _sleep_until(self, after_s: float) -> None:
+        if after_s > self._elapsed_s:
+            await self._clock.sleep(after_s - self._elapsed_s)
+            self._elapsed_s = after_s
 
 
 class CallbackCommand:

@@ -1,10 +1,14 @@
-r"""Logs of simulated containers: a start line, followed by the lines in the pod's annotations.
+r"""Logs of simulated containers: what the node has assumed, what the command writes, and the pod's annotations.
+
+    web started                              only if the node does not know what the container writes
+    simulated node: assuming that …          what the exit of the container rests on (Behavior.assumptions)
+    hello                                    the output of `echo hello`, once the container has run that far
 
     nodes.kvcluster/logs: "one\ntwo"         for every container of the pod
     nodes.kvcluster/logs.NAME: "three"       for one container, appended to those lines
 
 A test can append to an annotation while a client follows the log, and the client gets the new line. The time of a line is the
-start of the container, or the time at which the line was added.
+time at which it was written or added.
 
 A log is built from the pod when it is first read, and updated from then on. At most MAX_LOGS logs of at most MAX_LINES lines
 are kept; a dropped log is built again when it is read. callbacks.py serves the logs that test callbacks supply.
@@ -14,14 +18,21 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict, deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from math import inf
 from typing import NamedTuple
 
-from apiserver.client import Object
+from apiserver.client import Object, TimerClock
 from apiserver.nodes.reports import LogQuery, RejectedError, waiting_error
+from apiserver.nodes.simulated.annotations import ASSUMING
+from apiserver.nodes.simulated.behaviors import Behavior
+from apiserver.nodes.simulated.command_outcomes import command_of, predict_container, predict_output
+from apiserver.nodes.simulated.shell import UNKNOWN
 from apiserver.objects.meta import format_micro_time, parse_time
 
 LOGS = "nodes.kvcluster/logs"
+MAX_ASSUMPTIONS = 5
+"""The assumptions in that line, which a person should still read. Further ones are counted."""
 CONTAINER_FIELDS = ("containers", "initContainers", "ephemeralContainers")
 MAX_LINES = 10_000
 """The lines that are kept of one log; older ones are dropped, as by rotation.
@@ -38,10 +49,11 @@ Only those that a client has read count; beyond it, the least recently read is c
 class LogLine(NamedTuple):
     time_s: float
     message: str
+    end: str = "\n"  # "" after `echo -n`
 
     def encode(self, timestamps: bool) -> bytes:
         stamp = f"{format_micro_time(self.time_s).replace('Z', '000Z')} " if timestamps else ""
-        return f"{stamp}{self.message}\n".encode()
+        return f"{stamp}{self.message}{self.end}".encode("utf-8", "replace")
 
 
 class Log:
@@ -49,11 +61,12 @@ class Log:
 
     Attributes:
         annotated: The annotation values that are already in the log.
+        pending: The lines that the command has not written yet.
         run: The container's start time and restart count.
         total: The number of lines since the last start.
     """
 
-    __slots__ = ("annotated", "changed", "is_closed", "lines", "previous", "run", "total")
+    __slots__ = ("annotated", "changed", "is_closed", "lines", "pending", "previous", "run", "total")
 
     def __init__(self) -> None:
         self.run: tuple[str, int] | None = None
@@ -61,6 +74,7 @@ class Log:
         self.is_closed = False
         self.total = 0
         self.lines: deque[LogLine] = deque(maxlen=MAX_LINES)
+        self.pending: deque[LogLine] = deque()
         self.previous: deque[LogLine] | None = None
         self.changed = asyncio.Event()
 
@@ -68,16 +82,22 @@ class Log:
         self.lines.append(line)
         self.total += 1
 
+    def release(self, until_s: float) -> None:
+        """Appends the pending lines up to this time."""
+        while self.pending and self.pending[0].time_s <= until_s:
+            self.append(self.pending.popleft())
+
     def wake(self) -> None:
         self.changed.set()
         self.changed = asyncio.Event()
 
 
 class ContainerLogs:
-    """The logs of all pods of a fleet. `now_s` returns the time in seconds since the epoch."""
+    """The logs of all pods of a fleet. `find_behaviors` returns the behavior of each container by name."""
 
-    def __init__(self, now_s: Callable[[], float]) -> None:
-        self._now_s = now_s
+    def __init__(self, clock: TimerClock, find_behaviors: Callable[[Object], Mapping[str, Behavior]]) -> None:
+        self._clock = clock
+        self._find_behaviors = find_behaviors
         self._logs: OrderedDict[tuple[str, str], Log] = OrderedDict()
 
     def pod_changed(self, pod: Object) -> None:
@@ -86,7 +106,7 @@ class ContainerLogs:
         for name in _container_names(pod):
             log = self._logs.get((uid, name))
             if log is not None:
-                self._update(log, pod, name, self._now_s())
+                self._update(log, pod, name, self._clock.now_s())
 
     def on_pod_deleted(self, pod: Object) -> None:
         """Closes the pod's logs, and finishes the requests that follow them."""
@@ -101,6 +121,7 @@ class ContainerLogs:
         status = check_started(pod, container, previous=query.previous)
         waiting = (status.get("state") or {}).get("waiting")
         log = self._find(pod, container)
+        log.release(self._clock.now_s())
         if query.previous:
             if log.previous is None and not ((status.get("lastState") or {}).get("terminated")):
                 name = pod["metadata"]["name"]
@@ -108,8 +129,8 @@ class ContainerLogs:
                 raise RejectedError(400, message)
             # If a container waits for its next start, its last run is both the current and the previous one.
             lines = log.lines if waiting is not None else log.previous or deque()
-            return read_log(log, query._replace(follow=False), lines)
-        return read_log(log, query, log.lines)
+            return read_log(log, query._replace(follow=False), lines, self._clock)
+        return read_log(log, query, log.lines, self._clock)
 
     def _find(self, pod: Object, container: str) -> Log:
         key = (pod["metadata"]["uid"], container)
@@ -135,14 +156,21 @@ class ContainerLogs:
         run = (started, status.get("restartCount", 0))
         if run != log.run:
             if log.run is not None:
+                if last_exit is not None:
+                    log.release(_end_of(last_exit))
                 log.previous = log.lines
                 log.lines = deque(maxlen=MAX_LINES)
                 log.annotated = ""
                 log.total = 0
             elif last_exit is not None and last_exit is not terminated:
-                log.previous = deque([LogLine(parse_time(last_exit["startedAt"]), f"{container} started")])
+                log.previous = deque(self._lines_of_run(pod, container, last_exit), maxlen=MAX_LINES)
             log.run = run
-            log.append(LogLine(parse_time(started), f"{container} started"))
+            log.pending = deque(self._lines_of_run(pod, container, current))
+        if terminated is None:
+            log.release(max(self._clock.now_s(), parse_time(started)))
+        else:
+            log.release(_end_of(terminated))
+            log.pending.clear()
         annotated = _log_from_annotations(pod, container)
         if annotated != log.annotated:
             fresh = annotated.removeprefix(log.annotated) if annotated.startswith(log.annotated) else annotated
@@ -152,8 +180,48 @@ class ContainerLogs:
         log.is_closed = terminated is not None
         log.wake()
 
+    def _lines_of_run(self, pod: Object, name: str, state: Object) -> Iterator[LogLine]:
+        """Yields the lines of one run of a container, whose `state` is that of `running` or `terminated`."""
+        container, started_s = find_container(pod, name), parse_time(state["startedAt"])
+        if not command_of(container) or predict_container(pod, container).assumptions:
+            yield LogLine(started_s, f"{name} started")
+        if assumptions := self._find_behaviors(pod)[name].assumptions:
+            yield LogLine(started_s, ASSUMING + _join(assumptions))
+        end_s, unfinished = _end_of(state), LogLine(started_s, "")
+        for output in predict_output(pod, container, started_s):
+            time_s = started_s + output.after_s
+            if time_s > end_s:
+                break
+            *messages, rest = (unfinished.message + output.text.replace(UNKNOWN, "<unknown>")).split("\n")
+            for message in messages[-MAX_LINES:]:
+                yield LogLine(time_s, message)
+            unfinished = LogLine(time_s, rest, end="")
+        if unfinished.message:
+            yield unfinished
 
-async def read_log(log: Log, query: LogQuery, lines: deque[LogLine]) -> AsyncIterator[bytes]:
+
+def _end_of(state: Object) -> float:
+    """Returns the latest time at which a run may have ended. A status has only whole seconds."""
+    return parse_time(state["finishedAt"]) + 0.999 if state.get("finishedAt") else inf
+
+
+def _join(assumptions: tuple[str, ...]) -> str:
+    omitted = len(assumptions) - MAX_ASSUMPTIONS
+    return "; ".join(assumptions[:MAX_ASSUMPTIONS]) + (f"; and {omitted} more" if omitted > 0 else "")
+
+
+async def _wait_for_change(log: Log, clock: TimerClock) -> None:
+    """Waits until the pod changes, or the command writes its next line."""
+    timer = clock.routine.call_later(log.pending[0].time_s - clock.now_s(), log.wake) if log.pending else None
+    try:
+        await log.changed.wait()
+    finally:
+        if timer is not None:
+            timer.cancel()
+    log.release(clock.now_s())
+
+
+async def read_log(log: Log, query: LogQuery, lines: deque[LogLine], clock: TimerClock) -> AsyncIterator[bytes]:
     """Yields the existing lines; with `follow`, also new ones until the container exits or limit_bytes are sent."""
     chosen = [line for line in lines if line.time_s >= query.since_s]
     if query.tail >= 0:
@@ -170,7 +238,7 @@ async def read_log(log: Log, query: LogQuery, lines: deque[LogLine]) -> AsyncIte
         if not query.follow or remaining == 0:
             return
         while log.total == seen and log.lines is source and not log.is_closed:
-            await log.changed.wait()
+            await _wait_for_change(log, clock)
         if log.lines is not source or log.total == seen:
             return  # the container has exited or restarted, which ends the request
         fresh = log.total - seen
@@ -187,6 +255,12 @@ def check_started(pod: Object, container: str, *, previous: bool) -> Object:
     if status is None or (waiting is not None and not previous and not (status.get("lastState") or {})):
         raise waiting_error(pod["metadata"]["name"], container, (waiting or {}).get("reason") or "")
     return status
+
+
+def find_container(pod: Object, name: str) -> Object:
+    """Returns the spec of a container that exists."""
+    containers = (container for field in CONTAINER_FIELDS for container in pod["spec"].get(field) or ())
+    return next(container for container in containers if container["name"] == name)
 
 
 def _container_names(pod: Object) -> list[str]:

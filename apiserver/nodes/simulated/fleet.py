@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Mapping, Sequence
+from functools import partial
 from random import Random
 
 from apiserver.client import (
@@ -139,7 +140,7 @@ class Fleet:
             _NODE_INDEX, lambda pod: () if is_mirror(pod) else (pod["spec"].get("nodeName") or "",)
         )
         nodes.add_handler(on_add=self._node_added, on_update=self._node_updated)
-        self._logs = ContainerLogs(self._clock.now_s)
+        self._logs = ContainerLogs(self._clock, partial(self.rules.find_behaviors, done=()))
         self._socket = socket or KubeletSocket()
         self._closes_socket = socket is None
         self.registered = asyncio.Event()  # Set when the nodes are registered, or `run` has exited.
@@ -162,7 +163,7 @@ class Fleet:
         from apiserver.nodes.simulated.pod_access import SimulatedPods  # noqa: PLC0415 - aiohttp is slow to load
         from apiserver.nodes.streaming import KubeletServer  # noqa: PLC0415 - aiohttp is slow to load
 
-        pods = SimulatedPods(self._pods.list, self.rules.find_callback, self._logs, self._clock.now_s)
+        pods = SimulatedPods(self._pods.list, self.rules.find_callback, self._logs, self._clock)
         return KubeletServer(pods, self._find_pod)
 
     async def run(self) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 from aiohttp import web
 
-from apiserver.client import Object
+from apiserver.client import Object, TimerClock
 from apiserver.nodes.reports import RejectedError, read_log_query
 from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annotation_of
 from apiserver.nodes.simulated.callbacks import callback_log
@@ -26,7 +26,7 @@ class SimulatedPods:
         list_pods: Returns the pods of all nodes.
         find_callback: `PodRules.find_callback`.
         logs: The logs of containers that have no callback.
-        now_s: Returns the time in seconds since the epoch.
+        clock: The cluster's clock.
     """
 
     def __init__(
@@ -34,25 +34,25 @@ class SimulatedPods:
         list_pods: Callable[[], Iterable[Object]],
         find_callback: Callable[[str, Object, str], Callable[..., Any] | None],
         logs: ContainerLogs,
-        now_s: Callable[[], float],
+        clock: TimerClock,
     ) -> None:
         self._list_pods = list_pods
         self._find_callback = find_callback
         self._logs = logs
-        self._now_s = now_s
+        self._clock = clock
 
     async def send_log(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
-        query = read_log_query(request.query, self._now_s())
+        query = read_log_query(request.query, self._clock.now_s())
         callback = self._find_callback("on_logs", pod, container)
         if callback is None:
             async with aclosing(self._logs.open(pod, container, query)) as chunks:  # type: ignore[type-var]
                 return await send_text(request, chunks)
         check_started(pod, container, previous=query.previous)
-        async with callback_log(callback, pod, container, query, self._now_s) as chunks:
+        async with callback_log(callback, pod, container, query, self._clock) as chunks:
             return await send_text(request, chunks)
 
     async def exec(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
-        return await run_command(request, pod, container, self._find_callback("on_exec", pod, container))
+        return await run_command(request, pod, container, self._find_callback("on_exec", pod, container), self._clock)
 
     async def attach(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         raise RejectedError(400, f"simulated pods have no containers to attach to; {REAL_PODS_HINT}")

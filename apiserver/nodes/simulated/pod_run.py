@@ -48,7 +48,7 @@ from apiserver.nodes.runtime import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
 from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, validate_annotations
-from apiserver.nodes.simulated.command_outcomes import Exit, predict_exit
+from apiserver.nodes.simulated.command_outcomes import Exit, environment_of, predict
 from apiserver.nodes.simulated.image_names import not_found
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pod_references import PodReferenceChecker
@@ -467,8 +467,10 @@ class PodRun:
         A sleep action takes its configured time, a command that is predicted to fail returns an error, and other hooks succeed at
         once.
         """
-        handler = self.state_machine.trackers[action.name].spec["lifecycle"][action.detail]
-        end = predict_exit("", (handler.get("exec") or {}).get("command") or ("true",)) or SUCCESS
+        container = self.state_machine.trackers[action.name].spec
+        handler, end = container["lifecycle"][action.detail], SUCCESS
+        if words := (handler.get("exec") or {}).get("command"):
+            end = predict(words, environment_of(self.state_machine.pod, container)).end
         if "sleep" in handler:
             end = Exit(float(handler["sleep"].get("seconds") or 0))
         timeout_s = action.time_s or inf

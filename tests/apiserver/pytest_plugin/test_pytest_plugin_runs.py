@@ -214,6 +214,9 @@ def test_kube(kube):
 def test_stuck(kube):
     kube.apply({**POD, "spec": {**POD["spec"], "nodeSelector": {"disk": "ssd"}}})
     kube.wait("pod/web", "PodScheduled=False")
+    container = {"name": "c", "image": "app", "command": ["./migrate"]}
+    kube.apply({**POD, "metadata": {"name": "job"}, "spec": {"containers": [container]}})
+    kube.wait("pod/job", "Ready")
     assert False
 
 def test_stopped(kube):
@@ -237,6 +240,7 @@ def test_unknown_argument(kube):
     assert re.search(r"another-client .* create +pods +default/web +201", report)
     assert re.search(r"pods/web\n.*created by another-client", report)
     assert "Not ready:\n  pod/web: Pending: 0/1 nodes are available: 1 node(s) didn't match" in report
+    assert "(see --runtime process):\n  pod default/job, container c: `./migrate` succeeds; the container" in report
     assert "nothing is known: the cluster was stopped" in report
     assert "Keys: greeting" in report
     assert "the marker kube takes named arguments only, such as seed=2" in report

@@ -7,13 +7,21 @@ from math import inf
 import pytest
 
 from apiserver.nodes.pods import validate_image_name
-from apiserver.nodes.simulated.command_outcomes import predict_exit
+from apiserver.nodes.simulated.behaviors import Behavior, find_behaviors
 from apiserver.nodes.simulated.image_names import is_missing
 from tests.apiserver.nodes.simulated.conftest import container_status, create_pod
 
 
 def script(text: str) -> list[str]:
     return ["/bin/sh", "-c", text]
+
+
+def behavior_of(image: str, command: list[str]) -> Behavior:
+    """Returns the behavior of a container in a pod that is meant to complete."""
+    container = {"name": "c", "image": image, "command": command}
+    return find_behaviors(
+        {"metadata": {"name": "p"}, "spec": {"restartPolicy": "Never", "containers": [container]}}, ()
+    )["c"]
 
 
 @pytest.mark.parametrize(
@@ -36,10 +44,21 @@ def script(text: str) -> list[str]:
         (script("trap 'exit 0' TERM; sleep infinity & wait"), inf, 0),
         (script("# comment\nMODE=fast\necho 'a; b' >/tmp/log 2>&1\nexec sleep 7 2>/dev/null\n"), 7, 0),
         (script("echo 'unfinished"), 0, 2),
+        (script("set -e; false; echo done"), 0, 1),
+        (["sh", "-ec", "false; echo done"], 0, 1),
+        (["bash", "-e", "-c", "exit 1"], 0, 1),
+        (["bash", "-euo", "pipefail", "-c", "false | true"], 0, 1),
+        (script("cat /etc/hostname; exit 1"), 0, 1),
+        (script("./run; exit 1"), 0, 1),
+        (script("sleep $UNSET"), 0, 1),
+        (script("until nc -z db 5432; do sleep 1; done; exit 1"), 0, 1),
+        (script("cat /etc/hostname; sleep infinity"), inf, 0),
+        (script("./prepare; sleep 60"), 60, 0),
+        (["bash", "-c", "--", "while true; do sleep 30; done"], inf, 0),
     ],
 )
 def test_the_exit_of_common_commands_is_known(command, after_s, exit_code):
-    assert predict_exit("busybox", command)[:2] == (after_s, exit_code)
+    assert behavior_of("busybox", command).end[:2] == (after_s, exit_code)
 
 
 @pytest.mark.parametrize(
@@ -47,9 +66,8 @@ def test_the_exit_of_common_commands_is_known(command, after_s, exit_code):
     [
         [],
         ["./run"],
-        script("./run; exit 1"),
         script("if [ -f x ]; then exit 1; fi"),
-        script("sleep $N"),
+        script("sleep $(cat /delay)"),
         script("while true; do nc -z db 5432 && break; sleep 1; done"),
         script("while :; do\n  if pg_isready; then exit 0; fi\ndone"),
         ["sh"],
@@ -58,12 +76,13 @@ def test_the_exit_of_common_commands_is_known(command, after_s, exit_code):
     ],
 )
 def test_the_exit_of_other_commands_is_unknown(command):
-    assert predict_exit("busybox", command) is None
+    behavior = behavior_of("busybox", command)
+    assert behavior.end.exit_code == 0 and behavior.end.after_s <= 1 and behavior.assumptions
 
 
 def test_without_a_command_the_image_determines_the_behavior():
-    assert predict_exit("registry.k8s.io/pause:3.10", []).after_s == inf
-    assert predict_exit("docker.io/library/nginx:1.27@sha256:0", []).after_s == inf
+    assert behavior_of("registry.k8s.io/pause:3.10", []).end.after_s == inf
+    assert behavior_of("docker.io/library/nginx:1.27@sha256:0", []).end.after_s == inf
 
 
 @pytest.mark.parametrize(

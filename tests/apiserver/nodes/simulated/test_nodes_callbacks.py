@@ -114,6 +114,23 @@ def test_large_and_binary_data_pass_unchanged(kube):
     assert subprocess.run(command, input=data, capture_output=True, timeout=WAIT_S).stdout == data
 
 
+def test_a_simple_command_needs_no_callback(kube):
+    with kubernetes.client.ApiClient(kubernetes.client.Configuration(host=kube.url)) as client:
+        call = kubernetes.client.CoreV1Api(client).connect_get_namespaced_pod_exec
+        options = {"stdout": True, "stderr": True, "_preload_content": False}
+        running = stream(call, "db", "default", command=["sh", "-c", "hostname; echo oh >&2; exit 7"], **options)
+        running.run_forever(timeout=WAIT_S)
+        assert (running.read_stdout(), running.read_stderr(), running.returncode) == ("db\n", "oh\n", 7)
+
+        session = stream(call, "db", "default", command=["sh"], stdin=True, **options)
+        for line, expected in (("x=1; echo one\n", "one"), ("if true; then\n", None), ("echo $x; fi\n", "1")):
+            session.write_stdin(line)
+            assert expected is None or session.readline_stdout(timeout=WAIT_S) == expected
+        session.write_stdin("./migrate\n")
+        session.run_forever(timeout=WAIT_S)
+        assert "assume that `./migrate` succeeds; pods really run with `--runtime process`" in session.read_channel(3)
+
+
 def test_a_command_without_a_callback_is_rejected(kube, kubectl):
     error = kubectl("exec", "db", "--", "ls").stderr
     assert "without a callback (PodSelection.on_exec)" in error and "--runtime process" in error

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import aclosing
+from urllib.request import urlopen
 
 import pytest
 
+from apiserver import LocalCluster
 from apiserver.client import Client, LoopClock
+from apiserver.diagnosis.assumptions import describe_assumptions
 from apiserver.errors import StatusError
+from apiserver.testing.access import backend_of, thread_of
 from tests.apiserver.changes import changed
 from tests.waiting import WAIT_S
 
@@ -199,3 +204,44 @@ async def test_closing_a_followed_log_closes_its_connections(client):
         await follower.aclose()
     _, unfinished = await asyncio.wait(started, timeout=WAIT_S)
     assert not unfinished
+
+
+def command_pod(name: str, script: str, **metadata) -> dict:
+    container = {
+        "name": "c",
+        "image": "busybox",
+        "command": ["sh", "-c", script],
+        "env": [{"name": "WHO", "value": "you"}],
+    }
+    spec = {"restartPolicy": "Never", "containers": [container]}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, **metadata}, "spec": spec}
+
+
+def test_a_log_has_the_output_so_far_and_what_was_assumed():
+    with LocalCluster(time="manual") as kube:
+
+        def log(name: str) -> str:
+            return urlopen(f"{kube.url}/api/v1/namespaces/default/pods/{name}/log").read().decode()
+
+        kube.apply(command_pod("known", "echo hello $(WHO); sleep 60; printf bye"))
+        kube.apply(command_pod("guessed", "./migrate && echo done"))
+        kube.apply(command_pod("decided", "./migrate", annotations={"nodes.kvcluster/exit-code": "0"}))
+        kube.settle()
+        assert log("known") == "hello you\n"
+        kube.advance(61)
+        kube.settle()
+        assert log("known") == "hello you\nbye"
+        assert log("guessed") == "c started\nsimulated node: assuming that `./migrate` succeeds\ndone\n"
+        assert log("decided") == "c started\n"
+        report = thread_of(kube).run(lambda: describe_assumptions(backend_of(kube).client()))
+        assert report.splitlines()[1:] == ["  pod default/guessed, container c: `./migrate` succeeds"]
+
+
+async def test_a_followed_log_gets_the_lines_of_a_loop(client):
+    pod = command_pod("p", "i=0; while true; do i=$((i + 1)); echo $i; sleep 0.01; done", namespace="default")
+    pod["spec"] |= {"nodeName": "node-0", "tolerations": [{"operator": "Exists"}]}
+    await client.create("pods", pod)
+    await wait_for_phase(client, "Running")
+    async with asyncio.timeout(WAIT_S), aclosing(client.logs("p", "default", follow=True, tail=0)) as followed:
+        first = int(await anext(followed))
+        assert int(await anext(followed)) == first + 1

@@ -1,0 +1,19 @@
+"""Interprets the commands of simulated containers. It is pure: it starts no process, opens no file and reads no clock.
+
+syntax        parses a script
+process       the state of a simulated process, and what a run records
+expansion     expands variables, command substitutions and arithmetic
+programs      the programs that are understood, such as echo, test and sleep
+interpreter   control flow and the shell's own commands
+
+What is not understood is never ignored. A program such as `./migrate` is assumed to succeed, and the result lists that
+assumption. The tests compare generated scripts with dash.
+
+Specification: POSIX.1-2017, "Shell Command Language".
+"""
+
+from apiserver.nodes.simulated.shell.interpreter import run_command
+from apiserver.nodes.simulated.shell.process import STDOUT, UNKNOWN, Environment, Input, Output, Result
+from apiserver.nodes.simulated.shell.programs import SERVERS
+
+__all__ = ["SERVERS", "STDOUT", "UNKNOWN", "Environment", "Input", "Output", "Result", "run_command"]

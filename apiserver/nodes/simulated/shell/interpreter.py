@@ -1,0 +1,642 @@
+"""Runs parsed commands: control flow, redirections and the shell's own commands, such as `set` and `exit`.
+
+Processes that run at the same time, in a pipeline or in the background, are interpreted one after the other. Each has
+its own time, and their outputs are sorted at the end.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from fnmatch import fnmatchcase
+from functools import partial
+from math import inf
+
+from apiserver.nodes.simulated.shell import syntax
+from apiserver.nodes.simulated.shell.expansion import INTEGER, Expander
+from apiserver.nodes.simulated.shell.process import (
+    STDERR,
+    STDIN,
+    STDOUT,
+    UNKNOWN,
+    BlockedError,
+    Dialect,
+    Environment,
+    ExitError,
+    Input,
+    LimitError,
+    Process,
+    Result,
+    Run,
+    quote,
+)
+from apiserver.nodes.simulated.shell.programs import is_standard, run_program
+from apiserver.nodes.simulated.shell.syntax import NAME, InvalidSyntaxError, Parser, UnsupportedError
+
+MAX_SCRIPT = 32 * 1024
+"""A longer script is not understood, because parsing it would block the event loop."""
+MAX_DEPTH = 24
+"""Commands and calls that are nested more deeply are not understood. The limit protects Python's stack."""
+MAX_ITERATIONS = 2000
+"""A `while` loop that has not ended after this many iterations is assumed to be infinite, and writes nothing more."""
+
+_SHELLS = {"sh": Dialect.ANY, "dash": Dialect.DASH, "ash": Dialect.BUSYBOX, "bash": Dialect.BASH, "zsh": Dialect.BASH}
+_SH_OF_IMAGE = {"busybox": Dialect.BUSYBOX, "alpine": Dialect.BUSYBOX, "debian": Dialect.DASH, "ubuntu": Dialect.DASH}
+_FLAGS = {"e": "errexit", "u": "nounset", "x": "xtrace", "a": "allexport", "c": "command", "l": "login"}
+_OPTIONS = frozenset(("errexit", "nounset", "xtrace", "allexport", "pipefail"))
+_DEVICES = {"/dev/stdin": STDIN, "/dev/stdout": STDOUT, "/dev/stderr": STDERR}
+
+
+class _ReturnError(Exception):
+    """Leaves a function."""
+
+
+class _LoopJumpError(Exception):
+    """`break` or `continue`, for the loop that is `levels` levels up."""
+
+    def __init__(self, levels: int, *, is_break: bool) -> None:
+        self.levels = levels
+        self.is_break = is_break
+
+
+def run_command(words: Sequence[str], environment: Environment, stdin: Input, failing: str = "") -> Result:
+    """Returns what a command does, without running anything.
+
+    Args:
+        words: The program and its arguments.
+        environment: What is known about the container.
+        stdin: The standard input, which is consumed.
+        failing: A key of `Result.guesses`. This unknown command is assumed to fail, and all others to succeed.
+    """
+    run = Run(environment, failing)
+    process = Process(run, stdin)
+    try:
+        _run_to_exit(process, partial(_call, process, list(words)))
+    except UnsupportedError as error:
+        run.assume(f"the rest of the script succeeds, because {error} is not understood")
+        run.may_serve = True
+        process.status = 0
+    except LimitError:
+        run.assume("the script runs forever, because it does too much to be interpreted")
+        process.now_s = inf
+    # Background jobs end with the container.
+    outputs = [output for output in run.outputs if output.after_s <= process.now_s]
+    outputs.sort(key=lambda output: output.after_s)
+    exit_code = 0 if process.now_s == inf else process.status
+    return Result(process.now_s, exit_code, outputs, list(run.assumptions), run.guesses, run.may_serve)
+
+
+# Processes ------------------------------------------------------------------------------------------------------------
+
+
+def _run_to_exit(process: Process, main: Callable[[], object]) -> None:
+    """Runs a process and its EXIT trap. Afterwards, `now_s` is the time of its exit, and `status` its exit code."""
+    try:
+        try:
+            main()
+        except (ExitError, _ReturnError, _LoopJumpError):
+            pass
+        if process.exit_trap:
+            trap, status = process.exit_trap, process.status
+            process.exit_trap, process.is_tested = "", False
+            _run_script(process, trap)
+            process.status = status
+    except (ExitError, _ReturnError, _LoopJumpError, BlockedError):
+        pass
+
+
+def _run_child(parent: Process, child: Process, main: Callable[[], object]) -> None:
+    """Runs a child process, waits for it, and takes its status."""
+    try:
+        _run_to_exit(child, main)
+    except UnsupportedError:
+        parent.now_s = child.now_s
+        raise
+    parent.wait_until(child.now_s)
+    parent.status = child.status
+
+
+def _run_shell(parent: Process, words: list[str]) -> None:
+    """Runs `sh -c SCRIPT`, or a shell that reads its script from stdin."""
+    shell = Process(parent.run, Input())
+    shell.now_s, shell.depth, shell.files = parent.now_s, parent.depth, dict(parent.files)
+    shell.variables = {name: parent.variable(name) for name in parent.exported}
+    shell.exported, shell.has_other_variables = set(parent.exported), parent.has_other_variables
+    shell.arguments = words[:1]
+    shell.dialect = _SHELLS[words[0].rpartition("/")[2]]
+    if shell.dialect is Dialect.ANY:
+        shell.dialect = _SH_OF_IMAGE.get(parent.run.environment.image, Dialect.ANY)
+
+    operands, stdin = _read_options(shell, words[1:]), shell.files.get(STDIN)
+    if operands and "command" in shell.options and UNKNOWN not in operands[0]:
+        shell.arguments = operands[1:] or shell.arguments
+        _run_child(parent, shell, partial(_run_script, shell, operands[0]))
+    elif operands == [] and "command" not in shell.options and isinstance(stdin, Input) and UNKNOWN not in stdin.text:
+        script, stdin.text = stdin.text, ""
+        shell.files[STDIN] = Input(UNKNOWN)  # A command that reads would consume a part of the script.
+        _run_child(parent, shell, partial(_run_script, shell, script, is_complete=stdin.is_complete))
+    else:
+        parent.status = run_program(parent, words)
+
+
+def _read_options(shell: Process, arguments: list[str]) -> list[str] | None:
+    """Applies options such as `-eu -o pipefail`. Returns the other arguments, or None if an option is unknown."""
+    arguments = list(arguments)
+    while arguments and arguments[0].startswith(("-", "+")):
+        argument = arguments.pop(0)
+        if argument in ("--", "-"):
+            break
+        if argument in ("--login", "--noprofile", "--norc"):
+            continue
+        for flag in argument[1:]:
+            option = _FLAGS.get(flag)
+            if flag == "o" and arguments and arguments[0] in _OPTIONS:
+                option = arguments.pop(0)
+            if option is None:
+                return None
+            if option == "pipefail" and shell.dialect in (Dialect.DASH, Dialect.ANY):
+                shell.run.assume("`sh` has the option pipefail, which older versions of dash lack")
+            if argument.startswith("-"):
+                shell.options.add(option)
+            else:
+                shell.options.discard(option)
+    return arguments
+
+
+def _run_script(shell: Process, script: str, *, is_complete: bool = True) -> None:
+    """Parses and runs one line at a time. Unless the script `is_complete`, the shell then waits for more lines."""
+    if len(script) > MAX_SCRIPT:
+        raise UnsupportedError(f"a script of more than {MAX_SCRIPT} characters")
+    shell.run.spend(steps=len(script) // 20)  # Parsing 20 characters costs about as much as a command.
+    parser = Parser(script if is_complete else script[: script.rfind("\n") + 1])
+    while True:
+        try:
+            line = parser.read_line()
+        except InvalidSyntaxError as error:
+            if not is_complete and parser.is_at_end:
+                break
+            exit_error = shell.abort(f"syntax error: {error}")
+            shell.status = 2
+            raise exit_error from None
+        if line is None:
+            break
+        _run_list(shell, line)
+    if not is_complete:
+        shell.wait_until(inf)
+
+
+def _substitute(shell: Process, body: syntax.Commands) -> str:
+    pipe: list[str] = []
+    child = shell.fork()
+    child.files[STDOUT] = pipe
+    if shell.dialect is Dialect.BASH:
+        child.options.discard("errexit")
+    else:
+        child.is_tested = False
+    _run_to_exit(child, partial(_run_list, child, body))
+    shell.wait_until(child.now_s)
+    shell.last_substitution = child.status
+    return "".join(pipe)
+
+
+# Control flow ---------------------------------------------------------------------------------------------------------
+
+
+@contextmanager
+def _testing(shell: Process, *, is_tested: bool = True) -> Iterator[None]:
+    """Suspends `set -e` for a command whose status is tested."""
+    was_tested = shell.is_tested
+    shell.is_tested = was_tested or is_tested
+    try:
+        yield
+    finally:
+        shell.is_tested = was_tested
+
+
+def _check_errexit(shell: Process) -> None:
+    if shell.status and "errexit" in shell.options and not shell.is_tested:
+        raise ExitError
+
+
+def _run_list(shell: Process, commands: syntax.Commands) -> None:
+    for and_or in commands:
+        if not and_or.is_background:
+            _run_and_or(shell, and_or)
+            continue
+        job = shell.fork()
+        job.files[STDIN] = Input()
+        _run_to_exit(job, partial(_run_and_or, job, and_or))
+        shell.jobs[f"{UNKNOWN}{len(shell.jobs)}"] = job  # The process ID is unknown, but `wait $!` finds the job.
+        shell.status = 0
+
+
+def _run_and_or(shell: Process, and_or: syntax.AndOr) -> None:
+    for number, (operator, pipeline) in enumerate(and_or.pipelines, 1):
+        if (operator == "&&" and shell.status) or (operator == "||" and not shell.status):
+            continue
+        with _testing(shell, is_tested=pipeline.is_negated or number < len(and_or.pipelines)):
+            if len(pipeline.stages) == 1:
+                _run(shell, pipeline.stages[0])
+            else:
+                _run_pipeline(shell, pipeline.stages)
+        if pipeline.is_negated:
+            shell.status = int(not shell.status)
+
+
+def _run_pipeline(shell: Process, stages: list[syntax.Command]) -> None:
+    children: list[Process] = []
+    stdin = shell.files.get(STDIN)
+    for number, stage in enumerate(stages, 1):
+        pipe: list[str] = []
+        child = shell.fork()
+        child.files[STDIN] = stdin
+        if number < len(stages):
+            child.files[STDOUT] = pipe
+        _run_to_exit(child, partial(_run, child, stage))
+        if number < len(stages) and child.now_s == inf:
+            shell.run.assume("a pipeline runs as long as its longest command")
+        children.append(child)
+        stdin = Input("".join(pipe), is_complete=child.now_s < inf)
+    shell.wait_until(max(child.now_s for child in children))
+    shell.status = children[-1].status
+    if "pipefail" in shell.options:
+        shell.status = next((child.status for child in reversed(children) if child.status), 0)
+    _check_errexit(shell)
+
+
+def _run(shell: Process, command: syntax.Command) -> None:
+    shell.run.spend(steps=1)
+    if shell.depth >= MAX_DEPTH:
+        raise UnsupportedError(f"more than {MAX_DEPTH} levels of nesting")
+    shell.depth += 1
+    try:
+        match command:
+            case syntax.Simple():
+                _run_simple(shell, command)
+                _check_errexit(shell)
+            case syntax.Group(body, is_subshell=True):
+                child = shell.fork()
+                _run_child(shell, child, partial(_run_list, child, body))
+                _check_errexit(shell)
+            case syntax.Group(body):
+                _run_list(shell, body)
+            case syntax.If():
+                _run_if(shell, command)
+            case syntax.While():
+                _run_while(shell, command)
+            case syntax.For():
+                _run_for(shell, command)
+            case syntax.Case():
+                _run_case(shell, command)
+            case syntax.Function(name, function_body):
+                shell.functions[name] = function_body
+                shell.status = 0
+            case syntax.Redirected(inner, redirections):
+                with _redirected(shell, redirections):
+                    _run(shell, inner)
+            case syntax.BashTest(text):
+                if text.startswith("(("):  # It may assign to its variables.
+                    shell.variables |= dict.fromkeys(NAME.findall(text), UNKNOWN)
+                shell.status = shell.run.guess_status(text)
+                _check_errexit(shell)
+    finally:
+        shell.depth -= 1
+
+
+def _run_if(shell: Process, command: syntax.If) -> None:
+    for condition, body in command.branches:
+        with _testing(shell):
+            _run_list(shell, condition)
+        if shell.status == 0:
+            _run_list(shell, body)
+            return
+    _run_branch(shell, command.otherwise)
+
+
+def _run_branch(shell: Process, body: syntax.Commands) -> None:
+    _run_list(shell, body)
+    if not body:
+        shell.status = 0
+
+
+def _run_case(shell: Process, command: syntax.Case) -> None:
+    expander = Expander(shell, _substitute)
+    subject = expander.text(command.subject)
+    for patterns, body in command.branches:
+        for pattern in map(expander.pattern, patterns):
+            if pattern != "*" and (UNKNOWN in subject + pattern or "[:" in pattern or "[^" in pattern):
+                is_match = shell.run.guess_status(f"case {subject} in {pattern})") == 0
+            else:
+                is_match = fnmatchcase(subject, pattern)
+            if is_match:
+                _run_branch(shell, body)
+                return
+    shell.status = 0
+
+
+def _run_iteration(shell: Process, body: syntax.Commands) -> bool:
+    """Runs the body or the condition of a loop once. Returns False after `break`."""
+    shell.loops += 1
+    try:
+        _run_list(shell, body)
+    except _LoopJumpError as jump:
+        jump.levels -= 1
+        if jump.levels:
+            raise
+        return not jump.is_break
+    finally:
+        shell.loops -= 1
+    return True
+
+
+def _run_for(shell: Process, command: syntax.For) -> None:
+    values = Expander(shell, _substitute).fields(command.words)
+    if any(UNKNOWN in value for value in values):
+        shell.run.assume(f"the loop `for {command.name}` runs once for a list that is unknown")
+    if not values:
+        shell.status = 0
+    for value in values:
+        shell.variables[command.name] = value
+        if not _run_iteration(shell, command.body):
+            return
+
+
+def _run_while(shell: Process, command: syntax.While) -> None:
+    run, status = shell.run, 0
+    previous_state = None
+    for _ in range(MAX_ITERATIONS):
+        # An iteration that has changed nothing will be repeated forever.
+        state = (dict(shell.variables), shell.arguments, set(shell.options), shell.status)
+        if state == previous_state and run.environment.started_s is None:
+            shell.wait_until(inf)
+        previous_state = state
+
+        guesses = run.guesses.total()
+        with _testing(shell):
+            if not _run_iteration(shell, command.condition):
+                return
+        if (shell.status == 0) == command.is_until:
+            shell.status = status
+            return
+        if run.guesses.total() > guesses:  # The loop waits for something, as `while pgrep job` does.
+            run.assume("a loop with an unknown condition ends")
+            shell.status = status
+            return
+        if not _run_iteration(shell, command.body):
+            return
+        status = shell.status
+    run.assume(f"a loop that has run {MAX_ITERATIONS} times runs forever")
+    shell.wait_until(inf)
+
+
+# Simple commands ------------------------------------------------------------------------------------------------------
+
+
+@contextmanager
+def _redirected(shell: Process, redirections: list[syntax.Redirection]) -> Iterator[None]:
+    before = {redirection.descriptor: shell.files.get(redirection.descriptor) for redirection in redirections}
+    _redirect(shell, redirections)
+    try:
+        yield
+    finally:
+        shell.files |= before
+
+
+def _redirect(shell: Process, redirections: list[syntax.Redirection]) -> None:
+    for redirection in redirections:
+        descriptor, operator = redirection.descriptor, redirection.operator
+        target = Expander(shell, _substitute).text(redirection.target)
+        if operator.startswith("<<"):
+            shell.files[descriptor] = Input(target)
+        elif operator.endswith("&") and target in map(str, shell.files):
+            shell.files[descriptor] = shell.files[int(target)]
+        elif target in _DEVICES:
+            shell.files[descriptor] = shell.files[_DEVICES[target]]
+        elif target == "/dev/null":
+            shell.files[descriptor] = Input()
+        else:
+            shell.run.assume(f"the redirection {quote(operator + target)} succeeds")
+            shell.files[descriptor] = Input(UNKNOWN)
+
+
+def _run_simple(shell: Process, command: syntax.Simple) -> None:
+    shell.last_substitution = 0
+    expander = Expander(shell, _substitute)
+    words = expander.fields(command.words[:1])
+    for word in command.words[1:]:
+        is_assignment = isinstance(word[0], syntax.Literal) and "=" in word[0].text
+        if is_assignment and words[:1] in (["export"], ["local"], ["readonly"]):
+            words.append(expander.text(word))
+        else:
+            words += expander.fields([word])
+    if words == ["exec"]:
+        _redirect(shell, command.redirections)
+        shell.status = 0
+        return
+
+    before = {name: shell.variable(name) for name, _ in command.assignments}
+    newly_exported = before.keys() - shell.exported
+    for name, value in command.assignments:
+        shell.variables[name] = expander.text(value)
+    if words or "allexport" in shell.options:
+        shell.exported |= newly_exported
+    if words and "xtrace" in shell.options:
+        shell.write(f"+ {' '.join(words)}\n", STDERR)
+    with _redirected(shell, command.redirections):
+        if not words:
+            shell.status = shell.last_substitution
+            return
+        try:
+            _call(shell, words)
+        finally:  # Assignments before a command apply only to that command.
+            shell.variables |= before
+            shell.exported -= newly_exported
+
+
+def _call(shell: Process, words: list[str]) -> None:
+    """Calls a function, a command of the shell or a program, and sets the status."""
+    name, arguments = words[0], words[1:]
+    program = name.rpartition("/")[2] if is_standard(name) else ""
+    if name in shell.functions:
+        _call_function(shell, shell.functions[name], arguments)
+    elif name in _BUILTINS:
+        shell.status = _BUILTINS[name](shell, arguments)
+    elif program in _SHELLS:
+        _run_shell(shell, words)
+    elif program == "env" and arguments and not arguments[0].startswith("-"):
+        child = shell.fork()
+        while arguments and "=" in arguments[0]:
+            _export(child, [arguments.pop(0)])
+        _run_child(shell, child, partial(_exec, child, arguments or ["env"]))
+    else:
+        shell.status = run_program(shell, words)
+
+
+def _call_function(shell: Process, body: syntax.Command, arguments: list[str]) -> None:
+    outer_arguments, outer_loops = shell.arguments, shell.loops
+    shell.arguments, shell.loops = [outer_arguments[0], *arguments], 0
+    shell.hidden.append({})
+    try:
+        _run(shell, body)
+    except _ReturnError:
+        pass
+    finally:
+        shell.arguments, shell.loops = outer_arguments, outer_loops
+        shell.variables |= shell.hidden.pop()
+
+
+# The shell's own commands ---------------------------------------------------------------------------------------------
+
+
+def _read_number(shell: Process, command: str, arguments: list[str], default: int) -> int:
+    if not arguments:
+        return default
+    if INTEGER.fullmatch(arguments[0]) and (int(arguments[0]) >= 0 or shell.dialect is Dialect.BASH):
+        return int(arguments[0])
+    if UNKNOWN in arguments[0] or arguments[0].isdigit():
+        raise UnsupportedError(quote(f"{command} {arguments[0]}"))
+    raise shell.abort(f"{command}: Illegal number: {arguments[0]}")
+
+
+def _exit(shell: Process, arguments: list[str]) -> int:
+    shell.status = _read_number(shell, "exit", arguments, shell.status) & 255
+    raise ExitError
+
+
+def _return(shell: Process, arguments: list[str]) -> int:
+    shell.status = _read_number(shell, "return", arguments, shell.status) & 255
+    raise _ReturnError
+
+
+def _jump(command: str, shell: Process, arguments: list[str]) -> int:
+    levels = min(_read_number(shell, command, arguments, 1), shell.loops)
+    if levels <= 0:
+        return 0
+    shell.status = 0
+    raise _LoopJumpError(levels, is_break=command == "break")
+
+
+def _exec(shell: Process, arguments: list[str]) -> int:
+    shell.exit_trap, shell.functions, shell.dialect = "", {}, Dialect.BASH
+    _run_words(shell, arguments)
+    raise ExitError
+
+
+def _run_words(shell: Process, words: list[str]) -> None:
+    _run(shell, syntax.Simple([], [(syntax.Literal(word, is_quoted=True),) for word in words], []))
+
+
+def _eval(shell: Process, arguments: list[str]) -> int:
+    script = " ".join(arguments)
+    if UNKNOWN in script:
+        return _source(shell, arguments, "eval")
+    if not script.strip():
+        return 0
+    _run_script(shell, script)
+    return shell.status
+
+
+def _source(shell: Process, arguments: list[str], command: str = ".") -> int:
+    """Runs unknown commands in this shell. They may set any variable."""
+    shell.has_other_variables = True
+    shell.variables = dict.fromkeys(shell.variables, UNKNOWN)
+    return run_program(shell, [command, *arguments])
+
+
+def _assign_unknown(command: str, shell: Process, arguments: list[str]) -> int:
+    """Runs a command such as `read line`, which sets the variables that it names."""
+    for argument in arguments:
+        if name := NAME.match(argument):
+            shell.variables[name[0]] = UNKNOWN
+    return run_program(shell, [command, *arguments])
+
+
+def _set(shell: Process, arguments: list[str]) -> int:
+    operands = _read_options(shell, arguments)
+    if operands is None or not arguments:
+        # Another option must not hide -e, as in `set -Eeuo pipefail`.
+        if arguments and arguments[0].startswith("-") and "e" in arguments[0]:
+            shell.options.add("errexit")
+        return shell.run.guess_status(" ".join(["set", *arguments]))
+    if operands or "--" in arguments:
+        shell.arguments = [shell.arguments[0], *operands]
+    return 0
+
+
+def _shift(shell: Process, arguments: list[str]) -> int:
+    count = _read_number(shell, "shift", arguments, 1)
+    if count < len(shell.arguments):
+        shell.arguments = [shell.arguments[0], *shell.arguments[1 + count :]]
+        return 0
+    if shell.dialect is Dialect.DASH:
+        raise shell.abort("shift: can't shift that many")
+    return 1
+
+
+def _assign(shell: Process, arguments: list[str]) -> int:
+    for argument in arguments:
+        name, is_assignment, value = argument.partition("=")
+        if not NAME.fullmatch(name):
+            shell.run.assume(f"{quote(argument)} is a valid argument")
+        elif is_assignment:
+            shell.variables[name] = value
+    return 0
+
+
+def _export(shell: Process, arguments: list[str]) -> int:
+    shell.exported.update(argument.partition("=")[0] for argument in arguments)
+    return _assign(shell, arguments)
+
+
+def _local(shell: Process, arguments: list[str]) -> int:
+    if not shell.hidden:
+        raise shell.abort("local: not in a function")
+    for argument in arguments:
+        name = argument.partition("=")[0]
+        shell.hidden[-1].setdefault(name, shell.variable(name))
+    return _assign(shell, arguments)
+
+
+def _unset(shell: Process, arguments: list[str]) -> int:
+    shell.variables |= dict.fromkeys(arguments)
+    shell.exported -= set(arguments)
+    return 0
+
+
+def _trap(shell: Process, arguments: list[str]) -> int:
+    """Only the trap for EXIT matters, because the node decides how a container reacts to a signal."""
+    if len(arguments) < 2:
+        return shell.run.guess_status(" ".join(["trap", *arguments]))
+    if {"EXIT", "0"} & set(arguments[1:]):
+        shell.exit_trap = "" if arguments[0] == "-" else arguments[0]
+    if "ERR" in arguments[1:]:
+        shell.run.assume("the trap for ERR does nothing")
+    return 0
+
+
+def _wait(shell: Process, arguments: list[str]) -> int:
+    if not set(arguments) <= shell.jobs.keys():
+        return run_program(shell, ["wait", *arguments])
+    for process_id in arguments or shell.jobs:
+        shell.wait_until(shell.jobs[process_id].now_s)
+    return shell.jobs[arguments[-1]].status if arguments else 0
+
+
+_BUILTINS: dict[str, Callable[[Process, list[str]], int]] = {
+    "exit": _exit,
+    "return": _return,
+    "break": partial(_jump, "break"),
+    "continue": partial(_jump, "continue"),
+    "exec": _exec,
+    "eval": _eval,
+    ".": _source,
+    "source": _source,
+    "set": _set,
+    "shift": _shift,
+    "export": _export,
+    "local": _local,
+    "unset": _unset,
+    "trap": _trap,
+    "wait": _wait,
+    **{name: partial(_assign_unknown, name) for name in ("read", "readonly", "declare", "typeset", "let", "getopts")},
+}

@@ -1,0 +1,210 @@
+"""The state of a simulated process, and what a run of a command records."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Mapping
+from copy import copy
+from dataclasses import dataclass
+from enum import Enum, auto
+from math import inf
+from typing import NamedTuple
+
+from apiserver.nodes.simulated.shell.syntax import Command
+
+UNKNOWN = "\ud800"
+"""Stands for text that is not known, such as the output of `./migrate`. No valid string has this lone surrogate."""
+STDIN, STDOUT, STDERR = 0, 1, 2
+MAX_STEPS = 10_000
+"""The commands of one run, which blocks the event loop. A script that needs more is assumed to run forever."""
+MAX_CHARACTERS = 4 * 1024 * 1024
+"""All text that one run expands or writes. A script that needs more is assumed to run forever."""
+MAX_COMMAND_CHARACTERS = 60
+"""A longer command is truncated in a message."""
+
+_SET_BY_OTHERS = re.compile(
+    r"PATH|HOME|HOSTNAME|TERM|PWD|OLDPWD|PPID|SHLVL|SHELL|E?UID|RANDOM|SECONDS|LINENO|OPTIND|PS[124]|PIPESTATUS|_"
+    r"|(BASH|EPOCH|OSTYPE|FUNCNAME).*|.*_SERVICE_.*|.*_PORT(_.*)?"
+)
+"""The variables that the shell, the runtime or the kubelet may set, although the pod's spec does not."""
+
+
+class Environment(NamedTuple):
+    """What a command can know about its container.
+
+    Attributes:
+        image: The short name of the image, such as "busybox".
+        variables: The environment variables. A value may contain UNKNOWN.
+        has_other_variables: Whether there may be further variables, for example those of the image.
+        hostname: The pod's hostname.
+        started_s: The start of the command in seconds since the epoch. With None, only the exit is of interest: the
+            date is unknown, and a loop is left as soon as it is known to be infinite.
+    """
+
+    image: str
+    variables: Mapping[str, str]
+    has_other_variables: bool
+    hostname: str = UNKNOWN
+    started_s: float | None = None
+
+
+class Output(NamedTuple):
+    after_s: float
+    descriptor: int
+    text: str
+
+
+class Result(NamedTuple):
+    """What a command does.
+
+    Attributes:
+        after_s: When it exits; inf if it never does, or waits for more input.
+        exit_code: Its exit code.
+        outputs: What it writes, in the order of time.
+        assumptions: What was not known, as clauses such as "`./migrate` succeeds".
+        guesses: How often the status of each command was assumed.
+        may_serve: Whether an unknown program has run, which could also be a server that never exits.
+    """
+
+    after_s: float
+    exit_code: int
+    outputs: list[Output]
+    assumptions: list[str]
+    guesses: Counter[str]
+    may_serve: bool
+
+
+@dataclass
+class Input:
+    """The unread text of a standard input. Unless it `is_complete`, a reader waits for more after that text."""
+
+    text: str = ""
+    is_complete: bool = True
+
+
+class Dialect(Enum):
+    DASH = auto()
+    BUSYBOX = auto()
+    BASH = auto()
+    ANY = auto()  # the `sh` of an unknown image
+
+
+class ExitError(Exception):
+    """Ends a process with its current status."""
+
+
+class BlockedError(Exception):
+    """Ends the interpretation of a process that never exits."""
+
+
+class LimitError(Exception):
+    """Ends a run that has reached MAX_STEPS or MAX_CHARACTERS."""
+
+
+class Run:
+    """What all processes of one command share. `failing` is the one unknown command that is assumed to fail."""
+
+    def __init__(self, environment: Environment, failing: str) -> None:
+        self.environment = environment
+        self.failing = failing
+        self.outputs: list[Output] = []
+        self.assumptions: dict[str, None] = {}
+        self.guesses: Counter[str] = Counter()
+        self.may_serve = False
+        self._steps = 0
+        self._characters = 0
+
+    def spend(self, *, steps: int = 0, characters: int = 0) -> None:
+        self._steps += steps
+        self._characters += characters
+        if self._steps > MAX_STEPS or self._characters > MAX_CHARACTERS:
+            raise LimitError
+
+    def assume(self, clause: str) -> None:
+        self.assumptions[clause] = None
+
+    def guess_status(self, command: str) -> int:
+        """Returns the assumed status of a command that is not understood."""
+        self.guesses[command] += 1
+        has_failed = command == self.failing
+        self.assume(f"{quote(command)} {'fails' if has_failed else 'succeeds'}")
+        return int(has_failed)
+
+
+File = Input | int | list[str] | None
+"""An open file: an input, STDOUT or STDERR of the container, a pipe, or None for /dev/null."""
+
+
+class Process:
+    """A shell, a subshell or another program. `now_s` is its time since the start of the run."""
+
+    def __init__(self, run: Run, stdin: Input) -> None:
+        self.run = run
+        self.now_s = 0.0
+        self.status = 0
+        self.depth = 0
+        self.files: dict[int, File] = {STDIN: stdin, STDOUT: STDOUT, STDERR: STDERR}
+        self.variables: dict[str, str | None] = dict(run.environment.variables)  # None after `unset`
+        self.exported = set(self.variables)
+        self.has_other_variables = run.environment.has_other_variables
+        # The rest matters only to a shell.
+        self.dialect = Dialect.BASH  # The programs in /bin behave as the commands of bash do.
+        self.arguments = ["sh"]
+        self.options: set[str] = set()
+        self.functions: dict[str, Command] = {}
+        self.hidden: list[dict[str, str | None]] = []  # for each running function, the values that `local` hides
+        self.loops = 0
+        self.is_tested = False  # whether the status is tested, as after `if`, so that `set -e` does not apply
+        self.exit_trap = ""
+        self.jobs: dict[str, Process] = {}
+        self.last_substitution = 0  # the status of the last command substitution
+
+    def fork(self) -> Process:
+        child = copy(self)
+        child.files = dict(self.files)
+        child.variables = dict(self.variables)
+        child.exported = set(self.exported)
+        child.options = set(self.options)
+        child.functions = dict(self.functions)
+        child.hidden = [dict(values) for values in self.hidden]
+        child.exit_trap = ""
+        child.jobs = {}
+        return child
+
+    def variable(self, name: str) -> str | None:
+        """Returns None if the variable is certainly not set."""
+        if name in self.variables:
+            return self.variables[name]
+        if name == "HOSTNAME":
+            return self.run.environment.hostname
+        if self.has_other_variables or _SET_BY_OTHERS.fullmatch(name):
+            return UNKNOWN
+        return None
+
+    def write(self, text: str, descriptor: int = STDOUT) -> None:
+        self.run.spend(characters=len(text))
+        file = self.files.get(descriptor)
+        if isinstance(file, list):
+            file.append(text)
+        elif isinstance(file, int) and text:
+            self.run.outputs.append(Output(self.now_s, file, text))
+
+    def wait_until(self, at_s: float) -> None:
+        self.now_s = max(self.now_s, at_s)
+        if self.now_s == inf:
+            raise BlockedError
+
+    def abort(self, message: str) -> ExitError:
+        """Reports an error that ends a shell, such as an unset variable with `set -u`. Returns what to raise."""
+        self.write(f"{self.arguments[0]}: {message}\n", STDERR)
+        self.status = 1 if self.dialect is Dialect.BASH else 2
+        return ExitError()
+
+
+def quote(command: str) -> str:
+    """Formats a command for a message."""
+    line = " ".join(command.replace(UNKNOWN, "…").split())
+    if len(line) > MAX_COMMAND_CHARACTERS:
+        line = f"{line[:MAX_COMMAND_CHARACTERS]}…"
+    return f"`{line}`"

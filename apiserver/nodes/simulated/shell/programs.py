@@ -1,0 +1,286 @@
+"""The programs that a simulated container understands, such as echo, test and sleep.
+
+A program is a function that takes its process and its arguments. It returns its status, or None if it does not
+understand these arguments.
+"""
+
+from __future__ import annotations
+
+import operator
+import re
+import time
+from collections.abc import Callable
+from math import inf
+
+from apiserver.nodes.simulated.shell.expansion import INTEGER
+from apiserver.nodes.simulated.shell.process import (
+    STDERR,
+    STDIN,
+    STDOUT,
+    UNKNOWN,
+    Dialect,
+    Input,
+    Process,
+    quote,
+)
+
+SERVERS = frozenset(
+    (
+        "pause", "nginx", "httpd", "apache2", "caddy", "haproxy", "envoy", "traefik", "redis", "redis-server", "memcached",
+        "postgres", "mysql", "mysqld", "mariadb", "mongo", "mongod", "rabbitmq", "registry",
+    )
+)  # fmt: skip
+"""The programs and images that are assumed to run forever."""
+_NOT_SERVING = frozenset(("-s", "-t", "-v", "--version", "--help"))
+"""With these options, such a program exits at once, as `nginx -s quit` does."""
+_SHORT_LIVED = frozenset(
+    (
+        "[", "[[", "test", "echo", "printf", "date", "hostname", "id", "ls", "pwd", "uname", "whoami", "touch", "mkdir",
+        "rm", "cp", "mv", "ln", "chmod", "chown", "cd", "env", "printenv", "cat", "seq", "grep", "head", "wc", "read",
+    )
+)  # fmt: skip
+"""The programs that are no servers, even if their result is unknown."""
+
+_UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
+_DURATION = re.compile(r"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)([smhd]?)")
+_ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\"}
+_DATE_FORMAT = re.compile(r"\+(?:[^%\0\ud800-\udfff]|%[YmdHMSFTabeZz%s])*")
+_NUMERIC_TESTS = {
+    "-eq": operator.eq,
+    "-ne": operator.ne,
+    "-lt": operator.lt,
+    "-le": operator.le,
+    "-gt": operator.gt,
+    "-ge": operator.ge,
+}
+
+
+def run_program(process: Process, words: list[str]) -> int:
+    """Returns the status of a program, which is assumed if the program is not understood."""
+    name, command = words[0].rpartition("/")[2], " ".join(words)
+    if name in SERVERS and _NOT_SERVING.isdisjoint(words):
+        process.run.assume(f"{quote(command)} runs until it is stopped")
+        process.wait_until(inf)
+    if name in _PROGRAMS and is_standard(words[0]):
+        status = _PROGRAMS[name](process, words[1:])
+        if status is not None:
+            return status
+    if name not in _SHORT_LIVED:
+        process.run.may_serve = True
+    if isinstance(process.files.get(STDOUT), list):
+        process.write(UNKNOWN)
+    return process.run.guess_status(command)
+
+
+def is_standard(path: str) -> bool:
+    """Returns whether a path names a program of the system, as `/bin/test` does, and `./test` does not."""
+    return path.rpartition("/")[0] in ("", "/bin", "/usr/bin", "/usr/local/bin", "/busybox")
+
+
+def _unescape(text: str) -> str:
+    return re.sub(r"\\(.)", lambda match: _ESCAPES.get(match[1], UNKNOWN), text, flags=re.DOTALL)
+
+
+def _echo(process: Process, arguments: list[str]) -> int:
+    # The echo of dash always interprets backslashes, and its only option is -n. The others need -e.
+    options = ""
+    if process.dialect is Dialect.DASH:
+        options = "e"
+        if arguments[:1] == ["-n"]:
+            options, arguments = "en", arguments[1:]
+    else:
+        while arguments and re.fullmatch(r"-[neE]+", arguments[0]):
+            options, arguments = options + arguments[0], arguments[1:]
+    text = " ".join(arguments)
+    if process.dialect is Dialect.ANY and ("e" in options or "\\" in text):
+        process.run.assume("`echo` treats backslashes as it does in bash")
+    if "e" in options:
+        text = _unescape(text)
+    process.write(text if "n" in options else f"{text}\n")
+    return 0
+
+
+def _printf(process: Process, arguments: list[str]) -> int | None:
+    if not arguments or arguments[0].startswith("-") or UNKNOWN in arguments[0]:
+        return None
+    pieces, values = re.split(r"(%.?)", arguments[0]), arguments[:0:-1]
+    text = ""
+    while True:  # The format is used again until no value is left.
+        remaining = len(values)
+        process.run.spend(steps=1, characters=len(arguments[0]))
+        for piece in pieces:
+            if piece in ("%s", "%d"):
+                value = values.pop() if values else ""
+                if piece == "%d" and value and not INTEGER.fullmatch(value):
+                    return None
+                text += value if piece == "%s" else str(int(value or 0))
+            elif piece == "%%":
+                text += "%"
+            elif piece.startswith("%"):
+                return None
+            else:
+                text += _unescape(piece)
+        if len(values) in (0, remaining):
+            process.write(text)
+            return 0
+
+
+def _test(process: Process, arguments: list[str]) -> int | None:
+    if any(UNKNOWN in argument for argument in arguments):
+        return None
+    match arguments:
+        case []:
+            is_true = False
+        case [text] | ["-n", text]:
+            is_true = text != ""
+        case ["-z", text]:
+            is_true = text == ""
+        case [left, "=" | "!=" as sign, right]:
+            is_true = (left == right) == (sign == "=")
+        case [left, "==", right] if process.dialect in (Dialect.BASH, Dialect.BUSYBOX):
+            is_true = left == right
+        case [left, sign, right] if sign in _NUMERIC_TESTS:
+            if INTEGER.fullmatch(left) and INTEGER.fullmatch(right):
+                is_true = _NUMERIC_TESTS[sign](int(left), int(right))
+            elif all(re.fullmatch(r"\s*[-+]?[0-9]+\s*", number) for number in (left, right)):
+                return None
+            else:
+                process.write("test: integer expected\n", STDERR)
+                return 2
+        case ["!", *rest] if len(rest) <= 3:
+            status = _test(process, rest)
+            return 1 - status if status in (0, 1) else status
+        case [sign, _] if sign in ("=", "!=", *_NUMERIC_TESTS):  # An unquoted variable was empty.
+            process.write(f"test: {sign}: unexpected operator\n", STDERR)
+            return 2
+        case _:
+            return None
+    return 0 if is_true else 1
+
+
+def _bracket(process: Process, arguments: list[str]) -> int | None:
+    if arguments[-1:] == ["]"]:
+        return _test(process, arguments[:-1])
+    process.write("[: missing ]\n", STDERR)
+    return 2
+
+
+def _sleep(process: Process, arguments: list[str]) -> int | None:
+    if not arguments:
+        process.write("sleep: missing operand\n", STDERR)
+        return 1
+    total_s = 0.0
+    for argument in arguments:
+        if argument in ("infinity", "inf"):
+            total_s = inf
+        elif match := _DURATION.fullmatch(argument):
+            total_s += float(match[1]) * _UNITS[match[2]]
+        elif re.fullmatch(r"[a-z]*", argument):
+            process.write(f"sleep: invalid time interval '{argument}'\n", STDERR)
+            return 1
+        else:
+            return None
+    process.wait_until(process.now_s + total_s)
+    return 0
+
+
+def _tail(process: Process, arguments: list[str]) -> int | None:
+    if not any(argument.startswith(("-f", "-F", "--follow")) for argument in arguments):
+        return None
+    if arguments[-1] != "/dev/null":
+        process.run.assume(f"{quote(' '.join(['tail', *arguments]))} finds its file, which stays empty")
+    process.wait_until(inf)
+    return 0
+
+
+def _cat(process: Process, arguments: list[str]) -> int | None:
+    if not set(arguments) <= {"-", "/dev/null", "/etc/hostname"}:
+        return None
+    for path in arguments or ["-"]:
+        stdin = process.files.get(STDIN)
+        if path == "/etc/hostname":
+            _hostname(process, [])
+        elif path == "-" and isinstance(stdin, Input):
+            process.write(stdin.text)
+            stdin.text = ""
+            if not stdin.is_complete:
+                process.wait_until(inf)
+    return 0
+
+
+def _hostname(process: Process, arguments: list[str]) -> int | None:
+    if arguments:
+        return None
+    process.write(f"{process.run.environment.hostname}\n")
+    return 0
+
+
+def _printenv(process: Process, arguments: list[str]) -> int | None:
+    if len(arguments) != 1 or arguments[0].startswith("-") or UNKNOWN in arguments[0]:
+        return None
+    name = arguments[0]
+    value = process.variable(name)
+    if value is None or (name in process.variables and name not in process.exported):
+        return 1
+    if UNKNOWN in value:
+        return None
+    process.write(f"{value}\n")
+    return 0
+
+
+def _date(process: Process, arguments: list[str]) -> int | None:
+    match [argument for argument in arguments if argument != "-u"]:
+        case []:
+            template = "%a %b %e %H:%M:%S UTC %Y"
+        case [text] if _DATE_FORMAT.fullmatch(text):
+            template = text[1:]
+        case [text] if text.isalpha():
+            process.write(f"date: invalid date '{text}'\n", STDERR)
+            return 1
+        case _:
+            return None
+    started_s = process.run.environment.started_s
+    if started_s is None or process.now_s > 1000 * 365 * _UNITS["d"]:  # gmtime() rejects very large years
+        process.write(f"{UNKNOWN}\n")
+        return 0
+    now_s = int(started_s + process.now_s)
+    # With these two, strftime() would use the time zone of the host.
+    in_utc = {"%s": str(now_s), "%Z": "UTC"}
+    template = re.sub(r"%.", lambda match: in_utc.get(match[0], match[0]), template)
+    process.write(f"{time.strftime(template, time.gmtime(now_s))}\n")
+    return 0
+
+
+def _seq(process: Process, arguments: list[str]) -> int | None:
+    if not all(INTEGER.fullmatch(argument) for argument in arguments):
+        return None
+    match [int(argument) for argument in arguments]:
+        case [last]:
+            numbers = range(1, last + 1)
+        case [first, last]:
+            numbers = range(first, last + 1)
+        case [first, step, last] if step:
+            numbers = range(first, last + (1 if step > 0 else -1), step)
+        case _:
+            return None
+    process.run.spend(steps=len(numbers) // 10)  # A number costs about a tenth of a command.
+    process.write("".join(f"{number}\n" for number in numbers))
+    return 0
+
+
+_PROGRAMS: dict[str, Callable[[Process, list[str]], int | None]] = {
+    ":": lambda process, arguments: 0,
+    "true": lambda process, arguments: 0,
+    "false": lambda process, arguments: 1,
+    "echo": _echo,
+    "printf": _printf,
+    "test": _test,
+    "[": _bracket,
+    "sleep": _sleep,
+    "tail": _tail,
+    "cat": _cat,
+    "hostname": _hostname,
+    "printenv": _printenv,
+    "date": _date,
+    "seq": _seq,
+}

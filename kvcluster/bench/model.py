@@ -58,7 +58,7 @@ class DataSet:
     history: int = 0
     shards: int = field(default=1, metadata=KUBERNETES_ONLY)
     resource: str = field(default="configmaps", metadata=KUBERNETES_ONLY)
-    manifest: dict[str, Any] | None = field(default=None, metadata=KUBERNETES_ONLY)
+    manifest: dict[str, Any] | None = field(default=None, repr=False, metadata=KUBERNETES_ONLY)
     field_path: str = field(default="spec.nodeName", metadata=KUBERNETES_ONLY)
 
     def __post_init__(self) -> None:

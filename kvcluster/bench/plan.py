@@ -5,6 +5,7 @@ Upstream: the flags of etcd's tools/benchmark.
 
 from __future__ import annotations
 
+import json
 import math
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final, Literal, get_args
@@ -144,7 +145,7 @@ class Plan:
     objects: int = 100
     informers: int = 10
     # The object from which all objects are made, instead of `resource`; and whether all exist before the informers start.
-    manifest: dict[str, Any] | None = None
+    manifest: dict[str, Any] | None = field(default=None, repr=False)
     preload: bool = False
     # Whether each informer selects its own share of the objects, by a "label" or by the "field" spec.nodeName.
     selector: Selector = "none"
@@ -338,9 +339,24 @@ class Plan:
         return TlsConfig(self.ca_file, self.cert_file, self.key_file, self.insecure_skip_verify)
 
     def to_json(self) -> dict[str, Any]:
-        """Returns the settings as plain JSON values, without the user, the password and the id of the run."""
-        return {name: value for name, value in asdict(self).items() if name not in ("user", "password", "run_id")}
+        """Returns the settings as plain JSON values, without the user, the password and the id of the run.
+
+        Of a manifest, only the kind and the size are kept. It may be a Secret, or a pod with a password in its environment.
+        """
+        content = {name: value for name, value in asdict(self).items() if name not in ("user", "password", "run_id")}
+        content["manifest"] = _summarize_manifest(self.manifest)
+        if self.model is not None:
+            content["model"]["data"]["manifest"] = _summarize_manifest(self.model.data.manifest)
+        return content
 
     def worker_share(self, amount: int, index: int) -> int:
         """Returns worker `index`'s share of `amount`. The shares add up, and differ by at most one."""
         return (amount + self.workers - 1 - index) // self.workers
+
+
+def _summarize_manifest(manifest: dict[str, Any] | None) -> dict[str, Any] | None:
+    if manifest is None:
+        return None
+    # A plan that was read from a result already has the summary.
+    size_bytes = manifest.get("size_bytes") or len(json.dumps(manifest, default=str, skipkeys=True))
+    return {"apiVersion": manifest.get("apiVersion"), "kind": manifest.get("kind"), "size_bytes": size_bytes}

@@ -194,6 +194,7 @@ def build_result(
     if watch is not None and watch.watchers:
         duration_s = watch.delivering_s or duration_s
         operations = watch.delivered
+        interrupted = interrupted or _describe_empty_group(watch)
     if plan.rate:
         sending_s = (watch.sent if watch and watch.sent else operations + merged.errors) / plan.rate
         duration_s = open_loop_duration_s(duration_s, fastest_s=merged.latency_ms.min / 1e3, sending_s=sending_s)
@@ -239,3 +240,20 @@ def _summarize_generator(workers: Sequence[WorkerResult]) -> GeneratorUsage:
         longest_delay_ms=round(max(worker.longest_delay_s for worker in workers) * 1e3, 1),
         saturated=busiest.cpu_share + busiest.waited_share > SATURATED,
     )
+
+
+def _describe_empty_group(watch: WatchResult) -> str | None:
+    """Returns why the run has failed if healthy watchers have skipped all their events, or None.
+
+    An announced gap is no violation. But a server that only announces gaps, or that ends each watch at once so that the
+    watchers list again, has not shown that it delivers events.
+    """
+    if watch.violations:
+        return None
+    for group in watch.groups:
+        if group.expected and not group.delivered and not group.is_slow:
+            return (
+                f"the watchers of the group {group.name!r} received none of their {group.expected:,} events, "
+                "because compactions or relists skipped them all"
+            )
+    return None

@@ -48,9 +48,8 @@ async def run_worker(plan: Plan, index: int, channel: WorkerChannel) -> WorkerRe
     context = WorkerContext(plan, index, count_processes(plan), recorder, lambda data: channel.send("broadcast", data))
     workload: BenchWorkload = import_workload(plan.workload).make(context)
     go: asyncio.Future[float] = asyncio.get_running_loop().create_future()
-    listener = asyncio.ensure_future(
-        _listen(channel, context, go)
-    )  # the workers of a watch test talk while they prepare
+    # The workers of a watch test exchange messages while they prepare.
+    listener = asyncio.ensure_future(_listen(channel, context, go))
     try:
         await workload.prepare()
         channel.send("ready")

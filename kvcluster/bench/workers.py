@@ -32,7 +32,7 @@ from kvcluster.bench.connections import LoadError
 from kvcluster.bench.engine.preparation import DRIVERS, prepared
 from kvcluster.bench.environment import describe_host, find_server_version, metrics_sources
 from kvcluster.bench.leader import target_leader
-from kvcluster.bench.plan import Plan
+from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.result import Result, WorkerResult, build_result
 from kvcluster.bench.server_metrics import MetricsScraper
 from kvcluster.bench.usage import CpuUsage
@@ -49,7 +49,7 @@ PREPARE_S = 120.0
 That requires about 8,000 puts per second. With a slower server, the run fails.
 """
 MIN_PRELOAD_RATE = 20
-"""A model gets a further second for this many preloaded writes or watchers. That is far below any API server's rate."""
+"""A watch test gets a further second for this many preloaded writes or watchers. That is far below any server's rate."""
 LEAD_S = 0.05
 """Delay between "go" and the start, so that all worker processes start together.
 
@@ -114,6 +114,15 @@ async def run_plan(plan: Plan, on_progress: OnProgress | None = None, *, stop: a
         finally:
             for worker in processes:
                 worker.shut_down()
+
+
+def find_prepare_timeout_s(plan: Plan) -> float:
+    """Returns how long the workers may need to connect, to write their keys and to start their watchers."""
+    if plan.workload not in WATCH_WORKLOADS:
+        return PREPARE_S * max(plan.key_space_size / 1e6, 1)
+    model = plan.build_model()
+    watchers = sum(group.count for group in model.watchers)
+    return PREPARE_S + (model.data.preloaded + model.data.history + watchers) / MIN_PRELOAD_RATE
 
 
 class Worker(ABC):
@@ -204,10 +213,7 @@ class BenchRun:
     async def _run(self) -> Result:
         plan = self._plan
         started_at = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
-        timeout_s = PREPARE_S * max(plan.key_space_size / 1e6, plan.streams * plan.watch_per_stream / 1e5, 1)
-        if plan.model is not None:
-            timeout_s += (plan.model.data.preloaded + plan.model.data.history) / MIN_PRELOAD_RATE
-            timeout_s += sum(group.count for group in plan.model.watchers) / MIN_PRELOAD_RATE
+        timeout_s = find_prepare_timeout_s(plan)
         try:
             async with asyncio.timeout(timeout_s):
                 await self._wait_until(lambda: all(worker.is_ready for worker in self._workers))

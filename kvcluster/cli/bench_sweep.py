@@ -1,7 +1,7 @@
 """`kvcluster bench sweep WORKLOAD`: finds the highest load that each of several servers sustains.
 
-Exit codes: 0 if every server sustained a step; 1 if one did not, or a sweep was interrupted; 2 for invalid flags;
-3 if a search ended at an inconclusive step.
+Exit codes: 0 if every server sustained a step; 1 if one did not, if a step broke a guarantee of watches, or if a sweep was
+interrupted; 2 for invalid flags; 3 if a search ended at an inconclusive step.
 """
 
 # ruff: noqa: PLC0415 - --help and the other commands start faster without the load tester
@@ -157,6 +157,8 @@ async def _run(plans: list[tuple[str, Any]], settings: Any, report: SweepReport,
 
 
 def find_exit_code(curve: Any) -> int:
+    if curve.first_violating_step is not None:
+        return 1
     if curve.limit is not None and curve.limit.verdict == "inconclusive" and not curve.interrupted:
         return INCONCLUSIVE
     return int(curve.knee is None or bool(curve.interrupted))

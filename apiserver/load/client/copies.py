@@ -274,9 +274,8 @@ class Copies:
 
     async def compact(self) -> None:
         """Discards the oldest changes in the store if there are too many. Call it about once a second."""
-        kept = min(
-            HISTORY_BYTES // self.size_bytes, 2 * RING_CHANGES
-        )  # small objects cost more memory than their bytes
+        # The number of changes is limited too, because small objects cost more memory than their bytes.
+        kept = min(HISTORY_BYTES // self.size_bytes, 2 * RING_CHANGES)
         oldest = self.cache.revision - kept
         if oldest - self._compacted_revision > kept // 4:  # each compaction visits all keys, so it should be rare
             self._compacted_revision = oldest

@@ -94,9 +94,8 @@ async def sweep_client_load(
     """
     if sweep.vary != "rate":
         raise PlanError(f"a sweep of a client can vary only the rate, not {sweep.vary}")
-    build_search(
-        Plan(workload=CLIENT_WORKLOAD, rate=load.rate), sweep
-    )  # it checks the limits before the cluster starts
+    # This rejects invalid limits before the cluster starts.
+    build_search(Plan(workload=CLIENT_WORKLOAD, rate=load.rate), sweep)
     # A change without a reaction has no reaction time, although it is the slowest.
     if any(parse_slo(expression).metric in REACTION_METRICS for expression in sweep.slo):
         sweep = replace(sweep, slo=[*sweep.slo, "unanswered == 0"])

@@ -49,9 +49,10 @@ class Tally:
 def check_watchers(
     history: History, watchers: Sequence[Watcher], group: str, *, may_be_behind: bool = False
 ) -> tuple[Tally, Violation | None]:
-    """Returns the sum over the watchers that have started, and the violation with the lowest revision.
+    """Returns the sum over the watchers, and the violation with the lowest revision.
 
-    With `may_be_behind`, undelivered events are counted, but are no violation.
+    With `may_be_behind`, undelivered events are counted, but are no violation, and a watcher that has not started is left
+    out. Otherwise all events are due for such a watcher.
     """
     total = Tally()
     first: Violation | None = None
@@ -59,7 +60,7 @@ def check_watchers(
     # Watchers that have received the same events are checked once.
     tallies: dict[tuple[range, int, bytes], Tally] = {}
     for watcher in watchers:
-        if not watcher.since:
+        if may_be_behind and not watcher.revision:
             continue
         record = watcher.record()
         identity = (watcher.keys, watcher.since, record.tobytes())

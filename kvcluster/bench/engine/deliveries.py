@@ -111,7 +111,7 @@ class Watcher:
     def confirm(self, revision: int) -> None:
         """Records that a watch is established. `revision` is that of its list or confirmation; only the first one counts."""
         self.is_confirmed = True
-        if not self.since:
+        if not self.revision:
             self.start_after(revision)
 
     def start_after(self, revision: int) -> None:

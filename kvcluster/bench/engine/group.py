@@ -228,6 +228,11 @@ class Group:
         self._tally, self._first_violation = check_watchers(
             self._history, self._watchers, self._settings.name, may_be_behind=not is_complete
         )
+        if self._history.uncheckable:
+            self._context.interrupt(
+                f"the server has acknowledged {self._history.uncheckable:,} writes without a revision of their own, "
+                "so their events cannot be checked"
+            )
         if self.deliveries.strays:
             self._tally.wrong += self.deliveries.strays
             stray = Violation(kind="wrong", watcher=self._settings.name, detail=self.deliveries.first_stray)

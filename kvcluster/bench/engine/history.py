@@ -90,12 +90,15 @@ class History:
 
     Attributes:
         unplaced: The deletions that have succeeded, but that no watcher has received.
+        uncheckable: The number of acknowledged writes whose response has the revision of another write, or has none
+            although the write is no deletion. The loss of their events would go unnoticed.
     """
 
     def __init__(self, logs: Sequence[WriteLog], tape: Sequence[Event], rules: Rules) -> None:
         self.tape = tape
         self.rules = rules
         self.judgement = Judgement()
+        self.uncheckable = 0
         self.tape_revisions = [event[0] for event in tape]
         self._own: dict[int, Change] = {}
         self._pending_by_stamp: dict[int, Change] = {}
@@ -130,6 +133,7 @@ class History:
         self._own = {change[0]: change for change in changes if change[0] > 0}
         if len(self._own) == len(changes):
             return
+        self.uncheckable = sum(change[0] > 0 for change in changes) - len(self._own)
         # Only one writer deletes a key, and it has one write of that key in flight. So its log has the order of the server.
         last_revisions: dict[int, int] = {}
         for change in changes:
@@ -146,6 +150,8 @@ class History:
                 self._pending_deletions.setdefault(key, []).append(deletion)
             elif revision != REJECTED:
                 self._pending_by_stamp[stamp] = change
+                if revision == APPLIED:
+                    self.uncheckable += 1
 
     def _explain(self, position: int) -> None:
         """Decides where an event comes from whose revision is in no log."""

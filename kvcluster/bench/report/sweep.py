@@ -16,6 +16,7 @@ from kvcluster.bench.doubts import explain_doubts, find_doubts
 from kvcluster.bench.plan import CLIENT_WORKLOAD, WATCH_WORKLOADS
 from kvcluster.bench.report.html import build_page
 from kvcluster.bench.report.metrics import describe_host, format_number
+from kvcluster.bench.report.scenario import describe_violations
 from kvcluster.bench.result import Result
 
 if TYPE_CHECKING:
@@ -86,6 +87,9 @@ def _explain_knee(report: SweepReport, curve: Curve) -> list[str]:
     lines = []
     if curve.knee is not None and (result := results[curve.knee]).watch:
         lines.append(f"That is {result.throughput:,.0f} events/s.")
+    if (violating := curve.first_violating_step) is not None:
+        violations = " ".join(describe_violations(violating.result.watch))
+        lines.append(f"At {violating.load:,} {load_unit(report)}: {violations}")
     lines += describe_curve_doubts(curve)
     if curve.interrupted:
         return [*lines, f"The sweep was interrupted: {curve.interrupted}."]

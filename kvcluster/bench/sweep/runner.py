@@ -48,6 +48,14 @@ class Curve:
         return self.interrupted is not None or self.limit is None or self.limit.verdict != "failed"
 
     @property
+    def first_violating_step(self) -> Step | None:
+        """The first step in which the events broke a guarantee of watches, or None. No load excuses a lost event."""
+        for step in self.steps:
+            if step.result.watch is not None and step.result.watch.violations:
+                return step
+        return None
+
+    @property
     def doubts(self) -> list[str]:
         """The doubts about the steps that count: a retry replaces its step, and those above `limit` decide nothing."""
         highest = self.limit.load if self.limit else math.inf

@@ -16,7 +16,7 @@ from kvcluster.bench.engine.pacing import MAX_PER_TURN, Pacer
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workloads import WorkerContext
 from kvcluster.wire import codes
-from tests.kvcluster.bench.stub import Queue, Stub, in_virtual_time, run_workers
+from tests.kvcluster.bench.stub import LocalChannel, Queue, Stub, in_virtual_time, run_workers
 
 PLAN = Plan(workload="watch", streams=2, watch_per_stream=1, clients=3, put_total=20, warm_up_s=0.0, timeout_s=2)
 
@@ -82,6 +82,43 @@ def test_a_gap_is_lost_and_a_missing_last_event_is_undelivered():
     assert (watch.first_violation.kind, watch.first_violation.revision) == ("lost", 5)
 
 
+def test_the_watchers_of_a_store_that_begins_at_revision_0_are_checked():
+    stub = FaultyStub(dropped=[3])
+    stub._revision = 0
+    watch = run(stub).watch
+    assert (watch.lost, watch.delivered, watch.violations) == (2, 38, 2)
+
+
+@pytest.mark.parametrize("revision", [0, 1])
+def test_a_run_fails_if_the_responses_do_not_tell_which_events_are_due(revision: int):
+    """The server acknowledges all puts with the same revision, and sends no event."""
+
+    class Forgetful(FaultyStub):
+        def _apply(self, call: Any, put: Any) -> None:
+            call.respond(pb.PutResponse(header=pb.ResponseHeader(revision=revision)).SerializeToString())
+
+    assert "without a revision of their own" in str(run(Forgetful()).interrupted)
+
+
+def test_a_run_fails_if_announced_gaps_cover_all_events():
+    """The server sends no event. After the last put, it cancels the watchers as compacted."""
+
+    class Compacting(FaultyStub):
+        def _publish(self, kv: Any) -> None:
+            if kv.mod_revision == 1 + PLAN.put_total:
+                for call, watch_id in self._watchers:
+                    response = pb.WatchResponse(watch_id=watch_id, canceled=True, compact_revision=kv.mod_revision + 1)
+                    call.send(response.SerializeToString())
+
+        def _watch(self, call: Any, payload: bytes) -> None:
+            if pb.WatchRequest.FromString(payload).HasField("create_request"):
+                super()._watch(call, payload)
+
+    result = run(Compacting())
+    assert (result.watch.compacted_events, result.watch.violations) == (40, 0)
+    assert "received none of their 40 events" in str(result.interrupted)
+
+
 def test_an_event_that_is_invented_after_the_last_one_is_wrong():
     watch = run(FaultyStub(followed_by_an_invention=[19])).watch
     assert (watch.wrong, watch.violations, watch.foreign_events) == (2, 2, 0)
@@ -98,6 +135,22 @@ def test_a_put_without_a_response_stops_the_run():
     result = run(FaultyStub(ignored=[5]))
     assert result.interrupted == "no response for 2 s"
     assert (result.errors, result.watch.delivered, result.watch.violations) == (1, 38, 0)
+
+
+@pytest.mark.parametrize("stopped_worker", [0, 1, 2], ids=["first watchers", "other watchers", "writer"])
+def test_if_one_worker_is_stopped_all_end_and_the_deliveries_are_checked(stopped_worker: int):
+    channels: list[LocalChannel] = []
+
+    class Stopping(FaultyStub):
+        def _apply(self, call: Any, put: Any) -> None:
+            super()._apply(call, put)
+            if len(self.stamps) == 30:
+                channels[stopped_worker]._inbox.put_nowait(("stop", None))
+
+    stub = Stopping(dropped=[3])
+    watch = in_virtual_time(stub, run_workers(replace(PLAN, workers=2, clients=1, put_total=10**9), channels)).watch
+    assert 30 <= watch.puts <= 32 and watch.notes == []
+    assert (watch.delivered, watch.lost, watch.violations) == (2 * (watch.puts - 1), 2, 2)
 
 
 def test_an_open_loop_stamps_puts_with_the_time_when_they_were_due():

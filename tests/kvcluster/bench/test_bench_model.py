@@ -10,6 +10,7 @@ import signal
 import subprocess
 from dataclasses import fields, replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -26,10 +27,13 @@ from kvcluster.bench import (
     Sweep,
     Watchers,
     Writers,
+    build_result,
     read_model_file,
     run_on_dask,
 )
+from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.sweep.settings import build_step_plan
+from kvcluster.bench.workers import MIN_PRELOAD_RATE, find_prepare_timeout_s
 from kvcluster.client import connect, prefix_end
 from tests.kvcluster.bench.stub import run_workers
 from tests.kvcluster.bench.test_bench_command import run_bench, start_bench
@@ -109,6 +113,34 @@ def test_a_sweep_scales_all_writers_or_the_first_group(tmp_path: Path):
     assert [writers.rate for writers in build_step_plan(plan, Sweep(), 80).build_model().writers] == [20, 60]
     model = build_step_plan(plan, Sweep(vary="watchers"), 7).build_model()
     assert ([group.count for group in model.watchers], model.rate) == ([7, 1], 40)
+
+
+@pytest.mark.parametrize("is_in_model", [False, True])
+def test_a_result_does_not_have_the_contents_of_a_manifest(is_in_model: bool):
+    secret = {"apiVersion": "v1", "kind": "Secret", "stringData": {"password": "hunter2"}}
+    plan = Plan(workload="kube-watch", manifest=secret)
+    if is_in_model:
+        plan = Plan(workload="kube-watch", model=plan.build_model())
+    result = build_result(plan, [])
+    text = json.dumps(result.to_json())
+    assert '"kind": "Secret"' in text and "hunter2" not in text + repr(result)
+    assert json.dumps(Result.from_json(json.loads(text)).to_json()) == text
+
+
+def test_flags_get_as_much_time_for_a_large_preload_as_a_file():
+    flags = Plan(workload="kube-watch", objects=50_000, preload=True, informers=5000)
+    file = Plan(workload="kube-watch", model=flags.build_model())
+    assert find_prepare_timeout_s(flags) == find_prepare_timeout_s(file) > 50_000 / MIN_PRELOAD_RATE
+
+
+@pytest.mark.parametrize(
+    ("watched", "expected"),
+    [("prefix", (b"bench/", b"bench0")), ("key", (b"bench/02", b"")), ("overlapping", (b"bench/02", b"bench/03\0"))],
+)
+def test_the_keys_that_a_watcher_asks_for(watched: Any, expected: tuple[bytes, bytes]):
+    keys = Watchers(watched=watched).key_range(6, DataSet(keys=4))
+    codec = Codec(Plan(workload="watch", key_size=8), 4)
+    assert codec.key_range(keys, is_prefix=watched == "prefix") == expected
 
 
 def check_everything(result: Result) -> None:

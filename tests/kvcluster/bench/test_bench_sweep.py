@@ -24,6 +24,7 @@ from kvcluster.bench import (
 )
 from kvcluster.bench.arrivals import NOT_SENT
 from kvcluster.bench.report import SweepReport, build_sweep_csv, build_sweep_html, build_sweep_text, draw_knee_svg
+from kvcluster.cli.bench_sweep import find_exit_code
 
 pytestmark = pytest.mark.integration
 
@@ -205,3 +206,16 @@ async def test_the_reports_have_the_knee_of_each_curve():
     assert len(build_sweep_csv(report).splitlines()) == 1 + sum(len(curve.steps) for curve in curves.values())
     page = build_sweep_html(report, draw_knee_svg(report))
     assert "knee ≥ 300" in page and "knee 50" in page and ">inconclusive<" in page and "<slow>" not in page
+
+
+async def test_a_lost_event_fails_the_sweep_although_it_has_a_knee():
+    """The events are lost at 1,600 writes/s, but the step that decides the knee is the one at 1,100."""
+
+    def server(plan: Plan) -> Result:
+        return make_result(plan, p99_ms=5 if plan.rate <= 1050 else 500, lost=7 if plan.rate > 1500 else 0)
+
+    curve = await sweep_model(server)
+    assert (curve.knee, find_exit_code(curve)) == (1000, 1)
+    text = build_sweep_text(SweepReport(workload="watch", vary="rate", slo=[], curves=[("server", curve)]))
+    assert "At 1,600 writes/s: The events break the guarantees of a watch: 7 lost." in text
+    assert find_exit_code(await sweep_model(server_with_capacity(1050))) == 0

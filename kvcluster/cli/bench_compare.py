@@ -1,7 +1,8 @@
 """`kvcluster bench compare`: compares the results of two sets of runs, as a table, a page and a gate for CI.
 
-Exit codes: 0 on success; 1 if --fail-if is true; 2 for invalid flags or files, and for --fail-if on runs that
-cannot be compared; 3 if --fail-if is inconclusive, because runs are doubtful.
+Exit codes: 0 on success; 1 if --fail-if is true, or is given and the second side has broken a guarantee of watches;
+2 for invalid flags or files, and for --fail-if on runs that cannot be compared;
+3 if --fail-if is inconclusive, because runs are doubtful.
 """
 
 # ruff: noqa: PLC0415 - --help and the other commands start faster without the load tester

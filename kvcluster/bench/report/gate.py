@@ -21,6 +21,11 @@ class GateCondition(NamedTuple):
     def verdict(self, comparison: Comparison) -> Verdict:
         """An absolute condition reads only the second side, so doubts about the first do not affect it."""
         failure, metric = self._find_failure(comparison), self.condition.metric
+        # A version that loses events may well be faster, and must not pass a gate for that.
+        violations = max(run.watch.violations if run.watch else 0 for run in comparison.b.runs)
+        if violations and not failure:
+            events = f"{violations:,} lost, duplicate, reordered, wrong or undelivered events"
+            return Verdict("Failed", f"{self} is false, but a run of {comparison.b.name} has {events}")
         if self.is_relative:
             return judge(str(self), metric, failure, [*comparison.a.runs, *comparison.b.runs])
         is_sure = self.condition.verdict(comparison.b.runs).outcome == "Failed"

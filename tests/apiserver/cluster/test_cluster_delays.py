@@ -10,7 +10,7 @@ import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster, StatusError
 from apiserver.client import Object
-from kvcluster.support.timing.virtual_clock import VirtualClock
+from kvcluster.support.timing.virtual_clock import TimeMode, VirtualClock
 
 NAMESPACE = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}
 POD = {
@@ -88,6 +88,19 @@ def test_a_new_crd_is_not_served_at_once_and_its_cache_starts_cold(age_s: float,
 
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(check())
+
+
+@pytest.mark.parametrize("time", ["manual", "auto"])
+def test_the_methods_of_a_cluster_outlast_the_delays_of_a_crd(time: TimeMode):
+    thing = {"apiVersion": "example.com/v1", "kind": "Thing", "metadata": {"name": "a"}}
+    with LocalCluster(nodes=0, apply=[CRD], time=time, delays="realistic") as kube:
+        assert kube.list("things") == []
+        kube.apply(thing)
+        kube.reset()
+        assert kube.list("things") == []
+        kube.delete("crd/things.example.com")
+        kube.apply([CRD, thing])
+        kube.wait("thing/a", lambda found: found["metadata"]["name"] == "a")
 
 
 def test_a_policy_applies_after_a_second():

@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import random
+import re
 from collections.abc import Iterable, Iterator
 from functools import cache
 
@@ -109,8 +110,12 @@ def test_decisions_are_those_of_kubernetes(runner: asyncio.Runner, cluster: Asyn
 
 
 def objects(lines: list[str]) -> list[str]:
-    """The lines without those of events, which may be repeated or lost when their sender ends."""
-    return [line for line in lines if ": Normal " not in line and ": Warning " not in line]
+    """The lines without those of events, which may be repeated or lost when their sender ends.
+
+    The positions of conditions are removed, too. They show which changes a controller has seen one by one.
+    """
+    of_objects = [line for line in lines if ": Normal " not in line and ": Warning " not in line]
+    return sorted(re.sub(r"conditions\[\d+\]", "condition", line) for line in of_objects)
 
 
 @pytest.mark.integration

@@ -2,8 +2,7 @@
 
 The canonical form is what Go would encode. It has no unknown fields, and no nulls, empty lists and maps or zero values in
 fields with `omitempty`. It has all other fields, at least with their zero value (zero_values.py). Quantities and times are in
-canonical form, and the keys of maps are sorted. A type mismatch is an error; unknown fields are returned to the
-caller.
+canonical form. A type mismatch is an error; unknown fields are returned to the caller.
 
     unknown = decode_typed(pod, find_type("core.v1.Pod"))        # ["spec.bogus", "spec.containers[0].x"]
 
@@ -324,8 +323,6 @@ def _decode_map(value: Any, type_: Type, path: _Path, owner: Type, unknown: list
         made = _zero(item) if inner is None else decode(inner, item, (path, key), owner, unknown)
         if made is not inner:
             value[key] = made
-    if len(value) > 1 and (keys := sorted(value)) != list(value):
-        return {key: value[key] for key in keys}
     return value
 
 

@@ -37,18 +37,19 @@ class _Plan(NamedTuple):
 
     type: Type
     nested: dict[str, tuple[_Plan, str]]
-    maps: frozenset[str]
+    maps: tuple[str, ...]
     collections: tuple[str, ...]
     present: frozenset[str]
     visited: frozenset[str]
 
 
-def with_zero_values(obj: Object, type_: Type, known: Object | None = None) -> Object:
+def with_zero_values(obj: Object, type_: Type, known: Object | None = None, *, sorts_maps: bool = True) -> Object:
     """Returns the object with all fields that Go writes. A custom resource has no such fields.
 
-    Top-level fields that it shares with `known`, a stored object, are skipped.
+    Top-level fields that it shares with `known`, a stored object, are skipped. Without `sorts_maps` it is faster, for an
+    object whose maps are sorted in a later step.
     """
-    plan = _find_plan(type_) if type_.present else None
+    plan = _find_plan(type_, sorts_maps) if type_.present else None
     return obj if plan is None else _complete(obj, plan, False, known or _NOTHING)
 
 
@@ -57,7 +58,7 @@ def after_protobuf(obj: Object, type_: Type, known: Object | None = None) -> Obj
 
     Top-level fields that it shares with `known`, an earlier result, are skipped.
     """
-    plan = _find_plan(type_) if type_.present else None
+    plan = _find_plan(type_, True) if type_.present else None
     return obj if plan is None else _complete(obj, plan, True, known or _NOTHING)
 
 
@@ -81,7 +82,8 @@ def _complete(obj: Object, plan: _Plan, drops_empty: bool, known: Object) -> Obj
                         completed[key] = completed_item
             if completed is not value:
                 result = {**result, name: completed}
-        if name in maps and (value := result[name]) and len(value) > 1 and (keys := sorted(value)) != list(value):
+    for name in maps:
+        if (value := result.get(name)) and len(value) > 1 and (keys := sorted(value)) != list(value):
             result = {**result, name: {key: value[key] for key in keys}}
     for name in type_.present:
         if name not in obj:
@@ -94,7 +96,7 @@ def _complete(obj: Object, plan: _Plan, drops_empty: bool, known: Object) -> Obj
 
 
 @cache
-def _find_plan(type_: Type) -> _Plan | None:
+def _find_plan(type_: Type, sorts_maps: bool) -> _Plan | None:
     """Returns the plan of a struct, or None if neither it nor any struct in it has a map or a field that is always present."""
     nested = {}
     recursive = []
@@ -102,10 +104,10 @@ def _find_plan(type_: Type) -> _Plan | None:
         inner = field.type.item or field.type
         if inner is type_:  # the only recursive type is the schema in a CRD
             recursive.append(name)
-        elif inner.kind is STRUCT and (plan := _find_plan(inner)) is not None:
+        elif inner.kind is STRUCT and (plan := _find_plan(inner, sorts_maps)) is not None:
             nested[name] = plan, field.type.kind
     collections = tuple(name for name in type_.present if type_.fields[name].type.kind in (LIST, MAP))
-    maps = frozenset(name for name, field in type_.fields.items() if field.type.kind is MAP)
+    maps = tuple(name for name, field in type_.fields.items() if sorts_maps and field.type.kind is MAP)
     if not nested and not maps and not type_.present:
         return None
     visited = frozenset((*nested, *recursive, *maps, *collections))

@@ -174,7 +174,7 @@ async def read_object(
         check_type_meta(obj, resource.group, resource.version, resource.kind)
         if known is not None:
             _share_equal_fields(obj, known)
-        obj = with_zero_values(obj, resource.schema, known)
+        obj = with_zero_values(obj, resource.schema, known, sorts_maps=False)
     else:
         decode = partial(
             decode_body, resource, request.body, yaml=media == YAML, field_validation=field_validation, known=known

@@ -11,6 +11,7 @@ from glob import escape
 from apiserver.nodes.simulated.shell.process import UNKNOWN, Process
 from apiserver.nodes.simulated.shell.syntax import (
     ALL_ARGUMENTS,
+    NAME,
     Arithmetic,
     Commands,
     Literal,
@@ -115,8 +116,12 @@ class Expander:
         """Returns the value, or the word that replaces it."""
         process, name = self._process, parameter.name
         value = self._look_up(name)
-        if value is not None and value and not value.strip(UNKNOWN):
-            if parameter.operator.endswith("?"):
+        is_doubtful = value == UNKNOWN and name not in process.variables and NAME.fullmatch(name)
+        if is_doubtful and parameter.operator.endswith(("-", "=")):  # The script expects that it may not be set.
+            process.run.assume(f"${name} is not set")
+            value = None
+        elif value and not value.strip(UNKNOWN):
+            if parameter.operator.endswith("?") or (is_doubtful and "nounset" in process.options):
                 process.run.assume(f"${name} is set")
             return UNKNOWN
         is_missing = value is None or (not value and parameter.operator.startswith(":"))

@@ -44,6 +44,8 @@ _SHELLS = {"sh": Dialect.ANY, "dash": Dialect.DASH, "ash": Dialect.BUSYBOX, "bas
 _SH_OF_IMAGE = {"busybox": Dialect.BUSYBOX, "alpine": Dialect.BUSYBOX, "debian": Dialect.DASH, "ubuntu": Dialect.DASH}
 _FLAGS = {"e": "errexit", "u": "nounset", "x": "xtrace", "a": "allexport", "c": "command", "l": "login"}
 _OPTIONS = frozenset(("errexit", "nounset", "xtrace", "allexport", "pipefail"))
+_WRAPPERS = frozenset(("busybox", "nohup", "tini", "dumb-init"))
+"""The programs that run their arguments as a command, and exit with its status."""
 _DEVICES = {"/dev/stdin": STDIN, "/dev/stdout": STDOUT, "/dev/stderr": STDERR}
 
 
@@ -189,7 +191,7 @@ def _substitute(shell: Process, body: syntax.Commands) -> str:
     pipe: list[str] = []
     child = shell.fork()
     child.files[STDOUT] = pipe
-    if shell.dialect is Dialect.BASH:
+    if shell.dialect in (Dialect.BASH, Dialect.BUSYBOX):  # In dash, `set -e` also applies inside of $(…).
         child.options.discard("errexit")
     else:
         child.is_tested = False
@@ -294,8 +296,8 @@ def _run(shell: Process, command: syntax.Command) -> None:
             case syntax.Redirected(inner, redirections):
                 with _redirected(shell, redirections):
                     _run(shell, inner)
-            case syntax.BashTest(text):
-                if text.startswith("(("):  # It may assign to its variables.
+            case syntax.BashCommand(text):
+                if not text.startswith("[["):  # It may assign to its variables.
                     shell.variables |= dict.fromkeys(NAME.findall(text), UNKNOWN)
                 shell.status = shell.run.guess_status(text)
                 _check_errexit(shell)
@@ -395,6 +397,8 @@ def _run_while(shell: Process, command: syntax.While) -> None:
 @contextmanager
 def _redirected(shell: Process, redirections: list[syntax.Redirection]) -> Iterator[None]:
     before = {redirection.descriptor: shell.files.get(redirection.descriptor) for redirection in redirections}
+    if any(redirection.operator.startswith("&") for redirection in redirections):
+        before[STDERR] = shell.files[STDERR]
     _redirect(shell, redirections)
     try:
         yield
@@ -406,7 +410,11 @@ def _redirect(shell: Process, redirections: list[syntax.Redirection]) -> None:
     for redirection in redirections:
         descriptor, operator = redirection.descriptor, redirection.operator
         target = Expander(shell, _substitute).text(redirection.target)
-        if operator.startswith("<<"):
+        if operator.startswith(("&", "<<<")) and shell.dialect is not Dialect.BASH:
+            shell.run.assume(f"`{operator}` works as it does in bash")
+        if operator == "<<<":
+            shell.files[descriptor] = Input(f"{target}\n")
+        elif operator.startswith("<<"):
             shell.files[descriptor] = Input(target)
         elif operator.endswith("&") and target in map(str, shell.files):
             shell.files[descriptor] = shell.files[int(target)]
@@ -417,6 +425,8 @@ def _redirect(shell: Process, redirections: list[syntax.Redirection]) -> None:
         else:
             shell.run.assume(f"the redirection {quote(operator + target)} succeeds")
             shell.files[descriptor] = Input(UNKNOWN)
+        if operator.startswith("&"):
+            shell.files[STDERR] = shell.files[descriptor]
 
 
 def _run_simple(shell: Process, command: syntax.Simple) -> None:
@@ -457,6 +467,7 @@ def _call(shell: Process, words: list[str]) -> None:
     """Calls a function, a command of the shell or a program, and sets the status."""
     name, arguments = words[0], words[1:]
     program = name.rpartition("/")[2] if is_standard(name) else ""
+    wrapped = arguments[1:] if arguments[:1] == ["--"] else arguments
     if name in shell.functions:
         _call_function(shell, shell.functions[name], arguments)
     elif name in _BUILTINS:
@@ -468,8 +479,23 @@ def _call(shell: Process, words: list[str]) -> None:
         while arguments and "=" in arguments[0]:
             _export(child, [arguments.pop(0)])
         _run_child(shell, child, partial(_exec, child, arguments or ["env"]))
+    elif program in _WRAPPERS and wrapped and not wrapped[0].startswith("-"):
+        child = shell.fork()
+        _run_child(shell, child, partial(_exec, child, wrapped))
+    elif program == "timeout" and len(arguments) > 1 and INTEGER.fullmatch(arguments[0]) and int(arguments[0]) > 0:
+        _run_with_timeout(shell, int(arguments[0]), arguments[1:])
     else:
         shell.status = run_program(shell, words)
+
+
+def _run_with_timeout(shell: Process, timeout_s: int, words: list[str]) -> None:
+    child, deadline_s, outputs = shell.fork(), shell.now_s + timeout_s, shell.run.outputs
+    first = len(outputs)
+    _run_to_exit(child, partial(_exec, child, words))
+    outputs[first:] = [output for output in outputs[first:] if output.after_s <= deadline_s]
+    shell.now_s, shell.status = min(child.now_s, deadline_s), child.status
+    if child.now_s > deadline_s:  # The timeout of BusyBox becomes the command, which SIGTERM then kills.
+        shell.status = 143 if _SH_OF_IMAGE.get(shell.run.environment.image) is Dialect.BUSYBOX else 124
 
 
 def _call_function(shell: Process, body: syntax.Command, arguments: list[str]) -> None:

@@ -74,7 +74,7 @@ def run_program(process: Process, words: list[str]) -> int:
 
 def is_standard(path: str) -> bool:
     """Returns whether a path names a program of the system, as `/bin/test` does, and `./test` does not."""
-    return path.rpartition("/")[0] in ("", "/bin", "/usr/bin", "/usr/local/bin", "/busybox")
+    return path.rpartition("/")[0] in ("", "/bin", "/usr/bin", "/usr/local/bin", "/sbin", "/busybox")
 
 
 def _unescape(text: str) -> str:
@@ -110,9 +110,9 @@ def _printf(process: Process, arguments: list[str]) -> int | None:
         process.run.spend(steps=1, characters=len(arguments[0]))
         for piece in pieces:
             if piece in ("%s", "%d"):
-                value = values.pop() if values else ""
-                if piece == "%d" and value and not INTEGER.fullmatch(value):
+                if piece == "%d" and values and not INTEGER.fullmatch(values[-1]):
                     return None
+                value = values.pop() if values else ""
                 text += value if piece == "%s" else str(int(value or 0))
             elif piece == "%%":
                 text += "%"

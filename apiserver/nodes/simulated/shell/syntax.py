@@ -14,12 +14,12 @@ MAX_NESTING = 24
 NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _BLANKS = re.compile(r"(?:[ \t]|\\\n)*(?:#[^\n]*)?")
 _TOKEN = re.compile(r"&&|\|\||;;|[;&|()\n]|[^ \t\n;&|()<>]+")
-_REDIRECTION = re.compile(r"([0-9]?)(<<-|<<|>>|>&|<&|>\||<>|<|>)")
+_REDIRECTION = re.compile(r"([0-9]?)(&>>?|<<<|<<-|<<|>>|>&|<&|>\||<>|<|>)")
 _FUNCTION = re.compile(rf"({NAME.pattern})[ \t]*\([ \t]*\)|function[ \t]+({NAME.pattern})(?:[ \t]*\(\))?")
 _PARAMETER = re.compile(rf"{NAME.pattern}|[0-9?#@*!$-]")
 _BRACED_PARAMETER = re.compile(rf"({NAME.pattern}|[0-9]{{1,3}}|[?#@*!$])(:?[-=+?]|(?=\}}))")
-_BASH_TEST = re.compile(r"\[\[\s.*?\s\]\]|\(\(.*?\)\)", re.DOTALL)
-_BASH_ONLY = re.compile(r"&>|\|&|;&|;;&|<<<|[<>]?\(")
+_BASH_COMMAND = re.compile(r"\[\[\s.*?\s\]\]|\(\(.*?\)\)|\w+\+?=\([^()]*\)", re.DOTALL)
+_BASH_ONLY = re.compile(r"\|&|;&|;;&|[<>]?\(")
 _WORD_ENDS = " \t\n;&|()<>"
 _LIST_ENDS = frozenset(("", ")", ";;", "then", "elif", "else", "fi", "do", "done", "esac", "}"))
 
@@ -29,7 +29,7 @@ class InvalidSyntaxError(Exception):
 
 
 class UnsupportedError(Exception):
-    """The script may be valid, but it is not understood. The message is a noun phrase, such as 'the syntax "<<<"'."""
+    """The script may be valid, but it is not understood. The message is a noun phrase, such as 'the syntax "|&"'."""
 
 
 # Words ----------------------------------------------------------------------------------------------------------------
@@ -129,13 +129,13 @@ class Redirected(NamedTuple):
     redirections: list[Redirection]
 
 
-class BashTest(NamedTuple):
-    """`[[ … ]]` or `(( … ))`, which is not evaluated."""
+class BashCommand(NamedTuple):
+    """`[[ … ]]`, `(( … ))` or the assignment of an array, which is not evaluated."""
 
     text: str
 
 
-Command = Simple | Group | If | While | For | Case | Function | Redirected | BashTest
+Command = Simple | Group | If | While | For | Case | Function | Redirected | BashCommand
 Commands = list[AndOr]
 ALL_ARGUMENTS: Word = (Parameter("@", is_quoted=True),)
 
@@ -265,8 +265,8 @@ class Parser:
         return Redirected(command, redirections) if redirections else command
 
     def _compound(self) -> Command | None:
-        if match := self._match(_BASH_TEST):
-            return BashTest(match[0])
+        if match := self._match(_BASH_COMMAND):
+            return BashCommand(match[0])
         if match := self._match(_FUNCTION):
             self._skip_newlines()
             return Function(match[1] or match[2], self._command())
@@ -354,7 +354,7 @@ class Parser:
         operator = match[2]
         default_descriptor = 0 if operator.startswith("<") else 1
         redirection = Redirection(int(match[1] or default_descriptor), operator, self._word() or self._reject())
-        if operator.startswith("<<"):
+        if operator in ("<<", "<<-"):
             self._here_documents.append(redirection)
         return redirection
 

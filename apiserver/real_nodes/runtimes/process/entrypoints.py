@@ -6,6 +6,7 @@ its image, if that is in IMAGES. For other images, Kubernetes shows CreateContai
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
@@ -124,5 +125,7 @@ def format_start_error(error: OSError, spec: ProcessSpec, config: ContainerConfi
         message = f'exec: "{spec.command[0]}": {reason}'
         if config is not None and not (config.command or config.args):
             message += f'. On this node the image "{config.image}" is only a name: install its binary on the host'
+        elif config is None and error.errno == errno.ENOENT:
+            message += ". With --runtime process, pods run the binaries of the host: install it there"
         return message
     return f"{reason}: {error.filename}" if error.filename else reason

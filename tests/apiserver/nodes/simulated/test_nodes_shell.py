@@ -29,7 +29,8 @@ COMMANDS = (
     "y={w}", "n=$((n + 1))", "export x", "unset x", "printenv x", "x={w} printenv x", '[ "$x" = a ]', '[ -z "$y" ]',
     "test $n -lt 2", '[ ! -n "$x" ]', "set -- u 'v w'", "shift", "sleep 0", "wait", "exec true", "exec false",
     ": ${{EMPTY:?}}", "f {w}", "trap 'echo bye' EXIT", "trap 'exit 5' EXIT", "eval 'false; echo z'", "false & wait $!",
-    "cat <<END\n$x 'a'\nEND\n:", "cat <<'END'\n$x\nEND\n:", "env x=1 printenv x", "dash -ec 'false; echo no'",
+    "cat <<END\n$x 'a'\nEND\n:", "cat <<'END'\n$x\nEND\n:", "env x=1 printenv x", "timeout 5 false",
+    "dash -ec 'false; echo no'",
 )  # fmt: skip
 STRUCTURES = (
     "{c}; {c}", "{c}; {c}", "{c}\n{c} # comment\n{c}", "{c} && {c}", "{c} || {c}", "! {{ {c}; }}", "( {c} )", "{{ {c}; }}",
@@ -116,7 +117,8 @@ def test_a_script_exits_as_if_its_unknown_programs_succeed_and_says_when_that_ma
         ("echo hi > /data/file", "the redirection `>/data/file` succeeds"),
         ("while pgrep job; do sleep 1; done", "a loop with an unknown condition ends"),
         ('[ "$(cat /ready)" = yes ]', "`[ … = yes ]` succeeds"),
-        ("names=(a b)", 'the rest of the script succeeds, because the syntax "(" is not understood'),
+        ("diff <(ls) b", 'the rest of the script succeeds, because the syntax "<(" is not understood'),
+        ("set -u; echo $DB_PORT", "$DB_PORT is set"),
     ],
 )
 def test_a_success_that_is_not_certain_names_its_assumption(script, assumption):

@@ -249,9 +249,9 @@ def _build_kube_fixtures(request: pytest.FixtureRequest, arguments: dict[str, An
 def kube_session(request: pytest.FixtureRequest, kube_arguments: dict[str, Any]) -> Iterator[LocalCluster]:
     """The cluster for fixtures with a wider scope than one test, such as one that starts your operator.
 
-    In a test that depends on it, `kube` is the same cluster, unless a marker changes its arguments. What the test and its
-    function fixtures do is undone afterwards. The address, the credentials and what wider fixtures have set up stay. On
-    a real cluster, it has its own namespace.
+    In a test that depends on it, `kube` is the same cluster, so a marker that asks for other arguments is an error. What
+    the test and its function fixtures do is undone afterwards. The address, the credentials and what wider fixtures have
+    set up stay. On a real cluster, it has its own namespace.
 
     Yields:
         A running `LocalCluster`.

@@ -9,6 +9,7 @@ from contextlib import aclosing
 from apiserver.client.client import Client, Object
 from apiserver.client.resources import ResourceLike
 from apiserver.errors import ServerUnreachableError, StatusError
+from kvcluster.support.predicates import is_true
 
 log = logging.getLogger(__name__)
 
@@ -29,7 +30,7 @@ async def wait_for(
     changes = watch_objects(client, resource, namespace, label_selector=label_selector, field_selector=field_selector)
     async with aclosing(changes):
         async for by_key in changes:
-            if done(by_key.values()):
+            if is_true(done(by_key.values())):
                 return [by_key[key] for key in sorted(by_key)]
     raise AssertionError("unreachable")
 

@@ -29,7 +29,7 @@ from apiserver.cluster.triggers import (
     TRIGGERS,
 )
 from apiserver.controllers import Controller, ControllerContext, choose_controllers
-from apiserver.controllers.catalog import CLOUD_AGENT, Factory
+from apiserver.controllers.catalog import CLOUD_AGENT, Factory, as_restarted
 from apiserver.controllers.controller import Resumption
 from apiserver.features import using_features
 from apiserver.nodes.simulated import DeviceSource, NodeSpec
@@ -121,6 +121,7 @@ class BuiltinComponents:
     _manager: ControllerManager | None = field(default=None, init=False)
     _state: ComponentState = field(default=ComponentState(), init=False)
     _prepared_s: float = field(default=0.0, init=False)
+    _is_restored: bool = field(default=False, init=False)
 
     # -- the start ------------------------------------------------------------------------------------------------------
 
@@ -130,6 +131,7 @@ class BuiltinComponents:
         `saved` is the result of `save` if the store has the objects of a snapshot, and None if it is new.
         """
         self._prepared_s = self.clock.monotonic_s()
+        self._is_restored = saved is not None
         with using_features(self.server.registry.features):
             self._state = await (self._prepare_new() if saved is None else self._prepare_restored(saved))
         await self.server.registry.catch_up()  # these writes must wake nothing
@@ -188,6 +190,8 @@ class BuiltinComponents:
         if settings.nodes and NODES not in state.dormant:
             builders[NODES] = self._build_fleet if settings.runtime == "simulated" else self._build_real_nodes
         awake = {name: build for name, build in self._choose_controllers().items() if name not in state.dormant}
+        if self._is_restored:
+            awake = as_restarted(awake)
         if awake or (settings.controllers is not None and not state.dormant):
             self.supervisor.add(CONTROLLERS, self._build_manager(awake), self._rebuild_manager)
         self.supervisor.start(builders)
@@ -295,7 +299,7 @@ class BuiltinComponents:
 
     def _rebuild_manager(self) -> ControllerManager:
         """Builds the controller manager for a restart, with all controllers."""
-        return self._build_manager(self._choose_controllers())
+        return self._build_manager(as_restarted(self._choose_controllers()))
 
     def _build_scheduler(self) -> Scheduler:
         from apiserver.scheduler import Scheduler
@@ -324,6 +328,7 @@ class BuiltinComponents:
             socket=self.kubelet_socket,
             node_specs=node_specs,
             renew_leases=self._renew_leases,
+            faults=None if self.fault_injector is None else self.fault_injector.faults.rules,
             version=features.version,
             feature_gates=features.overrides,
             delays=self.server.config.delays,
@@ -346,6 +351,7 @@ class BuiltinComponents:
             runtime=self.settings.runtime,
             features=self.server.registry.features,
             names=self.settings.node_names,
+            is_restored=self._is_restored,
         )
         return self.real_nodes
 

@@ -58,9 +58,20 @@ class CreateRealNodes(Protocol):
     """The hook "real_nodes"."""
 
     def __call__(
-        self, client: Client, count: int, clock: TimerClock, *, runtime: str, features: FeatureSet, names: Sequence[str]
+        self,
+        client: Client,
+        count: int,
+        clock: TimerClock,
+        *,
+        runtime: str,
+        features: FeatureSet,
+        names: Sequence[str],
+        is_restored: bool,
     ) -> RealNodes:
-        """Returns `count` nodes that do not run yet. `runtime` is an internal runtime name (see runtimes.py)."""
+        """Returns `count` nodes that do not run yet.
+
+        `runtime` is an internal runtime name (see runtimes.py). `is_restored` says that the cluster has had nodes before.
+        """
 
 
 class CheckHost(Protocol):

@@ -5,10 +5,11 @@ Upstream: cmd/kube-controller-manager/names, and the descriptors in cmd/kube-con
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from importlib import import_module
 
-from apiserver.controllers.controller import Controller, ControllerContext
+from apiserver.controllers.controller import Controller, ControllerContext, Resumption
 
 Factory = Callable[[ControllerContext], Controller]
 CLOUD_AGENT = "cloud-controller-manager/kvcluster"
@@ -121,3 +122,12 @@ def choose_controllers(names: Iterable[str | type[Controller]]) -> dict[str, Fac
         name: build for name, build in DISABLED_BY_DEFAULT.items() if name in wanted and f"-{name}" not in wanted
     }
     return chosen | requested | classes
+
+
+def as_restarted(factories: Mapping[str, Factory]) -> dict[str, Factory]:
+    """Returns factories whose controllers skip the writes of their first start, which a user may have undone since."""
+    return {name: partial(_build_restarted, build) for name, build in factories.items()}
+
+
+def _build_restarted(build: Factory, context: ControllerContext) -> Controller:
+    return build(context._replace(resumption=Resumption(context.clock.monotonic_s(), ())))

@@ -31,7 +31,7 @@ from apiserver.objects.meta import build_conditions_patch, format_time
 
 
 class Resumption(NamedTuple):
-    """Tells a controller that it was dormant, and that what it writes at its start exists (initial_objects.py).
+    """Tells a controller that it was dormant or has run before, so it skips the writes of its first start (initial_objects.py).
 
     Attributes:
         since_s: The monotonic time at which the controller would have started.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
@@ -56,11 +57,12 @@ class ClusterCopy:
         changes: dict[str, Any] = {
             "seed": arguments.get("seed") or 0,
             "tls": True,  # clients send no credentials otherwise
-            # The original holds its ports and sockets, and the snapshot has the objects of `apply`.
+            # The original holds its ports and sockets, and the snapshot has the objects of `apply` and `install`.
             "port": 0,
             "store_port": None,
             "socket_dir": None,
             "apply": (),
+            "install": (),
         }
         self._kube = LocalCluster(**{**arguments, **changes})
         self._snapshot = snapshot._replace(server=snapshot.server._replace(routes={}))
@@ -94,7 +96,10 @@ class ClusterCopy:
     def play(self, scenario: Callable[[LocalCluster], object], intercept: Intercept) -> None:
         """Calls a scenario with a new view of the cluster, all of whose calls go to `intercept`."""
         # The view lacks only `explore` and `run_operator`, so scenarios can share helpers with ordinary tests.
-        scenario(cast(LocalCluster, _ScenarioView(self._kube, intercept)))
+        result = scenario(cast(LocalCluster, _ScenarioView(self._kube, intercept)))
+        if inspect.iscoroutine(result) or inspect.isgenerator(result):
+            result.close()
+            raise TypeError(f"the scenario has returned a {type(result).__name__}, so its steps have not run")
 
 
 class _ScenarioView(FakeCluster):
@@ -106,7 +111,7 @@ class _ScenarioView(FakeCluster):
         super().__init__(kube._thread, kube._inner)
         self._intercept = intercept
 
-    def _call(self, function: Callable[..., object], *arguments: object, **options: object) -> object:
+    def _call(self, function: Callable[..., object], /, *arguments: object, **options: object) -> object:
         call = Call(function.__name__, effect_of(function), partial(function, *arguments), arguments[1:], options)
         return self._convert(function, self._thread.run(self._intercept, call))
 

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from apiserver.client import Client, LoopClock, TimerClock
 from apiserver.controllers import ControllerManager, LocalVolumeController
+from apiserver.controllers.catalog import as_restarted
 from apiserver.controllers.clouds import UNINITIALIZED, LocalCloud, LocalInstanceController, cloud_controllers
 from apiserver.features import FeatureSet, using_features
 from apiserver.nodes.pods.hosts import ClusterDns
@@ -49,6 +50,7 @@ class RealNodes:
         first: The number of the first node.
         names: The names of the nodes, instead of numbered ones.
         host: The address at which the kubelets listen for API servers that cannot use Unix sockets; "" disables it.
+        is_restored: Whether the cluster has had nodes before. Its default StorageClass is then not created again.
         open_node_host: Opens the nodes' network and runtimes. Tests can inject fakes.
     """
 
@@ -63,6 +65,7 @@ class RealNodes:
         first: int = 0,
         names: Sequence[str] = (),
         host: str = "",
+        is_restored: bool = False,
         open_node_host: Callable[[str, TimerClock], AbstractAsyncContextManager[NodeHost]] = open_node_host,
     ) -> None:
         self._open_node_host = open_node_host
@@ -71,6 +74,7 @@ class RealNodes:
         self._client = client
         self._host = host
         self._names = names or [f"node-{index}" for index in range(first, first + count)]
+        self._is_restored = is_restored
         self._clock: TimerClock = clock or LoopClock()
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._lost: set[str] = set()
@@ -113,6 +117,8 @@ class RealNodes:
                 LocalInstanceController, instances=self._tasks, start=start, stop=self._remove
             ),
         }
+        if self._is_restored:
+            others = as_restarted(others)
         manager = ControllerManager(
             self._client.with_user_agent(CLOUD_AGENT),
             self._clock,

@@ -12,7 +12,7 @@ session           restores the cluster of `kube_session` after each test
 fixture           the logic of the pytest fixtures `kube` and `kube_session`
 test_api          the methods of LocalCluster over HTTP, for tests in other languages
 objects           the kubectl-like commands, such as apply, patch and wait
-installation      applies an operator's manifests without what they presuppose
+installation      `install`: applies an operator's manifests, and provides what they presuppose
 cert_manager      issues their certificates
 operator/         runs an operator as a process, in the place of its pod
 states            the states that `wait` accepts

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, cast
 from weakref import WeakKeyDictionary
 
 from apiserver.applications import load_hook
-from apiserver.client import Client, LoopClock, Manifests, Object, TimerClock, Transport, load_manifests
+from apiserver.client import Client, LoopClock, Manifests, Object, TimerClock, Transport
 from apiserver.cluster.builtin_components import ComponentSettings
 from apiserver.cluster.components import Components
 from apiserver.cluster.control_plane import ControlPlane, Front
@@ -58,10 +58,10 @@ from apiserver.scheduler import SchedulerConfig
 from apiserver.server import Credentials, InProcessTransport, Listener
 from apiserver.server.auth import LOOPBACK_USER, MASTERS, User
 from apiserver.server.fault_injection import ApiFaultInjector
-from apiserver.testing.applied import load_applied, read_crds, store_crds
+from apiserver.testing.applied import AppliedObjects, load_applied, read_crds, store_crds
 from apiserver.testing.backend import check_user
 from apiserver.testing.client_files import ClientFiles
-from apiserver.testing.installation import InstallingCommands, OperatorSetup, is_installation
+from apiserver.testing.installation import InstallingCommands
 from apiserver.testing.node_commands import NodeCommands
 from apiserver.testing.objects import ObjectCommands
 from kvcluster.client import TlsConfig
@@ -139,6 +139,7 @@ class AsyncLocalCluster:
         *,
         nodes: int = 1,
         apply: Manifests = (),
+        install: Manifests = (),
         version: KubernetesVersion | None = None,
         feature_gates: Switches = "",
         runtime_config: Switches = "",
@@ -170,6 +171,8 @@ class AsyncLocalCluster:
             nodes: The number of nodes, which are named node-0, node-1, and so on.
             apply: Manifests to apply at startup, such as `["config/crd"]`: files, directories, YAML strings or objects.
                 CRDs are installed first. The objects are part of the baseline, so they exist again after each `reset`.
+            install: The manifests of an operator, such as `["config/default"]`. They are adapted to the cluster as by
+                `KubeCluster.install`, precede the objects of `apply`, and are part of the baseline too.
             version: The Kubernetes version to serve, from "1.34" to "1.37", which is the default. A shorthand for
                 `server`.
             feature_gates: The feature gates to set, such as {"HPAScaleToZero": True} (docs/versions.md).
@@ -215,7 +218,7 @@ class AsyncLocalCluster:
         Raises:
             TypeError: An argument is unknown.
             ValueError: A value is invalid, or conflicts with another argument.
-            ManifestError: A manifest of `apply` is unreadable.
+            ManifestError: A manifest of `apply` or `install` is unreadable.
         """
         # The shorthands become part of `access` and `server`.
         if tls or authorization:
@@ -233,7 +236,7 @@ class AsyncLocalCluster:
 
         # All arguments are validated now, so that a mistake is reported at the line that has made it.
         self._applied = load_applied(apply)
-        self._expects_operator = isinstance(apply, OperatorSetup)
+        self._installed = load_applied(install)
         if devices and runtime != "simulated":
             raise ValueError(
                 f"devices: only for simulated nodes; with the runtime {runtime}, real drivers publish them"
@@ -360,7 +363,8 @@ class AsyncLocalCluster:
                 await kv.close()
                 raise
             listener.bind()
-            await self._store_crds(self._plane)
+            await self._store_crds(self._installed, self._plane)
+            await self._store_crds(self._applied, self._plane)
             await self._plane.start(logs_requests=self._virtual_clock is not None)
 
             await self._apply_initial_objects()
@@ -378,9 +382,8 @@ class AsyncLocalCluster:
         # snapshot, the Node objects in its store describe the machines of another cluster.
         return self._store.settings.snapshot is None
 
-    async def _store_crds(self, plane: ControlPlane) -> None:
-        """Writes the CRDs of `apply` into a new store before the API server starts, which is faster than applying them."""
-        applied = self._applied
+    async def _store_crds(self, applied: AppliedObjects, plane: ControlPlane) -> None:
+        """Writes CRDs into a new store before the API server starts, which is faster than applying them."""
         config = self._server_config
         if not applied.crds or not self._store.starts_empty:
             return
@@ -396,24 +399,22 @@ class AsyncLocalCluster:
         await store_crds(applied.stored_crds[server], plane.server.registry, plane.kv)
 
     async def _apply_initial_objects(self) -> None:
-        """Applies the objects of `apply` that `_store_crds` has not stored, and makes all of them part of the baseline."""
-        applied = self._applied
-        objects: Sequence[Object | str] = applied.others
-        if not self._store.starts_empty:
-            objects = [*applied.crds, *applied.others]
-        if objects:
+        """Writes the objects of `install` and `apply` that `_store_crds` has not stored, and sets the baseline."""
+        to_install = self._find_unstored(self._installed)
+        to_apply = self._find_unstored(self._applied)
+        if to_install or to_apply:
             await self.wait_ready()
-            loaded = load_manifests(objects)
-            commands = self.objects
-            is_operator_expected = self._expects_operator or bool(applied.crds)
-            if is_installation(loaded, is_operator_expected=is_operator_expected):
-                assert isinstance(commands, InstallingCommands)
-                await commands.install(loaded)
-            else:
-                await commands.apply(loaded)
+            if to_install:
+                await self.objects.install(to_install)
+            await self.objects.apply(to_apply)
             await self.settle_briefly()
-        if applied.crds or applied.others:
+        if to_install or to_apply or self._installed.crds or self._applied.crds:
             await self.set_baseline()
+
+    def _find_unstored(self, given: AppliedObjects) -> Sequence[Object | str]:
+        if self._store.starts_empty:
+            return given.others
+        return [*given.crds, *given.others]
 
     def _component_failed(self, error: Exception) -> None:
         if self.failed is not None and not self.failed.done():
@@ -748,7 +749,7 @@ class AsyncLocalCluster:
         """Waits until the components have processed the latest changes, but for at most SETTLE_S."""
         if self._virtual_clock is not None:
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._virtual_clock.settle(), SETTLE_S)
+                await self._virtual_clock.settle(timeout_s=SETTLE_S)
 
     async def wait_ready(self, timeout_s: float = READY_S) -> None:
         """Waits until every simulated node is Ready, accepts pods, and has published its devices.

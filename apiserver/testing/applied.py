@@ -1,4 +1,4 @@
-"""The objects of the argument `apply`. Parsing manifests and validating large CRDs takes longer than most tests.
+"""The objects of the arguments `apply` and `install`. Parsing manifests and validating large CRDs takes longer than most tests.
 
 A process therefore does both once for equal manifests, and its clusters share the results, which never change. A cluster
 stores each CRD with a UID and timestamps of its own. It applies all other objects itself, because controllers act on

@@ -5,6 +5,9 @@ The first line that applies decides which cluster a test gets as `kube`:
 --kvcluster-kubeconfig or -context            a new namespace of the real cluster (real/)
 the test depends on `kube_session`            the session's cluster, restored after the test (session.py)
 otherwise                                     a new cluster
+
+A test never has both a new cluster and that of the session: its code would change one cluster, and its assertions would
+read the other. So arguments that differ from those of the session's cluster are an error.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ import pytest
 
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.kube import KubeCluster
-from apiserver.testing.session import SessionScopes
+from apiserver.testing.session import FIXTURE, SessionScopes, check_arguments
 from apiserver.testing.sync import LocalCluster
 from kvcluster.testing.fixture import SEED, read_markers
 from kvcluster.testing.reports import add_section
@@ -68,8 +71,9 @@ class KubeFixtures:
             with self._real.open_test(arguments) as namespace:
                 add_section(request, {"namespace": namespace.namespace}, partial(_describe_unready, namespace))
                 yield namespace
-        elif "kube_session" in request.fixturenames and arguments == self._defaults:
-            cluster: LocalCluster = request.getfixturevalue("kube_session")
+        elif FIXTURE in request.fixturenames:
+            cluster: LocalCluster = request.getfixturevalue(FIXTURE)
+            check_arguments(cluster, arguments)
             add_section(request, arguments, partial(_describe, cluster))
             yield cluster
         else:
@@ -77,6 +81,12 @@ class KubeFixtures:
                 add_section(request, arguments, partial(_describe, cluster))
                 check_faults_of(request.node, cluster)
                 yield cluster
+            if FIXTURE in request.fixturenames:
+                pytest.fail(
+                    f"this test got {FIXTURE} from getfixturevalue after `kube` had become another cluster; "
+                    f"add {FIXTURE} to the arguments of the test",
+                    pytrace=False,
+                )
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""Applies the manifests that install an operator, on a fake cluster that lacks what their instructions presuppose.
+"""`install`: applies the manifests of an operator, on a fake cluster that lacks what their instructions presuppose.
 
     cert-manager                  its Secrets and CA bundles are provided (cert_manager.py)
     a monitoring stack            its objects are ignored, unless their CRDs are installed
@@ -6,13 +6,13 @@
     `helm --namespace`            objects without one go where the role bindings expect them
     an order of the files         what others need comes first, and what calls the operator comes last
 
-All other manifests are applied as they are, so that a test notices what would fail on a real cluster.
+Only `install` does this, because each of these repairs could hide a mistake in the manifests. `apply` changes nothing, so
+a test notices what would fail on a real cluster.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from pathlib import Path
 
 from apiserver.client import Client, Manifests, Object, load_manifests
 from apiserver.testing import cert_manager
@@ -26,24 +26,6 @@ MONITORING_GROUPS = (
     "grafana.integreatly.org",
 )  # fmt: skip
 """The API groups of scrape targets, alerts and dashboards."""
-
-
-class OperatorSetup(tuple[Path | Object, ...]):
-    """Manifests for the argument `apply` that are meant for an operator, even if they have no CRD."""
-
-    __slots__ = ()
-
-
-def is_installation(objects: Sequence[Object], *, is_operator_expected: bool = False) -> bool:
-    """Returns whether objects install an operator: they extend the API and give a Deployment a role, or want a CA injected.
-
-    Many applications have a Deployment with a role too, and their tests must fail where a real cluster would reject them.
-    `is_operator_expected` takes the place of the extension: CRDs were applied separately, or the caller says so.
-    """
-    kinds = {obj["kind"] for obj in objects}
-    extends_api = is_operator_expected or not kinds.isdisjoint(["CustomResourceDefinition", *CALLERS])
-    has_controller = "Deployment" in kinds and not kinds.isdisjoint(BINDINGS)
-    return (extends_api and has_controller) or any(map(cert_manager.wants_ca, objects))
 
 
 class InstallingCommands(ObjectCommands):
@@ -68,28 +50,23 @@ class InstallingCommands(ObjectCommands):
         self._settle = settle
         self._on_note = on_note
 
-    async def _write_all(self, manifests: Manifests, namespace: str | None, *, may_update: bool) -> list[Object]:
+    async def install(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
         objects = load_manifests(manifests)
-        if is_installation(objects):
-            return await self.install(objects, namespace, may_update=may_update)
-        return await super()._write_all(objects, namespace, may_update=may_update)
-
-    async def install(
-        self, objects: Sequence[Object], given: str | None = None, *, may_update: bool = True
-    ) -> list[Object]:
-        """Writes objects that are known to install an operator. `given` is the caller's namespace, if there is one."""
-        namespace = "default" if given is None else given
-        if given is None and (intended := _find_intended_namespace(objects)):
+        intended = _find_intended_namespace(objects)
+        if namespace is None and intended:
             namespace = intended
             self._on_note(
                 f"Objects without a namespace were put into {namespace}, where their role bindings expect them."
             )
+        return await self._install_objects(objects, "default" if namespace is None else namespace)
+
+    async def _install_objects(self, objects: Sequence[Object], namespace: str) -> list[Object]:
         stored: dict[int, Object] = {}
 
         async def write(is_due: Callable[[Object], bool]) -> None:
             for position, obj in enumerate(objects):
                 if position not in stored and is_due(obj):
-                    [stored[position]] = await self._write_objects([obj], namespace, may_update=may_update)
+                    [stored[position]] = await self._write_objects([obj], namespace, may_update=True)
 
         await write(lambda obj: obj["kind"] in ("CustomResourceDefinition", "Namespace"))
         absent = await self._find_absent(objects)

@@ -211,6 +211,7 @@ class KubeCluster(SyncFacade):
     # -- objects --------------------------------------------------------------------------------------------------------
 
     apply = blocking(ObjectCommands.apply, of=OBJECTS, effect=Effect.WRITES)
+    install = blocking(ObjectCommands.install, of=OBJECTS, effect=Effect.WRITES)
     create = blocking(ObjectCommands.create, of=OBJECTS, effect=Effect.WRITES)
     patch = blocking(ObjectCommands.patch, of=OBJECTS, effect=Effect.WRITES)
     set_status = blocking(ObjectCommands.set_status, of=OBJECTS, effect=Effect.WRITES)

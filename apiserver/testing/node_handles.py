@@ -5,6 +5,8 @@ This module imports the whole simulation of nodes, so it is loaded only when a c
 
 from __future__ import annotations
 
+import sys
+
 from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
 from kvcluster.support.process.loop_thread import Handle, blocking
 
@@ -13,10 +15,11 @@ class Rule(Handle):
     """A behavior rule for simulated pods, as returned by the methods of `Pods`.
 
     Use it to make a failure temporary. The rule lasts until its `with` block exits, or until `end` is called.
+    A rule that ends without having affected a pod raises `UnusedFaultError`, unless it is optional.
 
     Example:
 
-        rule = kube.pods("app=web").image_pull_error()
+        rule = kube.pods("app=web").image_pull_error(optional=True)
         ...  # check that the code under test reports the failure
         rule.end()
     """
@@ -28,7 +31,14 @@ class Rule(Handle):
         """Whether the rule is no longer active."""
         return self._inner.is_over
 
-    end = blocking(PodRule.end)
+    def end(self) -> None:
+        """Ends the rule, so that the pods behave normally again. It is idempotent.
+
+        Raises:
+            UnusedFaultError: The rule has affected no pod, and is not optional. While another exception is being
+                handled, as in a `finally` clause, this is left for the end of the test.
+        """
+        self.__exit__(*sys.exc_info())
 
 
 class Pods(Handle):
@@ -40,7 +50,7 @@ class Pods(Handle):
 
     Example:
 
-        with kube.pods("app=web").crash_loop(exit_code=3):
+        with kube.pods("app=web").crash_loop(exit_code=3, optional=True):
             kube.advance(minutes=2)
     """
 

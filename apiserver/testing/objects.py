@@ -139,8 +139,7 @@ class ObjectCommands:
         """Creates or updates objects with server-side apply, like `kubectl apply --server-side --force-conflicts`.
 
         Objects are applied in order. After a CRD, it waits until the CRD is established, so custom resources can follow
-        in the same call. On a fake cluster, the manifests that install an operator need neither cert-manager nor a
-        monitoring stack, nor a certain order (docs/testing.md).
+        in the same call. Nothing is added or repaired; for the manifests of an operator, see `install`.
 
         Args:
             manifests: A file, a directory, a YAML string, an object, or several of these.
@@ -154,6 +153,27 @@ class ObjectCommands:
             StatusError: The server has rejected an object. The objects before it stay applied.
         """
         return await self._write_all(manifests, namespace, may_update=True)
+
+    async def install(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
+        """Applies the manifests of an operator, and provides what they expect of a cluster.
+
+        A fake cluster issues cert-manager's certificates, ignores monitoring objects without a CRD, creates missing
+        namespaces, and applies webhooks last. It logs a note about what it has added or left out (docs/testing.md). To
+        test that manifests are correct, use `apply`. On a real cluster, `install` is the same as `apply`.
+
+        Args:
+            manifests: A file, a directory, a kustomization, a YAML string, an object, or several of these.
+            namespace: The namespace for objects that do not specify one. By default, a fake cluster chooses the namespace
+                in which the role bindings expect the ServiceAccounts, or else "default".
+
+        Returns:
+            The objects as the server has stored them.
+
+        Raises:
+            ManifestError: A manifest is unreadable, or its kind is not served in its API version.
+            StatusError: The server has rejected an object. The objects before it stay applied.
+        """
+        return await self.apply(manifests, namespace=namespace)
 
     async def create(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
         """Creates objects, like `kubectl create`. Unlike `apply`, it fails if an object exists.
@@ -471,7 +491,7 @@ class ObjectCommands:
 
         Raises:
             TimeoutError: The state was not reached. The message describes the object and what blocks it.
-            TypeError: `until` is a coroutine function.
+            TypeError: `until` is a coroutine function, or returns something that is always true, such as a coroutine.
             ValueError: The reference or `count` is invalid, or `until` is "deleted" and the resource is unknown.
         """
         if inspect.iscoroutinefunction(until):

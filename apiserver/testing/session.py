@@ -10,24 +10,45 @@ The hooks of kvcluster/pytest_plugin.py tell the scopes apart, so the order of a
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from itertools import count
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import pytest
 
 from apiserver.cluster.snapshots import ClusterSnapshot
-from apiserver.testing.access import backend_of, thread_of
+from apiserver.testing.access import arguments_of, backend_of, thread_of
+from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.sync import LocalCluster
 from kvcluster.support.faults.handles import with_fault_rules
 from kvcluster.support.faults.rules import FaultRules
+from kvcluster.testing.fixture import read_markers
 from kvcluster.testing.unused_faults import check_faults_of
 
 FIXTURE = "kube_session"
 Key = TypeVar("Key")
 Value = TypeVar("Value")
+
+
+def check_arguments(cluster: LocalCluster, wanted: Mapping[str, Any]) -> None:
+    """Fails the test if it asks for arguments of LocalCluster that the session's cluster does not have."""
+    actual = arguments_of(cluster)
+    for name, value in wanted.items():
+        if name in actual:
+            is_same = value == actual[name]
+        else:
+            parameter = inspect.signature(AsyncLocalCluster).parameters.get(name)
+            is_same = parameter is not None and value == parameter.default
+        if not is_same:
+            pytest.fail(
+                f"this test depends on {FIXTURE}, whose cluster is shared and cannot have another value of `{name}` for "
+                f"one test. Remove `{name}` from the marker, and set it for all tests in the fixture kube_arguments. To add "
+                "objects for one test, call kube.apply or kube.install",
+                pytrace=False,
+            )
 
 
 class SessionScopes:
@@ -77,6 +98,10 @@ class SessionScopes:
         if self._restored is None or self._restored is not self._cluster.baseline:
             self._thread.run(self._cluster.set_baseline)
         self._before_test = self._cluster.baseline
+
+        # The fixture `kube` checks its arguments, but a test may have a marker and use only the session's cluster.
+        if FIXTURE in declared and "kube" not in declared:
+            check_arguments(self._facade, read_markers(test, "kube"))
 
     def _end_test(self, request: pytest.FixtureRequest | None) -> None:
         """Restores the state that `begin_test` has saved, if the test has used the cluster."""

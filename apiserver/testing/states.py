@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from apiserver.client import Object
 from apiserver.client.conditions import explain_staleness, match_condition, status_of
+from kvcluster.support.predicates import is_true
 
 Until = str | Callable[[Object], object]
 
@@ -29,7 +30,7 @@ def is_in_state(kind: str, obj: Object | None, until: Until) -> bool:
     if obj is None:
         return False
     if not isinstance(until, str):
-        return bool(until(obj))
+        return is_true(until(obj))
     if until == "exists":
         return True
     name, equals, value = until.lower().partition("=")

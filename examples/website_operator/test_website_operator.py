@@ -38,7 +38,7 @@ pytestmark = pytest.mark.skipif(not shutil.which("kubectl", path=PATH), reason="
 
 
 def explore(kube: LocalCluster, bug: str = "", **options) -> Exploration:
-    kube.apply(HERE / "config/default")
+    kube.install(HERE / "config/default")
     return kube.explore(
         samples=HERE / "config/samples",
         operator=[HERE / "manager.py"],

@@ -21,7 +21,6 @@ from apiserver.explore.reporting.report import find_outcome
 from apiserver.explore.results import ExplorationError, ExplorationInterrupted
 from apiserver.explore.steps import read_scenario
 from apiserver.features import KubernetesVersion
-from apiserver.testing.installation import OperatorSetup
 from apiserver.testing.sync import LocalCluster
 from kvcluster.cli.running import UsageError
 from kvcluster.support.configuration.settings import parse_duration, split_list
@@ -97,8 +96,7 @@ def run_explore(
             raise UsageError("--list injects no fault, so it cannot be combined with --rbac or --output junit")
         if rbac is not None:
             _check_rbac_path(rbac)
-        manifests = OperatorSetup(setup)
-        with LocalCluster(nodes=nodes, version=version, apply=manifests, controllers=split_list(controllers)) as kube:
+        with LocalCluster(nodes=nodes, version=version, install=setup, controllers=split_list(controllers)) as kube:
             try:
                 exploration = kube.explore(scenario, check=False, **options)
             except (ExplorationInterrupted, ExplorationError) as stopped:

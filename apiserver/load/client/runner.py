@@ -9,7 +9,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from apiserver.client import ManifestError, Object, load_manifests
+from apiserver.client import ManifestError, Object
 from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
 from apiserver.load.client.copies import USER_AGENT, Copies, read_sample
@@ -19,7 +19,6 @@ from apiserver.load.client.results import REACTION_METRICS, build_client_result
 from apiserver.load.client.settings import ClientLoad, parse_change, parse_incidents
 from apiserver.scheduler import SchedulerConfig
 from apiserver.testing.aio import AsyncLocalCluster
-from apiserver.testing.installation import OperatorSetup
 from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.redaction import read_hidden_values, redact
@@ -133,7 +132,7 @@ async def _start_cluster(load: ClientLoad, *, tune_gc: bool) -> AsyncLocalCluste
     try:
         cluster = AsyncLocalCluster(
             nodes=load.nodes,
-            apply=OperatorSetup(load_manifests(load.setup)),
+            install=load.setup,
             version=load.version,
             scheduler=SchedulerConfig() if load.nodes else None,
             controllers=load.controllers or None,

@@ -54,8 +54,14 @@ class DeviceDriver:
         self._classes: set[str] = set()  # names of the published DeviceClasses
         self._init_lock = asyncio.Lock()
 
-    async def publish(self, devices: NodeDevices, node: str, uid: str) -> None:
-        """Creates and updates the objects for the Node with this `uid`. Raises StatusError if the server rejects one."""
+    async def publish(self, devices: NodeDevices, node: str, uid: str, *, preserve_existing: bool = False) -> None:
+        """Creates and updates the objects for the Node with this `uid`. Raises StatusError if the server rejects one.
+
+        With `preserve_existing`, an earlier driver has published these devices. This one then writes only what that driver
+        would still write: the slices that are missing.
+        """
+        if preserve_existing:
+            self._classes.update(device_class["metadata"]["name"] for device_class in devices.classes)
         pools: dict[Pool, Objects] = {}
         for spec in devices.slices():
             pools.setdefault((spec["driver"], spec["pool"]["name"]), []).extend(_split(spec))
@@ -66,7 +72,8 @@ class DeviceDriver:
             await self._delete_pool(key)
         owner = {"apiVersion": "v1", "kind": "Node", "name": node, "uid": uid, "controller": True}
         for key, specs in pools.items():
-            await self._publish_pool(key, specs, {"ownerReferences": [owner]} if "nodeName" in specs[0] else {})
+            metadata = {"ownerReferences": [owner]} if "nodeName" in specs[0] else {}
+            await self._publish_pool(key, specs, metadata, preserve_existing=preserve_existing)
 
     async def _initialize(self, classes: Objects) -> None:
         """Lists the slices of an earlier run and publishes the DeviceClasses, once for all nodes."""
@@ -110,7 +117,7 @@ class DeviceDriver:
         for name in self._stored.pop(key, {}):
             await self._delete(name)
 
-    async def _publish_pool(self, key: Pool, specs: Objects, metadata: Object) -> None:
+    async def _publish_pool(self, key: Pool, specs: Objects, metadata: Object, *, preserve_existing: bool) -> None:
         driver, pool = key
         before = self._stored.get(key, {})
         names = [f"{pool}-{driver}-{number}" for number in range(len(specs))]
@@ -127,7 +134,7 @@ class DeviceDriver:
             for name, spec in zip(names, specs, strict=True)
         }
         for name, resource_slice in wanted.items():
-            if name not in before or not _contains(before[name], resource_slice):
+            if name not in before or not (preserve_existing or _contains(before[name], resource_slice)):
                 metadata = {"name": name, **resource_slice["metadata"]}
                 written = await self._write(
                     SLICES, {"apiVersion": RESOURCE_V1, "kind": "ResourceSlice", **resource_slice, "metadata": metadata}

@@ -50,6 +50,7 @@ from apiserver.nodes.simulated.pod_runs import PodRuns
 from apiserver.nodes.simulated.pod_sizes import PodSizes
 from apiserver.objects.placement import host_ports
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket
+from kvcluster.support.faults.rules import FaultRules
 
 log = logging.getLogger(__name__)
 
@@ -82,6 +83,7 @@ class Fleet:
             when `run` exits.
         node_specs: The result of `node_specs()` of an earlier fleet, to simulate its nodes instead of new ones.
         renew_leases: Renews the leases of many nodes in one call, if the API server is in this process.
+        faults: The faults of a fake cluster, with which a pod rule that affects no pod is reported.
         version: The Kubernetes version to behave like, which should be that of the API server.
         feature_gates: The feature gates that differ from the defaults of that version.
         delays: With "realistic", pods take a moment to start and to stop.
@@ -105,6 +107,7 @@ class Fleet:
         socket: KubeletSocket | None = None,
         node_specs: Sequence[NodeSpec] | None = None,
         renew_leases: RenewLeases = renew_none,
+        faults: FaultRules | None = None,
         version: KubernetesVersion = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
         delays: Delays = "fast",
@@ -126,7 +129,7 @@ class Fleet:
         self.node_specs = self._nodes.node_specs
         self.find_down, self.keep_down = self._nodes.find_down, self._nodes.keep_down
         self._recorder = EventRecorder(client, component="kubelet", clock=self._clock)
-        self.rules = PodRules(self._rule_changed, self._check_running)
+        self.rules = PodRules(self._rule_changed, self._check_running, self._pods.list, faults)
         self._sizes = PodSizes(self._pods_on, self._nodes.allocatable_of, self._resume_resize)
         self._sources = Sources(client, self._clock)
         self._attachments = Attachments(self._pods)
@@ -295,6 +298,7 @@ class Fleet:
         node = self._nodes.find(pod["spec"].get("nodeName") or "")
         if node is None or is_mirror(pod):
             return
+        self.rules.record_hits(pod)
         self._logs.pod_changed(pod)
         uid = pod["metadata"]["uid"]
         address = (pod.get("status") or {}).get("podIP")

@@ -18,6 +18,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
 from copy import copy
 from dataclasses import replace
 from random import Random
@@ -30,6 +31,7 @@ from apiserver.client import (
     TimerClock,
     TimerHandle,
     WorkQueue,
+    is_ready,
 )
 from apiserver.errors import StatusError, ignoring
 from apiserver.features import FeatureSet, using_features
@@ -41,6 +43,7 @@ from apiserver.nodes.simulated.device_status import DeviceStatus
 from apiserver.nodes.simulated.devices import DeviceSource, Key
 from apiserver.nodes.simulated.node_objects import build_addresses
 from apiserver.nodes.simulated.node_specs import GROUP_INTERVAL_S, NodeSpec, build_registered_node, draw_renewal_delay_s
+from apiserver.protocols.kubelet_socket import socket_annotations
 
 log = logging.getLogger(__name__)
 
@@ -147,6 +150,7 @@ class SimulatedNodes:
         for index in indexes:
             self._add(self._build_spec(f"node-{index}", index))
         self.socket = ""
+        self._may_be_registered = False
         self._groups: dict[int, tuple[list[SimulatedNode], TimerHandle]] = {}
         self.queue: WorkQueue[str | int] = WorkQueue(clock, base_delay_s=INITIAL_BACKOFF_S, max_delay_s=MAX_BACKOFF_S)
         self._informer.add_handler(
@@ -173,7 +177,8 @@ class SimulatedNodes:
         ]
 
     def replace(self, node_specs: Iterable[NodeSpec]) -> None:
-        """Replaces the initial nodes with these, before they are registered."""
+        """Replaces the initial nodes with these, which an earlier fleet may have registered. Call it before `register`."""
+        self._may_be_registered = True
         self._nodes.clear()
         for spec in node_specs:
             self._add(replace(spec, devices=copy(spec.devices)))
@@ -248,15 +253,34 @@ class SimulatedNodes:
 
         async def register(node: SimulatedNode) -> None:
             async with limiter:
-                if not node.failed:
-                    await self._register(node)
+                stored = None
+                if node.failed or self._may_be_registered:
+                    with ignoring("NotFound"):
+                        stored = await self._client.get(NODES, node.name)
+                if node.failed:
+                    if stored is not None:
+                        node.uid, node.present = stored["metadata"]["uid"], True
                     return
-                with ignoring("NotFound"):
-                    node.uid, node.present = (await self._client.get(NODES, node.name))["metadata"]["uid"], True
+                if stored is not None and is_ready(stored):
+                    with suppress(StatusError, ServerUnreachableError):  # the registration then retries, or raises
+                        await self._take_over(node, stored)
+                        return
+                await self._register(node)
 
         async with asyncio.TaskGroup() as group:
             for node in self._nodes.values():
                 group.create_task(register(node))
+
+    async def _take_over(self, node: SimulatedNode, stored: Object) -> None:
+        """Continues a node of an earlier fleet. A new registration would undo what users have changed in its objects."""
+        node.uid, node.present = stored["metadata"]["uid"], True
+        annotations = socket_annotations(self.socket)
+        if annotations.items() - (stored["metadata"].get("annotations") or {}).items():
+            stored = await self._client.patch(NODES, node.name, {"metadata": {"annotations": annotations}})
+        node.registration.reported_s = self._clock.monotonic_s()
+        await node.registration.renew(stored)
+        await self.publish_devices(node, preserve_existing=True)
+        self._renew_after(node, draw_renewal_delay_s(self._random))
 
     def resume(self, uids: Mapping[str, str], since_s: float) -> None:
         """Takes over nodes without devices in place of `register`. They registered at the monotonic time `since_s`."""
@@ -367,13 +391,13 @@ class SimulatedNodes:
             node.published = ""
             self.queue.add(node.name)
 
-    async def publish_devices(self, node: SimulatedNode) -> None:
-        """Publishes the current devices of a node. Raises StatusError if the server rejects them."""
+    async def publish_devices(self, node: SimulatedNode, *, preserve_existing: bool = False) -> None:
+        """Publishes the current devices of a node, as `DeviceDriver.publish` does. Raises StatusError."""
         if node.devices.needs_preparation:
             self.device_status.prepare_claims()
         node.published = node.uid  # Set first, because a slice that is deleted during the requests resets it.
         try:
-            await self._driver.publish(node.devices, node.name, node.uid)
+            await self._driver.publish(node.devices, node.name, node.uid, preserve_existing=preserve_existing)
         except BaseException:
             node.published = ""
             raise

@@ -11,6 +11,8 @@ running container is not pulled again, and a terminated pod is not restarted. Th
 nodes.kvcluster/simulate has the same effect as a rule. Without rules and annotations, images and commands determine the
 behavior (behaviors.py).
 
+In a test, a rule that affects no pod raises UnusedFaultError, as every other fault does (kvcluster/support/faults/rules.py).
+
 `use` sets the CPU and memory usage of pods. `on_logs` and `on_exec` serve requests with a callback. It runs in a
 separate thread, so it may block and use the cluster.
 """
@@ -22,7 +24,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, Self
 
-from apiserver.client import Object
+from apiserver.client import Object, is_finished, key_of
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated.behaviors import (
     HOLD,
@@ -39,12 +41,15 @@ from apiserver.nodes.simulated.behaviors import (
 from apiserver.nodes.simulated.callbacks import ExecFunction, LogFunction
 from apiserver.nodes.simulated.command_outcomes import Exit
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
+from kvcluster.support.faults.rules import MAX_NEAREST, FaultRules
 from kvcluster.support.process.user_files import read_file
 
 RULES = (
     "crash_loop", "fail", "finish", "handle_term", "hold", "image_pull_error", "keep_running", "not_ready", "out_of_memory",
     "slow_start", "use",
 )  # fmt: skip
+START_RULES = ("hold", "image_pull_error", "slow_start")
+"""The rules that have no effect on a pod whose containers are running."""
 SELECTION = ("selector", "namespace", "name", "container")
 
 
@@ -56,27 +61,68 @@ class PodRule:
         method: The name of the method that added it.
         pods: The pods that it applies to.
         action: An Override, or a callback for requests.
-        remove: Removes it from its fleet.
+        owner: The rules of the fleet that has this rule. A restore changes it.
     """
 
-    def __init__(self, method: str, pods: PodSelection, action: Any, remove: Callable[[PodRule], None]) -> None:
+    def __init__(self, method: str, pods: PodSelection, action: Any, owner: PodRules) -> None:
         self.is_over = False
         self.method = method
         self.pods = pods
         self.action = action
-        self.remove = remove
+        self.owner = owner
 
     def end(self) -> None:
-        """Ends the rule, so that the pods behave normally again. It is idempotent."""
+        """Ends the rule, so that the pods behave normally again. It is idempotent.
+
+        Raises:
+            UnusedFaultError: The rule has affected no pod, and is not optional.
+        """
+        self._stop()
+        self.owner.check_used(self)
+
+    def _stop(self) -> None:
         if not self.is_over:
             self.is_over = True
-            self.remove(self)
+            self.owner.remove(self)
+
+    def affects(self, pod: Object) -> bool:
+        """Returns whether the rule can change what a pod on a working node does from now on."""
+        if not self.pods.covers(pod):
+            return False
+        if not isinstance(self.action, Override):  # a callback, which also serves the logs of a terminated pod
+            return True
+        if is_finished(pod):
+            return False
+        if self.method in START_RULES:
+            return not _are_containers_running(pod)
+        return True
+
+    def explain(self) -> str:
+        """Says that the rule has affected no pod, and shows some pods that exist."""
+        pods = sorted(self.owner.list_pods(), key=self.pods.covers, reverse=True)
+        lines = [f"the rule {self.method} for {self.pods} affected no pod."]
+        if not pods:
+            return f"{lines[0]} No pod is on a node."
+        for pod in pods[:MAX_NEAREST]:
+            if self.pods.covers(pod):
+                phase = (pod.get("status") or {}).get("phase")
+                reason = (
+                    f"it matches, but it is {phase}; a rule does not undo a start or an exit, and needs a working node"
+                )
+            else:
+                labels = ",".join(f"{name}={value}" for name, value in (pod["metadata"].get("labels") or {}).items())
+                reason = f"it has the labels {labels or '(none)'}, and the containers {','.join(_names(pod['spec']))}"
+            lines.append(f"  {key_of(pod)}: {reason}")
+        return "\n".join(lines)
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.end()
+    def __exit__(self, error_type: object, *_: object) -> None:
+        if error_type is None:
+            self.end()
+        else:
+            self._stop()  # the block's own exception says more
 
     def __repr__(self) -> str:
         return f"<{self.method} for {self.pods}{', over' if self.is_over else ''}>"
@@ -122,19 +168,23 @@ class PodSelection:
             and (not self.container or self.container in _names(pod["spec"]))
         )
 
-    def hold(self) -> PodRule:
+    def hold(self, *, optional: bool = False) -> PodRule:
         """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating.
+
+        Args:
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule. The pods start when it ends.
         """
-        return self._rules.add("hold", self, HOLD)
+        return self._rules.add("hold", self, HOLD, optional=optional)
 
-    def slow_start(self, seconds: float) -> PodRule:
+    def slow_start(self, seconds: float, *, optional: bool = False) -> PodRule:
         """Delays the start of the pods.
 
         Args:
             seconds: The delay, in seconds of cluster time.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -144,44 +194,52 @@ class PodSelection:
         """
         if seconds < 0:
             raise ValueError(f"seconds {seconds}: it must not be negative")
-        return self._rules.add("slow_start", self, Override({"start_s": seconds}))
+        return self._rules.add("slow_start", self, Override({"start_s": seconds}), optional=optional)
 
-    def image_pull_error(self, message: str = "") -> PodRule:
+    def image_pull_error(self, message: str = "", *, optional: bool = False) -> PodRule:
         """Makes image pulls fail for pods that have not started (ErrImagePull, then ImagePullBackOff).
 
         Args:
             message: The registry's error. By default, the image is not found.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
         """
-        return self._rules.add("image_pull_error", self, fail_pulls(message))
+        return self._rules.add("image_pull_error", self, fail_pulls(message), optional=optional)
 
-    def keep_running(self) -> PodRule:
+    def keep_running(self, *, optional: bool = False) -> PodRule:
         """Keeps the containers running.
 
         Use it to observe a Job in progress, whose pods otherwise complete after a second.
 
+        Args:
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+
         Returns:
             The rule, which applies until its `end` is called.
         """
-        return self._rules.add("keep_running", self, KEEP_RUNNING)
+        return self._rules.add("keep_running", self, KEEP_RUNNING, optional=optional)
 
-    def not_ready(self) -> PodRule:
+    def not_ready(self, *, optional: bool = False) -> PodRule:
         """Keeps the containers running, but not ready, as if their readiness probes failed.
 
+        Args:
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+
         Returns:
             The rule, which applies until its `end` is called.
         """
-        return self._rules.add("not_ready", self, NOT_READY)
+        return self._rules.add("not_ready", self, NOT_READY, optional=optional)
 
-    def crash_loop(self, exit_code: int = 1) -> PodRule:
+    def crash_loop(self, exit_code: int = 1, *, optional: bool = False) -> PodRule:
         """Makes the containers exit after every start (CrashLoopBackOff).
 
         They are restarted with exponential backoff if the restartPolicy allows it.
 
         Args:
             exit_code: The exit code of the containers, from 0 to 255.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -189,23 +247,27 @@ class PodSelection:
         Raises:
             ValueError: The exit code is out of range.
         """
-        return self._rules.add("crash_loop", self, crash(_validate_exit_code(exit_code)))
+        return self._rules.add("crash_loop", self, crash(_validate_exit_code(exit_code)), optional=optional)
 
-    def out_of_memory(self) -> PodRule:
+    def out_of_memory(self, *, optional: bool = False) -> PodRule:
         """Makes the containers exit after every start, with the reason OOMKilled and exit code 137.
+
+        Args:
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
         """
-        return self._rules.add("out_of_memory", self, crash(137, "OOMKilled"))
+        return self._rules.add("out_of_memory", self, crash(137, "OOMKilled"), optional=optional)
 
-    def fail(self, exit_code: int = 1) -> PodRule:
+    def fail(self, exit_code: int = 1, *, optional: bool = False) -> PodRule:
         """Makes the containers of each pod fail once.
 
         With restartPolicy Never, the pod fails. Otherwise the containers are restarted.
 
         Args:
             exit_code: The exit code of the containers, from 1 to 255.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -215,17 +277,20 @@ class PodSelection:
         """
         if _validate_exit_code(exit_code) == 0:
             raise ValueError("exit_code 0 is not a failure; use finish()")
-        return self._rules.add("fail", self, exit_once(exit_code))
+        return self._rules.add("fail", self, exit_once(exit_code), optional=optional)
 
-    def finish(self) -> PodRule:
+    def finish(self, *, optional: bool = False) -> PodRule:
         """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
+
+        Args:
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
         """
-        return self._rules.add("finish", self, exit_once(0))
+        return self._rules.add("finish", self, exit_once(0), optional=optional)
 
-    def handle_term(self, exit_code: int = 0, seconds: float = 0.0) -> PodRule:
+    def handle_term(self, exit_code: int = 0, seconds: float = 0.0, *, optional: bool = False) -> PodRule:
         """Makes the containers handle SIGTERM. Use it to test graceful shutdown.
 
         Without this rule, they exit at once with code 143. After the grace period, they are killed with code 137.
@@ -233,6 +298,7 @@ class PodSelection:
         Args:
             exit_code: The exit code after SIGTERM, from 0 to 255.
             seconds: The time from SIGTERM to the exit, in seconds of cluster time.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -242,11 +308,10 @@ class PodSelection:
         """
         if seconds < 0:
             raise ValueError(f"seconds {seconds}: it must not be negative")
-        return self._rules.add(
-            "handle_term", self, Override({"on_term": Exit(seconds, _validate_exit_code(exit_code))})
-        )
+        on_term = Override({"on_term": Exit(seconds, _validate_exit_code(exit_code))})
+        return self._rules.add("handle_term", self, on_term, optional=optional)
 
-    def use(self, *, cpu: str = "", memory: str = "", together: bool = False) -> PodRule:
+    def use(self, *, cpu: str = "", memory: str = "", together: bool = False, optional: bool = False) -> PodRule:
         """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers.
 
         Args:
@@ -254,6 +319,7 @@ class PodSelection:
             memory: A quantity such as "64Mi". With "", the memory usage is unchanged.
             together: Treats the values as totals and splits them evenly among the containers, as behind a load
                 balancer.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -274,14 +340,15 @@ class PodSelection:
                 None if memory_bytes is None else memory_bytes // count,
             )
 
-        return self._rules.add_callback("use", self, measure)
+        return self._rules.add("use", self, measure, optional=optional)
 
-    def on_logs(self, function: LogFunction) -> PodRule:
+    def on_logs(self, function: LogFunction, *, optional: bool = False) -> PodRule:
         """Supplies the logs of the containers from a callback, which runs in a separate thread.
 
         Args:
             function: Called as `function(pod, container)`. It returns the log as a string or as lines. If it yields
                 lines, `kubectl logs -f` shows each one at once.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -289,14 +356,15 @@ class PodSelection:
         Raises:
             TypeError: `function` is not callable.
         """
-        return self._rules.add_callback("on_logs", self, function)
+        return self._rules.add("on_logs", self, function, optional=optional)
 
-    def on_exec(self, function: ExecFunction) -> PodRule:
+    def on_exec(self, function: ExecFunction, *, optional: bool = False) -> PodRule:
         """Handles `kubectl exec` in the containers with a callback, which runs in a separate thread.
 
         Args:
             function: Called as `function(pod, container, command, stdin)`. It returns stdout as a string, or a tuple of
                 exit code, stdout and stderr.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -304,33 +372,62 @@ class PodSelection:
         Raises:
             TypeError: `function` is not callable.
         """
-        return self._rules.add_callback("on_exec", self, function)
+        return self._rules.add("on_exec", self, function, optional=optional)
 
 
 class PodRules:
     """The rules of a fleet, the newest last.
 
     Args:
-        on_change: Called when a rule that overrides container behavior is added or ends.
+        on_change: Called when a rule is added or ends.
         check: Called before a rule is added. It may raise.
+        list_pods: Returns the pods that are bound to nodes.
+        faults: The cluster's faults, with which unused rules are reported. With None, all rules are optional.
     """
 
-    def __init__(self, on_change: Callable[[PodRule], None], check: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        on_change: Callable[[PodRule], None],
+        check: Callable[[], None],
+        list_pods: Callable[[], Iterable[Object]],
+        faults: FaultRules | None,
+    ) -> None:
         self._on_change = on_change
         self._check = check
+        self.list_pods = list_pods
+        self._faults = faults
         self._rules: list[PodRule] = []
         self._callbacks: list[PodRule] = []
 
-    def add(self, method: str, pods: PodSelection, override: Override) -> PodRule:
+    def add(self, method: str, pods: PodSelection, action: Override | Callable[..., Any], *, optional: bool) -> PodRule:
+        """Adds a rule that overrides the behavior of containers, or has a callback. `method` is that of PodSelection."""
         self._check()
-        rule = PodRule(method, pods, override, self._remove)
-        self._rules.append(rule)
+        rule = PodRule(method, pods, action, self)
+        self._list_of(rule).append(rule)
+        if self._faults is not None and not optional:
+            self._faults.expect_hit(rule)
         self._on_change(rule)
         return rule
 
-    def _remove(self, rule: PodRule) -> None:
-        self._rules.remove(rule)
+    def remove(self, rule: PodRule) -> None:
+        self._list_of(rule).remove(rule)
         self._on_change(rule)
+
+    def _list_of(self, rule: PodRule) -> list[PodRule]:
+        return self._rules if isinstance(rule.action, Override) else self._callbacks
+
+    def record_hits(self, pod: Object) -> None:
+        """Notes which rules affect a pod. Call it when a pod on a working node, or a rule for that pod, changes."""
+        if self._faults is None or not self._faults.unchecked:
+            return
+        for rule in self.active:
+            if rule in self._faults.unchecked and rule.affects(pod):
+                del self._faults.unchecked[rule]
+
+    def check_used(self, rule: PodRule) -> None:
+        """Raises UnusedFaultError, once, if a rule that is not optional has affected no pod."""
+        if self._faults is not None:
+            self._faults.check_rule(rule)
 
     @property
     def active(self) -> tuple[PodRule, ...]:
@@ -340,24 +437,14 @@ class PodRules:
     def adopt(self, rules: Iterable[PodRule]) -> None:
         """Activates the rules of a stopped fleet, even those that have ended since. Their `end` then acts on this one."""
         for rule in rules:
-            is_override = isinstance(rule.action, Override)
-            (self._rules if is_override else self._callbacks).append(rule)
-            rule.is_over, rule.remove = False, self._remove if is_override else self._callbacks.remove
+            self._list_of(rule).append(rule)
+            rule.is_over = False
+            rule.owner = self
 
     def close(self) -> None:
         """Ends all rules, because the fleet has stopped."""
         for rule in self.active:
             rule.is_over = True
-
-    def add_callback(self, method: str, pods: PodSelection, function: Callable[..., Any]) -> PodRule:
-        """Adds a rule with a callback. Raises TypeError if it is not callable.
-
-        `method` is the name of PodSelection's method.
-        """
-        self._check()
-        rule = PodRule(method, pods, function, self._callbacks.remove)
-        self._callbacks.append(rule)
-        return rule
 
     def find_callback(self, method: str, pod: Object, container: str) -> Callable[..., Any] | None:
         """Returns the callback of the newest rule that `method` added for the container, or None."""
@@ -378,6 +465,11 @@ def _validate_exit_code(exit_code: int) -> int:
     if not 0 <= exit_code <= 255:
         raise ValueError(f"exit_code {exit_code}: it must be between 0 and 255")
     return exit_code
+
+
+def _are_containers_running(pod: Object) -> bool:
+    statuses = (pod.get("status") or {}).get("containerStatuses") or ()
+    return bool(statuses) and all("running" in (status.get("state") or {}) for status in statuses)
 
 
 def _names(spec: Object) -> list[str]:

@@ -304,7 +304,8 @@ class PodRun:
                 at_s, exit_code, _ = self._exit_of(container)
                 tracker = machine.trackers[container.name]
                 will_restart = should_restart(tracker.spec, exit_code, tracker.restart_policy)
-                yield Due(at_s, is_routine=container.id not in self._stops and (will_restart or at_s - now_s >= LONG_S))
+                is_service = self._behaviors[container.name].end.after_s >= LONG_S
+                yield Due(at_s, is_routine=container.id not in self._stops and (will_restart or is_service))
         if now_s < self._restart_not_before_s:  # the state machine waits until then, even if the pod's deadline passes
             yield Due(self._restart_not_before_s)
             return

@@ -12,7 +12,7 @@ Upstream: the bootstrap controllers in pkg/controlplane.
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from apiserver.config import ApiServerConfig
@@ -104,6 +104,24 @@ def initial_roles(*, for_node_join: bool) -> Iterator[InitialObject]:
     """Yields the default RBAC objects. `for_node_join` adds those that let nodes join with kubeadm."""
     for obj in auth.build_bootstrap_policy(for_node_join=for_node_join):
         yield InitialObject("rbac.authorization.k8s.io", f"{obj['kind'].lower()}s", obj, auth.reconcile)
+
+
+def subtract(objects: Sequence[InitialObject], others: Sequence[InitialObject]) -> Sequence[InitialObject]:
+    """Returns the objects that `others` lacks, and those whose `update` would differ, such as an address."""
+    if not others:
+        return objects
+    known = {_identify(other): other for other in others}
+    remaining = []
+    for initial in objects:
+        other = known.get(_identify(initial))
+        if other is None or (initial.update is not None and initial.obj != other.obj):
+            remaining.append(initial)
+    return remaining
+
+
+def _identify(initial: InitialObject) -> tuple[str, str, str]:
+    metadata = initial.obj["metadata"]
+    return initial.plural, metadata.get("namespace", ""), metadata["name"]
 
 
 def merge(wanted: Object, stored: Object) -> Object | None:

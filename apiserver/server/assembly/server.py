@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Coroutine, Iterable, Mapping
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from functools import cache, lru_cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -29,7 +29,7 @@ from apiserver.server.assembly.admission_chain import build_plugins
 from apiserver.server.assembly.bootstrap import bootstrap
 from apiserver.server.assembly.identity import Credentials
 from apiserver.server.assembly.in_process import InProcessTransport
-from apiserver.server.assembly.initial_objects import InitialObject, initial_objects, initial_roles
+from apiserver.server.assembly.initial_objects import InitialObject, initial_objects, initial_roles, subtract
 from apiserver.server.assembly.lease_renewals import renew_leases
 from apiserver.server.assembly.listener import SHUTDOWN_S, Listener
 from apiserver.server.assembly.repair import RepairLoop
@@ -91,6 +91,7 @@ class SavedServer(NamedTuple):
         routes: The URLs that override the addresses of Services, by "NAMESPACE/NAME".
         variant: Selects other UIDs, generated names, cluster IPs, node ports and pod IPs for the same seed.
         enforces_rbac: Whether `enforce_rbac` has replaced the mode AlwaysAllow.
+        initial_objects: What the server has written at its start. The next server does not write it again.
     """
 
     identities: Mapping[str, int]
@@ -99,6 +100,7 @@ class SavedServer(NamedTuple):
     routes: Mapping[str, str]
     variant: int = 0
     enforces_rbac: bool = False
+    initial_objects: Sequence[InitialObject] = ()
 
 
 class ApiServer:
@@ -159,6 +161,7 @@ class ApiServer:
         self._pipeline: Pipeline | None = None
         self._interceptor: Interceptor | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._initial_objects: Sequence[InitialObject] = ()
         self._background_tasks: list[asyncio.Task[None]] = []
         self._audit_policy: AuditPolicy | None = None
         self._auditor: Auditor | None = None
@@ -246,10 +249,19 @@ class ApiServer:
             local_services = local_api_services(self.registry.catalog)
             api_services = (InitialObject(API_SERVICES, "apiservices", service) for service in local_services)
             access_objects = self._access.initial_objects(network, identity)
-            is_new = await bootstrap(self.registry, self._kv, (*objects, *access_objects, *api_services), unused)
+            # After `load`, the store may have lost or changed the objects of the earlier server, and that must stay so.
+            written_before = self._initial_objects
+            self._initial_objects = (*objects, *access_objects, *api_services)
+            unwritten = subtract(self._initial_objects, written_before)
+            is_new = await bootstrap(self.registry, self._kv, unwritten, unused)
+            if written_before:
+                obsolete = subtract(written_before, self._initial_objects)
+                may_have_obsolete_services = any(initial.plural == "apiservices" for initial in obsolete)
+            else:
+                may_have_obsolete_services = not is_new
             await self.registry.start()
             await self._access.start()
-            if not is_new:
+            if may_have_obsolete_services:
                 await sync_api_services(self.registry, self.registry.catalog, is_starting=True)
             await self.custom_resources.start()
             self._watches.add(API_SERVICES, "apiservices", self._aggregator.set_services, needed=b'"service"')
@@ -282,7 +294,13 @@ class ApiServer:
         identities = self.registry.identities
         routes = dict(self.service_addresses.overrides)
         return SavedServer(
-            identities.save(), identities.uid_series, keys, routes, identities.variant, self._access.is_switched
+            identities.save(),
+            identities.uid_series,
+            keys,
+            routes,
+            identities.variant,
+            self._access.is_switched,
+            self._initial_objects,
         )
 
     def load(self, saved: SavedServer) -> None:
@@ -292,6 +310,7 @@ class ApiServer:
         self.registry.identities.variant = saved.variant
         self._access.auth.accounts.keys.trust(saved.token_keys)
         self.service_addresses.overrides.update(saved.routes)
+        self._initial_objects = saved.initial_objects
         if saved.enforces_rbac and self._access.authorizer is ALWAYS_ALLOW:
             self._access.switch_to_rbac()
             self._set_up_admission()

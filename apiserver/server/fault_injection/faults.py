@@ -393,7 +393,7 @@ class ApiFaults:
             UnusedFaultError: A fault has had no effect, and is not optional.
         """
         self.rules.stop_all()
-        self.rules.check()
+        self.rules.check_ended()
 
     def close(self) -> None:
         """Ends all rules without a check, because the server stops. The waiting requests get status 503."""

@@ -19,7 +19,7 @@ from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.timing.virtual_clock import build_clock
 
 NAMESPACE_PREFIX = "pytest-"
-IGNORED_ARGUMENTS = ("apply", "authorization", "seed", "tls", "tune_gc")
+IGNORED_ARGUMENTS = ("apply", "authorization", "install", "seed", "tls", "tune_gc")
 """The arguments of a marker with which a test runs on every real cluster. `check_marker` decides about the others."""
 
 
@@ -81,12 +81,12 @@ class RealSession:
                 self._skip(format_skip_reason(f"the argument {name}"))
 
     def apply(self, cluster: KubeCluster, arguments: Mapping[str, Any]) -> None:
-        """Applies the objects of `apply=`.
+        """Applies the objects of `install=` and `apply=`.
 
         The objects of the namespace "default" are applied to the namespace of `cluster`, so each test gets its own. All
         other objects, such as CRDs, are applied only once in a session.
         """
-        objects = load_manifests(arguments.get("apply") or ())
+        objects = [*load_manifests(arguments.get("install") or ()), *load_manifests(arguments.get("apply") or ())]
         new = [obj for obj in objects if obj not in self._applied]
         in_default = self._thread.run(self._namespace.objects.apply_outside_default, new)
         for obj in new:

@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from random import Random
-from typing import Any, Generic, Self, TypedDict, TypeVar
+from typing import Any, Generic, Protocol, Self, TypedDict, TypeVar
 
 from kvcluster.support.errors import UnusedFaultError
 from kvcluster.support.faults.request_log import LogEntry, Matcher, RequestBuffer
@@ -48,6 +48,15 @@ class FaultFrequency(FaultOptions, total=False):
     """Applies the fault to each matching request with this probability, above 0 and up to 1. It implies `optional`."""
 
 
+class CheckedRule(Protocol):
+    """A rule that must have an effect: a FaultRule, or a rule for simulated pods."""
+
+    is_over: bool
+
+    def explain(self) -> str:
+        """Says that the rule has had no effect, and what the reason may be."""
+
+
 class FaultRules:
     """The fault rules of one cluster.
 
@@ -67,13 +76,33 @@ class FaultRules:
         self.note = note
         self.random = Random(seed)
         self.active: dict[FaultRule[Any], None] = {}
-        self.unchecked: dict[FaultRule[Any], None] = {}
+        self.unchecked: dict[CheckedRule, None] = {}
         self.are_optional = False
         self._seed = seed
 
+    def expect_hit(self, rule: CheckedRule) -> None:
+        """Makes the next check fail unless the rule is waived until then, which its first hit does."""
+        if not self.are_optional:
+            self.unchecked[rule] = None
+
+    def check_rule(self, rule: CheckedRule) -> None:
+        """Raises UnusedFaultError, once, if this rule still needs a hit."""
+        if rule in self.unchecked:
+            del self.unchecked[rule]
+            _raise_unused([rule.explain()])
+
     def check(self) -> None:
         """Raises UnusedFaultError if a rule has had no hit so far. Afterwards, the present rules need none."""
-        _report(list(self.unchecked))
+        messages = [rule.explain() for rule in self.unchecked]
+        self.waive()
+        _raise_unused(messages)
+
+    def check_ended(self) -> None:
+        """Like `check`, but only for the rules that have ended. The others may still get a hit."""
+        ended = [rule for rule in self.unchecked if rule.is_over]
+        for rule in ended:
+            del self.unchecked[rule]
+        _raise_unused([rule.explain() for rule in ended])
 
     def waive(self) -> None:
         """Makes the present rules optional, for example because their test has failed for another reason."""
@@ -142,8 +171,8 @@ class FaultRule(Generic[Selection]):
         self._trigger: FaultRule[Any] | None = None
         self._was_hit = asyncio.Event()
         rules.active[self] = None
-        if not optional and not rules.are_optional:
-            rules.unchecked[self] = None
+        if not optional:
+            rules.expect_hit(self)
 
     def start_with(self, trigger: FaultRule[Any]) -> None:
         """Adopts the rule for the request that starts this fault. They end together, and are checked as one."""
@@ -188,8 +217,7 @@ class FaultRule(Generic[Selection]):
             UnusedFaultError: The fault has had no effect, and is not optional.
         """
         self.stop()
-        if self in self._rules.unchecked:
-            _report([self])
+        self._rules.check_rule(self)
 
     def stop(self) -> None:
         """Ends the fault without a check."""
@@ -348,12 +376,6 @@ def split_frequency(arguments: Any) -> tuple[dict[str, Any], dict[str, Any]]:
     """Splits the keyword arguments of a fault into the fields of `FaultFrequency`, and those that select requests."""
     match = dict(arguments)
     return {name: match.pop(name) for name in FaultFrequency.__annotations__ if name in match}, match
-
-
-def _report(unused: Sequence[FaultRule[Any]]) -> None:
-    for rule in unused:
-        rule.waive()
-    _raise_unused([rule.explain() for rule in unused])
 
 
 def _raise_unused(messages: Sequence[str]) -> None:

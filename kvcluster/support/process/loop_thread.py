@@ -76,7 +76,7 @@ class LoopThread:
             raise RuntimeError(f"{self.name} was stopped; start another one")
         return self.loop
 
-    def submit(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Future[Any]:
+    def submit(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Future[Any]:
         """Calls a function or coroutine function in the loop."""
         loop = self.start()
         outcome: Future[Any] = Future()
@@ -115,14 +115,16 @@ class LoopThread:
             task.cancel()
         return bool(self._calls)
 
-    def run(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+    def run(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
         """Calls a function in the loop and waits for the result. An interrupt (Ctrl-C) cancels the call.
 
         Propagates its exceptions. Raises RuntimeError in the loop's own thread, which would wait for itself.
         """
         return self.run_within(None, function, *arguments, **options)
 
-    def run_within(self, limit_s: float | None, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+    def run_within(
+        self, limit_s: float | None, function: Callable[..., Any], /, *arguments: Any, **options: Any
+    ) -> Any:
         """Calls a function like `run`, but cancels it and raises TimeoutError after `limit_s` seconds."""
         if threading.current_thread() is self._thread:
             raise RuntimeError(f"{self.name}: a blocking call in its own event loop would wait forever")
@@ -133,7 +135,7 @@ class LoopThread:
             future.cancel()
             raise
 
-    async def run_from_loop(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+    async def run_from_loop(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
         """Calls a function in the loop and awaits its result, without blocking the caller's event loop."""
         return await asyncio.wrap_future(self.submit(function, *arguments, **options))
 
@@ -174,7 +176,7 @@ class LoopCaller:
     _thread: LoopThread
     _inner: Any
 
-    def _call(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+    def _call(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
         return self._convert(function, self._thread.run(function, *arguments, **options))
 
     def _convert(self, function: Callable[..., Any], result: Any) -> Any:
@@ -232,7 +234,7 @@ class SyncFacade(LoopCaller):
             raise RuntimeError(f"{self._thread.name} is not started; use `with` or `start()`")
         self._thread.start()
 
-    def _call(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+    def _call(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
         self._check_started()
         return super()._call(function, *arguments, **options)
 
@@ -264,7 +266,7 @@ class AsyncFacade(SyncFacade):
     class AwaitableCluster(AsyncFacade, ClusterFacade): ...
     """
 
-    async def _call(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+    async def _call(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
         self._check_started()
         return self._convert(function, await self._thread.run_from_loop(function, *arguments, **options))
 

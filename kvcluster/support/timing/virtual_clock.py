@@ -44,6 +44,8 @@ QUIET_S = 0.01
 
 A slower client sees the clock jump; a higher value slows down every long skip.
 """
+SETTLE_TIMEOUT_S = 30.0
+"""The default timeout of `settle`, which is that of `kubectl wait`. Then it raises TimeoutError."""
 MIN_PURGE = 64
 """The minimum heap size for a purge. Cancelled timers are purged whenever the heap has doubled.
 
@@ -335,15 +337,38 @@ class VirtualClock(_Timers):
         if self._advancing is not None and not self._advancing.done():
             self._advancing.set_exception(RuntimeError(message))
 
-    async def settle(self) -> None:
+    async def settle(self, *, timeout_s: float = SETTLE_TIMEOUT_S) -> None:
         """Waits until the loop is idle: no callback is ready, no socket has data, and no work is waiting for a timer.
 
         In "manual" mode, work that is due in more than one second does not count, because only `advance` triggers it.
-        In "real" mode, this waits until the work is due.
+        In "real" mode, this waits until the work is due. The exit of a container that runs for an hour or longer, such
+        as `sleep 3600`, does not count as work.
+
+        Args:
+            timeout_s: How long to wait, in seconds of real time.
+
+        Raises:
+            TimeoutError: There is still work. The message says when it is due.
         """
         settled: asyncio.Future[None] = self.loop.create_future()
         self._settling.append(settled)
-        await settled
+        try:
+            async with asyncio.timeout(timeout_s):
+                await settled
+        except TimeoutError:
+            raise TimeoutError(f"the cluster has not settled after {timeout_s:g} s: {self._describe_work()}") from None
+        finally:
+            if settled in self._settling:
+                self._settling.remove(settled)
+
+    def _describe_work(self) -> str:
+        due_s = self.next_due_s()
+        if self.mode != "real" or due_s is None or due_s - self.monotonic_s() <= SHORT_S:
+            return "it keeps getting new work, for example from a controller that retries, or from a client"
+        return (
+            f"its next work, such as a retry or the exit of a container, is due in {due_s - self.monotonic_s():.0f} s; "
+            'call `advance`, or use time="manual" or time="auto"'
+        )
 
     def _on_idle(self) -> bool:
         """Skips time or wakes `settle` when the loop is idle. Returns True if it has scheduled something."""

@@ -112,7 +112,7 @@ def _read_store_url(kube: LocalCluster) -> None:
 
 def _run_operator(kube: LocalCluster) -> None:
     """With a Deployment, it also turns on RBAC and opens a TLS port."""
-    kube.apply(installation())
+    kube.install(installation())
     with kube.run_operator(mirror()):
         pass
 
@@ -121,6 +121,7 @@ CALLS: dict[str, Call] = {
     "LocalCluster.create": lambda kube: kube.create(pod("first")),
     "LocalCluster.logs": _read_log,
     "LocalCluster.apply": lambda kube: kube.apply([deployment(), build_crd("other.example.com")]),
+    "LocalCluster.install": lambda kube: kube.install(installation()[1:2]),
     "LocalCluster.wait": lambda kube: kube.wait("configmap/settings", timeout_s=0.1),
     "LocalCluster.patch": lambda kube: kube.patch("configmap/settings", {"data": {"color": "red"}}),
     "LocalCluster.scale": lambda kube: kube.scale("deployment/web", 3),
@@ -174,21 +175,21 @@ CALLS: dict[str, Call] = {
     "LocalCluster.hold_events": lambda kube: kube.hold_events(user_agent="kube-scheduler", optional=True),
     "LocalCluster.lag": lambda kube: kube.lag(2, **OPERATOR),
     "LocalCluster.pods": lambda kube: kube.pods("app=web"),
-    "Pods.crash_loop": lambda kube: kube.pods().crash_loop(),
-    "Pods.fail": lambda kube: kube.pods().fail(),
-    "Pods.finish": lambda kube: kube.pods().finish(),
-    "Pods.handle_term": lambda kube: kube.pods().handle_term(seconds=1),
-    "Pods.hold": lambda kube: kube.pods().hold(),
-    "Pods.image_pull_error": lambda kube: kube.pods().image_pull_error(),
-    "Pods.keep_running": lambda kube: kube.pods().keep_running(),
-    "Pods.not_ready": lambda kube: kube.pods().not_ready(),
-    "Pods.on_exec": lambda kube: kube.pods().on_exec(lambda *_: "of a rule"),
-    "Pods.on_logs": lambda kube: kube.pods().on_logs(lambda *_: "of a rule"),
-    "Pods.out_of_memory": lambda kube: kube.pods().out_of_memory(),
-    "Pods.slow_start": lambda kube: kube.pods().slow_start(3600),
-    "Pods.use": lambda kube: kube.pods().use(cpu="1"),
-    "Rule.end": lambda kube: kube.pods().hold().end(),
-    "Rule.is_over": lambda kube: kube.pods().hold().is_over,
+    "Pods.crash_loop": lambda kube: kube.pods().crash_loop(optional=True),
+    "Pods.fail": lambda kube: kube.pods().fail(optional=True),
+    "Pods.finish": lambda kube: kube.pods().finish(optional=True),
+    "Pods.handle_term": lambda kube: kube.pods().handle_term(seconds=1, optional=True),
+    "Pods.hold": lambda kube: kube.pods().hold(optional=True),
+    "Pods.image_pull_error": lambda kube: kube.pods().image_pull_error(optional=True),
+    "Pods.keep_running": lambda kube: kube.pods().keep_running(optional=True),
+    "Pods.not_ready": lambda kube: kube.pods().not_ready(optional=True),
+    "Pods.on_exec": lambda kube: kube.pods().on_exec(lambda *_: "of a rule", optional=True),
+    "Pods.on_logs": lambda kube: kube.pods().on_logs(lambda *_: "of a rule", optional=True),
+    "Pods.out_of_memory": lambda kube: kube.pods().out_of_memory(optional=True),
+    "Pods.slow_start": lambda kube: kube.pods().slow_start(3600, optional=True),
+    "Pods.use": lambda kube: kube.pods().use(cpu="1", optional=True),
+    "Rule.end": lambda kube: kube.pods().hold(optional=True).end(),
+    "Rule.is_over": lambda kube: kube.pods().hold(optional=True).is_over,
     "LocalCluster.add_node": lambda kube: kube.add_node("extra"),
     "LocalCluster.node": lambda kube: kube.node("node-0"),
     "Node.name": lambda kube: kube.node("node-0").name,

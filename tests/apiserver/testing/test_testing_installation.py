@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from base64 import b64decode
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,6 @@ from cryptography import x509
 
 from apiserver import LocalCluster, StatusError
 from apiserver.client import ManifestError
-from apiserver.testing.installation import OperatorSetup
 from tests.apiserver.testing.installations import deployment, installation
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
@@ -77,9 +77,9 @@ def kube() -> Iterator[LocalCluster]:
 
 @pytest.mark.parametrize("is_argument", [True, False])
 def test_an_installation_gets_what_it_presupposes(is_argument: bool, caplog: pytest.LogCaptureFixture):
-    with LocalCluster(apply=MANIFESTS if is_argument else ()) as kube:
+    with LocalCluster(install=MANIFESTS if is_argument else ()) as kube:
         if not is_argument:
-            kube.apply(MANIFESTS)
+            kube.install(MANIFESTS)
         kube.wait("deployment/mirror", "Available", namespace="ops")  # its own webhook has blocked nothing
         data = kube.get("secret/serving-cert", namespace="ops")["data"]
         serving, authority = (x509.load_pem_x509_certificate(b64decode(data[name])) for name in ("tls.crt", "ca.crt"))
@@ -94,7 +94,7 @@ def test_an_installation_gets_what_it_presupposes(is_argument: bool, caplog: pyt
             kube.get("apiservice/v1.views.example.com")["spec"],
         ]
         assert [caller["caBundle"] for caller in callers] == [data["ca.crt"]] * 3
-        kube.apply(MANIFESTS)
+        kube.install(MANIFESTS)
         assert kube.get("secret/serving-cert", namespace="ops")["data"] == data
     for note in ("not installed: ServiceMonitor metrics", "namespace ops was created", "ops/root, ops/serving-cert"):
         assert note in caplog.text
@@ -102,9 +102,9 @@ def test_an_installation_gets_what_it_presupposes(is_argument: bool, caplog: pyt
 
 def test_a_chart_goes_into_the_namespace_that_only_its_binding_names(kube: LocalCluster):
     chart = [WEBHOOKS.split("---")[1], *({**obj, "metadata": {"name": "mirror"}} for obj in installation()[1:])]
-    kube.apply(chart, namespace="default")
+    kube.install(chart, namespace="default")
     assert [obj["metadata"]["namespace"] for obj in kube.list("deployments", namespace="")] == ["default"]
-    kube.apply(chart)
+    kube.install(chart)
     kube.wait("deployment/mirror", "Available", namespace="ops")
 
 
@@ -112,19 +112,19 @@ def test_a_chart_goes_into_the_namespace_that_only_its_binding_names(kube: Local
 def test_a_certificate_without_its_issuer_is_not_issued(
     kube: LocalCluster, wrong: str, caplog: pytest.LogCaptureFixture
 ):
-    kube.apply([WEBHOOKS, CERTIFICATES.replace("{name: root, namespace: ops}", wrong, 1), *installation()])
+    kube.install([WEBHOOKS, CERTIFICATES.replace("{name: root, namespace: ops}", wrong, 1), *installation()])
     assert kube.get("secret/serving-cert", namespace="ops") is None
     assert "ops/serving was not issued, because its issuer does not exist" in caplog.text
 
 
 def test_the_crd_of_an_installation_counts_although_the_start_stores_it_separately():
-    with LocalCluster(apply=[EXAMPLES / "faulty_operators/site-crd.yaml", *installation()[1:]]) as kube:
+    with LocalCluster(install=[EXAMPLES / "faulty_operators/site-crd.yaml", *installation()[1:]]) as kube:
         assert kube.get("deployment/mirror", namespace="ops")
 
 
 def test_the_setup_of_explore_needs_no_crd(tmp_path: Path):
     (path := tmp_path / "operator.yaml").write_text(yaml.safe_dump_all(installation()[1:]))
-    with LocalCluster(apply=OperatorSetup([path])) as kube:
+    with LocalCluster(install=[path]) as kube:
         assert kube.get("deployment/mirror", namespace="ops")
 
 
@@ -134,3 +134,25 @@ def test_other_manifests_fail_as_on_a_real_cluster(kube: LocalCluster):
             kube.apply(manifests)
     with pytest.raises(StatusError, match='namespaces "shop" not found'):
         kube.apply([{**deployment("web"), "metadata": {"name": "web", "namespace": "shop"}}, *installation()])
+
+
+@pytest.mark.parametrize("write", ["apply", "create", "argument"])
+def test_only_install_adapts_the_manifests_of_an_operator(kube: LocalCluster, write: str):
+    crd = yaml.safe_load(WEBHOOKS.split("---")[1])
+    chart = [crd, *({**obj, "metadata": {"name": "mirror"}} for obj in installation()[1:])]
+    with ExitStack() as stack:
+        if write == "argument":
+            kube = stack.enter_context(LocalCluster(apply=chart))
+        else:
+            getattr(kube, write)(chart)
+        assert [obj["metadata"]["namespace"] for obj in kube.list("deployments")] == ["default"]
+        assert kube.get("namespace/ops") is None  # only the binding names it
+        with pytest.raises(ManifestError, match="its CustomResourceDefinition is not installed"):
+            kube.apply([*installation(), crd, CERTIFICATES, MONITOR])
+
+
+def test_the_objects_of_apply_follow_those_of_install():
+    settings = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings", "namespace": "ops"}}
+    with LocalCluster(install=installation()[1:], apply=[settings]) as kube:
+        kube.reset()
+        assert kube.get("configmap/settings", namespace="ops")

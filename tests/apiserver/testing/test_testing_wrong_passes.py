@@ -1,0 +1,104 @@
+"""Mistakes in a test that must not look like a success: predicates that are always true, and pod rules without a pod."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+
+from apiserver import LocalCluster
+from kvcluster.errors import UnusedFaultError
+from tests.builders import pod
+
+RULES: dict[str, dict[str, Any]] = {
+    "crash_loop": {},
+    "fail": {},
+    "finish": {},
+    "handle_term": {},
+    "hold": {},
+    "image_pull_error": {},
+    "keep_running": {},
+    "not_ready": {},
+    "on_exec": {"function": lambda *_: ""},
+    "on_logs": {"function": lambda *_: ""},
+    "out_of_memory": {},
+    "slow_start": {"seconds": 5},
+    "use": {"cpu": "1"},
+}
+
+
+@pytest.fixture
+def kube() -> Iterator[LocalCluster]:
+    with LocalCluster() as cluster:
+        yield cluster
+
+
+async def is_never_ready(obj: object) -> bool:
+    return False
+
+
+def run_command(name: str, *command: str) -> dict[str, Any]:
+    spec = {"restartPolicy": "Never", "containers": [{"name": "main", "image": "busybox", "command": list(command)}]}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
+
+
+@pytest.mark.parametrize(
+    "predicate",
+    [
+        lambda obj: is_never_ready(obj),
+        lambda obj: (False for _ in obj),
+        lambda obj: filter(None, ()),
+        lambda obj: obj["metadata"]["name"].isdigit,
+    ],
+)
+def test_a_predicate_whose_result_is_always_true_is_rejected(kube: LocalCluster, predicate: Callable[[Any], object]):
+    with pytest.raises(TypeError, match="which is always true"):
+        kube.wait("namespace/default", predicate)
+    with pytest.raises(TypeError, match="which is always true"):
+        kube.wait("namespaces", predicate, label_selector="")
+
+
+def test_every_pod_rule_needs_a_pod_unless_it_is_optional(kube: LocalCluster):
+    assert set(RULES) == {name for name in dir(kube.pods()) if not name.startswith("_")}
+    for method, arguments in RULES.items():
+        name = method.replace("_", "-")
+        misspelt = getattr(kube.pods(name="misspelt"), method)(**arguments)
+        with (
+            getattr(kube.pods(name=name), method)(**arguments),
+            getattr(kube.pods(name="other"), method)(**arguments, optional=True),
+        ):
+            kube.create(pod(name))
+            kube.wait(f"pod/{name}", lambda obj: obj["status"].get("startTime"))
+        with pytest.raises(UnusedFaultError, match=f"the rule {method} for pods with name misspelt affected no pod"):
+            misspelt.end()
+        misspelt.end()  # it is reported once
+
+
+def test_a_rule_for_the_start_of_a_running_pod_has_no_effect(kube: LocalCluster):
+    kube.create(pod("web"))
+    kube.wait("pod/web", "Ready")
+    kube.settle()
+    kube.pods(name="web").not_ready().end()
+    with pytest.raises(UnusedFaultError, match="default/web: it matches, but it is Running"):
+        kube.pods(name="web").image_pull_error().end()
+
+
+def test_a_pod_rule_is_checked_with_the_other_faults():
+    with pytest.raises(UnusedFaultError, match="app=db affected no pod"), LocalCluster() as kube:
+        kube.pods("app=wbe").crash_loop()
+        kube.end_faults()  # it ends no pod rule, so the pod may still come
+        with pytest.raises(UnusedFaultError, match="app=wbe affected no pod"):
+            kube.reset()
+        kube.pods("app=db").crash_loop()
+
+
+def test_settle_does_not_wait_for_a_service_and_has_a_timeout(kube: LocalCluster):
+    kube.create(run_command("service", "sleep", "3600"))
+    kube.wait("pod/service", "Ready")
+    kube.patch("pod/service", {"metadata": {"labels": {"app": "web"}}})
+    kube.settle()
+    kube.create(run_command("task", "sleep", "600"))
+    kube.wait("pod/task", "Ready")
+    with pytest.raises(TimeoutError, match=r"has not settled after 0.2 s: its next work.* is due in \d+ s"):
+        kube.settle(timeout_s=0.2)

@@ -75,6 +75,7 @@ from kvcluster.mvcc import KeyValue as StoredKeyValue
 from kvcluster.steps import Steps, T
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.encoding.packed import Packed
+from kvcluster.support.timing import unpatched
 from kvcluster.watch import Subscription, WatcherState
 
 if TYPE_CHECKING:
@@ -190,7 +191,7 @@ class EmbeddedClient(UnaryCalls, Watch):
                 except EtcdError as error:
                     if not is_read or not is_retryable(error, is_read=True):
                         raise
-                await asyncio.sleep(BACKOFF_S)
+                await unpatched.sleep(BACKOFF_S)
 
     @checked
     async def keep_alive_once(self, id: int) -> LeaseInfo:
@@ -212,7 +213,7 @@ class EmbeddedClient(UnaryCalls, Watch):
         """Returns a member once its store can be read. Raises the read barrier's error, or TimeoutError."""
         self._reads += 1
         if self._reads % YIELD_EVERY == 0:
-            await asyncio.sleep(0)
+            await unpatched.sleep(0)
         host = self._host()
         member = host.member
         if serializable or (member.is_leader and member.is_only_voter and not member.is_write_paused):
@@ -228,7 +229,7 @@ class EmbeddedClient(UnaryCalls, Watch):
                 return member
             if not is_retryable(error, is_read=True) or loop.time() >= deadline_s:
                 raise error
-            await asyncio.sleep(BACKOFF_S)
+            await unpatched.sleep(BACKOFF_S)
             host = self._host()
             member = host.member
 
@@ -593,7 +594,7 @@ async def _run_steps(steps: Steps[T], turn_cost: int) -> T:
         except StopIteration as stop:
             return stop.value
         if budget <= 0:
-            await asyncio.sleep(0)
+            await unpatched.sleep(0)
             budget = turn_cost
 
 

@@ -144,8 +144,15 @@ def pytest_report_header(config: pytest.Config) -> list[str]:
     return [f"kube: a fake cluster of Kubernetes {version}"] if version else []
 
 
+def _check_real_files() -> None:
+    """Raises RuntimeError while pyfakefs is active, before an import under it fails in some obscure way."""
+    if "pyfakefs" in sys.modules:
+        import_module("kvcluster.support.process.fake_files").check_real_files()
+
+
 def _import_apiserver(module: str) -> ModuleType:
     """Imports a module of our package `apiserver`. Raises UsageError if a package of the user's project shadows it."""
+    _check_real_files()
     package = import_module("apiserver")
     if not hasattr(package, "LocalCluster"):
         raise pytest.UsageError(
@@ -289,6 +296,7 @@ def etcd(request: pytest.FixtureRequest, etcd_arguments: dict[str, Any]) -> Iter
     Yields:
         A running `Cluster`.
     """
+    _check_real_files()
     from kvcluster.testing.fixture import open_etcd  # noqa: PLC0415 - runs without our fixtures load nothing more
 
     with open_etcd(request, etcd_arguments) as cluster:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -17,6 +16,7 @@ from apiserver.client.kustomize import KustomizeError, build_kustomization, find
 from apiserver.client.models import Model, as_object, is_model, to_plain
 from apiserver.objects.meta import Document, DuplicateKey, locate_documents
 from kvcluster.support.process.user_files import read_file
+from kvcluster.support.timing import unpatched
 
 MANIFEST_SUFFIXES = (".yaml", ".yml", ".json")
 STDIN = Path("-")
@@ -88,7 +88,7 @@ def read_sources(source: Manifests) -> list[bytes]:
 
 def _read_cached(path: Path) -> bytes:
     status = path.stat()
-    if time.time() - status.st_ctime < TIMESTAMP_STEP_S:  # another change could get the same timestamps
+    if unpatched.time() - status.st_ctime < TIMESTAMP_STEP_S:  # another change could get the same timestamps
         return read_file(path)
     return _read_version(path, status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
 

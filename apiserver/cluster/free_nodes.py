@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import re
 
@@ -10,6 +9,7 @@ from apiserver.client import Client, Object, ServerUnreachableError
 from apiserver.controllers.clouds import LOCAL_SCHEME
 from apiserver.protocols.kubelet_socket import has_kubelet
 from kvcluster.cluster import ClusterError
+from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
@@ -47,4 +47,4 @@ async def _list_nodes(client: Client) -> list[Object]:
             return (await client.list_all("nodes"))[0]
         except ServerUnreachableError as error:
             log.info("nodes: %s", error)
-        await asyncio.sleep(RETRY_S)
+        await unpatched.sleep(RETRY_S)

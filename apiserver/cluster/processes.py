@@ -42,6 +42,7 @@ from kvcluster.support.configuration.settings import arguments_of
 from kvcluster.support.process.guard import child_command
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing import unpatched
 
 GRACE_S = 1.5
 """The time between SIGTERM and SIGKILL.
@@ -114,7 +115,7 @@ async def _log_alarms(store: ProcessCluster) -> None:
     """Logs alarms and full disks, because the logs of the members are in a temporary directory."""
     logged: list[str] = []
     while True:
-        await asyncio.sleep(ALARMS_S)
+        await unpatched.sleep(ALARMS_S)
         rows = await store.status()
         alarms = describe_disks(rows) + describe_alarms(rows)
         if alarms != logged and any(row.id for row in rows):  # if no member responds, the alarms are unknown
@@ -280,11 +281,11 @@ class SupervisedCluster:
         while (
             self._member_count == 1 and not self._data_dir
         ):  # a sole in-memory member is never restarted, so it must not reach the loop below
-            await asyncio.sleep(MEMBER_CHECK_S)
+            await unpatched.sleep(MEMBER_CHECK_S)
             if not store.is_running("m0"):
                 raise ClusterError("the only member of the store has exited, and its data was in memory")
         while True:
-            await asyncio.sleep(MEMBER_CHECK_S)
+            await unpatched.sleep(MEMBER_CHECK_S)
             for name, is_new in (await store.start_exited(exclude=self._killed_members)).items():
                 action = "replaced by a new member, because its data was in memory" if is_new else "started again"
                 log.warning("member %s of the store had exited, and was %s", name, action)
@@ -339,7 +340,7 @@ class SupervisedCluster:
                 urls = [line.split()[-1] for line in lines if line.startswith("serving on ")]
                 if urls and await self._responds():
                     return urls[0]
-                await asyncio.sleep(POLL_S)
+                await unpatched.sleep(POLL_S)
 
     def _signing_args(self) -> list[str]:
         if not self._server.access.cert_dir:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import NamedTuple
@@ -21,6 +20,7 @@ from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.reports import build_pod_conditions, preserve_timestamps
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement import is_external_node
+from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
@@ -78,7 +78,7 @@ async def keep_system_pods(client: Client) -> AsyncIterator[None]:
 
     async def update_periodically() -> None:
         while True:
-            await asyncio.sleep(CHECK_S)
+            await unpatched.sleep(CHECK_S)
             await update()
 
     await update()
@@ -177,7 +177,7 @@ def _build_status(system_pod: SystemPod, pod: Object, node: Object) -> Object:
         address["address"] for address in node["status"].get("addresses") or () if address["type"] == "InternalIP"
     ]
     ip_fields = {"hostIP": addresses[0], "podIP": addresses[0], "podIPs": [{"ip": addresses[0]}]} if addresses else {}
-    now = format_time(time.time())
+    now = format_time(unpatched.time())
     conditions = build_pod_conditions(pod, "Running", now, has_sandbox=True, uninitialized=(), unready=unready)
     return {
         "phase": "Running",

@@ -10,7 +10,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import Any
 
 from apiserver.client import Client, Object, key_of, resource_name, split_key
@@ -25,6 +24,7 @@ from apiserver.errors import ignoring
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import encode_yaml, format_local_time, parse_time
 from apiserver.objects.placement import is_endpoint_ready
+from kvcluster.support.timing import unpatched
 
 HIDDEN = ("Name", "Age", "Node Selector", "Selector", "Readiness Gates", "Nominated Node")
 """The `kubectl get` columns that the detail view omits, because they add no information."""
@@ -59,9 +59,9 @@ async def _describe_object(client: Client, kind: str, key: str) -> dict[str, Any
         _read_events(client, kind, obj),
         fetch_history(client, resource_name(WATCHED[kind]), name, namespace or None),
         _read_extra_facts(client, kind, obj),
-        _read_pods(client, name) if kind == "Node" else asyncio.sleep(0, []),
+        _read_pods(client, name) if kind == "Node" else unpatched.sleep(0, []),
     )
-    columns = {name: cell for name, cell in read_columns(kind, obj, time.time()).items() if name not in HIDDEN}
+    columns = {name: cell for name, cell in read_columns(kind, obj, unpatched.time()).items() if name not in HIDDEN}
     facts = [[name, str(cell)] for name, cell in columns.items() if cell not in EMPTY]
     conditions = [
         [

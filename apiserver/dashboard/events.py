@@ -19,7 +19,6 @@ A message is sent at least every HEARTBEAT_S seconds, so that the browser can de
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import AsyncExitStack, closing
 from typing import Any
@@ -33,6 +32,7 @@ from apiserver.diagnosis.activity import describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
 from apiserver.diagnosis.crash_logs import BackgroundCrashLogs
 from apiserver.diagnosis.health import check_health
+from kvcluster.support.timing import unpatched
 
 HEARTBEAT_S = 1.0
 """Each heartbeat polls the cluster's health. So this is both the delay until an outage shows, and the rate of that load."""
@@ -68,19 +68,19 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
         try:
             while True:
                 message: Message = {}
-                await asyncio.wait({batch}, timeout=max(next_heartbeat_s - time.monotonic(), 0.0))
+                await asyncio.wait({batch}, timeout=max(next_heartbeat_s - unpatched.monotonic(), 0.0))
                 if batch.done():
                     message["changes"] = _apply_changes(model, batch.result())
                     batch = asyncio.ensure_future(anext(batches))
                     has_changed = True
-                started_s = time.monotonic()
+                started_s = unpatched.monotonic()
                 if started_s >= next_heartbeat_s:
                     message |= await _poll_health(client)
-                    next_heartbeat_s = time.monotonic() + HEARTBEAT_S
+                    next_heartbeat_s = unpatched.monotonic() + HEARTBEAT_S
                 if (has_changed or logs.has_new_lines or unwatched.has_changed) and started_s >= next_diagnosis_s:
                     message["problems"] = _find_problems(unwatched, logs)
                     has_changed = False
-                    next_diagnosis_s = started_s + max(HEARTBEAT_S, IDLE_FACTOR * (time.monotonic() - started_s))
+                    next_diagnosis_s = started_s + max(HEARTBEAT_S, IDLE_FACTOR * (unpatched.monotonic() - started_s))
                 if message not in ({}, {"changes": []}):
                     yield message
         finally:

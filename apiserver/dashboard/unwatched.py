@@ -6,7 +6,6 @@ A cluster may serve hundreds of kinds, and gains new ones while it runs. A watch
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Mapping
 from contextlib import suppress
 
@@ -18,6 +17,7 @@ from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.targets import load_targets
 from apiserver.diagnosis.verdicts import Diagnosis
 from apiserver.errors import ServerUnreachableError, StatusError
+from kvcluster.support.timing import unpatched
 
 MIN_INTERVAL_S, MAX_INTERVAL_S = 5.0, 60.0
 """A poll lists many kinds, so it must be rare. Changes of these kinds show up to this much later."""
@@ -65,10 +65,12 @@ class UnwatchedObjects:
 
     async def _poll_forever(self) -> None:
         while True:
-            started_s = time.monotonic()
+            started_s = unpatched.monotonic()
             with suppress(StatusError, ServerUnreachableError):
                 await self._poll()
-            await asyncio.sleep(min(MAX_INTERVAL_S, max(MIN_INTERVAL_S, IDLE_FACTOR * (time.monotonic() - started_s))))
+            await unpatched.sleep(
+                min(MAX_INTERVAL_S, max(MIN_INTERVAL_S, IDLE_FACTOR * (unpatched.monotonic() - started_s)))
+            )
 
     async def _poll(self) -> None:
         others = await load_other_objects(self._client, self._namespace)

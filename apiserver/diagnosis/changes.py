@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import time
 from collections.abc import AsyncIterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple
@@ -24,6 +23,7 @@ from apiserver.client import Client, InformerFactory, Object, Objects, key_of
 from apiserver.diagnosis.authors import API_SERVER, ETCD_CLIENT, author_name, find_author
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import parse_time
+from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timeouts import response_timeout
 
 BATCH_S = 0.05
@@ -137,10 +137,10 @@ class Changes:
         """Yields each new batch of changes."""
         while True:
             await self._has_changes.wait()
-            await asyncio.sleep(BATCH_S)
+            await unpatched.sleep(BATCH_S)
             self._has_changes.clear()
             changes, self._buffer = self._buffer, []
-            yield await self._add_authors(changes, now_s=time.time())
+            yield await self._add_authors(changes, now_s=unpatched.time())
 
     async def _add_authors(self, changes: list[ObjectChange], now_s: float = 0.0) -> list[ObjectChange]:
         """Sorts the changes, and adds authors and times. `now_s` is 0 for past changes."""

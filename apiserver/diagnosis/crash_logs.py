@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import time
 from collections.abc import Iterable, Sequence
 from contextlib import aclosing
 from typing import NamedTuple
@@ -19,6 +18,7 @@ from apiserver.diagnosis.verdicts import Problem
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.nodes.simulated.annotations import ASSUMING
 from kvcluster.support.terminal import sanitize_line
+from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timeouts import response_timeout
 
 READ_TIMEOUT_S = 2.0
@@ -66,10 +66,10 @@ class CrashLogs:
         needed = dict(list(needed.items())[:MAX_LOGS])
         self._lines = {key: known for key, known in self._lines.items() if key in needed}
         missing = [(pod, crash) for pod, crash in needed.values() if not self._is_loaded(pod, crash)]
-        pending, deadline_s = iter(missing), time.monotonic() + LOAD_BUDGET_S
+        pending, deadline_s = iter(missing), unpatched.monotonic() + LOAD_BUDGET_S
 
         async def read_pending() -> None:
-            while time.monotonic() < deadline_s and (logged_crash := next(pending, None)):
+            while unpatched.monotonic() < deadline_s and (logged_crash := next(pending, None)):
                 pod, crash = logged_crash
                 self._lines[_key_of(pod, crash)] = _LastLine(crash, await _read_last_line(self._client, pod, crash))
 

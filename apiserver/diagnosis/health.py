@@ -9,13 +9,13 @@ shown at once, but a command fails only if it is confirmed or lasts for a grace 
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import suppress
 from typing import NamedTuple
 
 from apiserver.client import Client, Object
 from apiserver.diagnosis.changes import query_server
 from apiserver.errors import ServerUnreachableError, StatusError
+from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timeouts import response_timeout
 
 RESPONSE_TIMEOUT_S = 1.0
@@ -85,7 +85,7 @@ async def confirm_health(client: Client, health: Health, grace_s: float) -> Heal
     with suppress(TimeoutError):
         async with response_timeout(grace_s):
             while health.suspicion:
-                await asyncio.sleep(RETRY_S)
+                await unpatched.sleep(RETRY_S)
                 health = await check_health(client, grace_s)
     if health.store.get("lostQuorum"):
         return health._replace(outage=_describe_lost_quorum(health.store, is_certain=True))

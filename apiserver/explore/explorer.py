@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping, Sequence
 from math import inf
-from time import monotonic
 from typing import Any
 
 from apiserver.client import Object
@@ -28,6 +27,7 @@ from apiserver.explore.running.schedule import Schedule
 from apiserver.explore.steps import build_scenario
 from apiserver.testing.operator.pod.operator_pod import describe_limitations
 from apiserver.testing.operator.supervisor import build_command
+from kvcluster.support.timing.unpatched import monotonic
 
 
 def explore(

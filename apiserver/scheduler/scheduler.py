@@ -41,6 +41,7 @@ from apiserver.scheduler.queue import ANY_EVENT, QueuedPod, SchedulingQueue
 from apiserver.scheduler.reports import FailureReport, Reporter, scheduler_recorder
 from apiserver.scheduler.watchdog import Watchdog
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
@@ -191,7 +192,7 @@ class Scheduler:
                 self.schedule_one(queued)
             decided += 1
             if decided % PODS_PER_TURN == 0:
-                await asyncio.sleep(0)
+                await unpatched.sleep(0)
 
     async def _wait_for_bindings(self) -> None:
         """Waits until fewer than `max_bindings` bindings that started within SLOW_BINDING_S are in progress."""
@@ -210,7 +211,7 @@ class Scheduler:
         if profile.is_built_in:
             with suppress(PluginFailure):  # the scheduling cycle will report the error
                 for _ in self._cycles[profile.name].prepare(info):
-                    await asyncio.sleep(0)
+                    await unpatched.sleep(0)
         prepared: list[str] = []
         for name, method in profile.points["prepare"]:
             try:

@@ -17,6 +17,7 @@ from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.testing.served_resources import POLL_S, ServedResources, ignoring_absence, is_unserved
 from apiserver.testing.states import Until, format_wait_target, is_in_state
 from kvcluster.support.terminal import sanitize
+from kvcluster.support.timing import unpatched
 
 MAX_NAMESPACES = 3
 """The number of other namespaces that a message names. More would not help to notice a forgotten `namespace=`."""
@@ -127,7 +128,7 @@ class ObjectWait:
             if asyncio.get_running_loop().time() >= self._deadline_s:
                 reason = f'the server has no resource "{self.resource_name}"; is its CRD installed?'
                 raise self._timeout_error(subject, reason)
-            await asyncio.sleep(POLL_S)
+            await unpatched.sleep(POLL_S)
 
     def _scope_of(self, resource: ServedResource) -> str | None:
         return self.namespace if resource.namespaced else None
@@ -205,11 +206,11 @@ async def outage_timeout(client: Client, subject: str, timeout_s: float) -> Asyn
 
     async def expire_on_outage() -> None:
         nonlocal outage
-        await asyncio.sleep(timeout_s)
+        await unpatched.sleep(timeout_s)
         from apiserver.diagnosis.health import RESPONSE_TIMEOUT_S, find_outage
 
         while not outage:
-            await asyncio.sleep(RESPONSE_TIMEOUT_S)
+            await unpatched.sleep(RESPONSE_TIMEOUT_S)
             outage = await find_outage(client)
         limit.reschedule(0.0)
 

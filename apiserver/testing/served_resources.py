@@ -6,7 +6,6 @@ object. Only a 404 that names the object proves that it is absent; any other one
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from http import HTTPStatus
@@ -14,6 +13,7 @@ from typing import TypeVar
 
 from apiserver.client import Client, Discovery, ManifestError, Object, ServedResource, discover
 from apiserver.errors import StatusError
+from kvcluster.support.timing import unpatched
 
 POLL_S = 0.1
 """The delay between two reads of discovery, which cannot be watched. A new CRD is noticed this much later at most."""
@@ -62,7 +62,7 @@ class ServedResources:
             if resource is not None:
                 break
             if attempt:
-                await asyncio.sleep(POLL_S)
+                await unpatched.sleep(POLL_S)
             resource = find(await self.refresh())
         return resource
 

@@ -24,6 +24,7 @@ from kvcluster.client.endpoints import Endpoint
 from kvcluster.client.errors import INTERNAL, RpcError, error_of
 from kvcluster.client.tls_errors import explain_handshake_error, explain_rejection
 from kvcluster.errors import ConnectionLostError
+from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timeouts import response_timeout
 from kvcluster.wire import CLIENT_LIMITS, ClientConnection, ClientStream, Outcome, WireLimits
 
@@ -208,7 +209,7 @@ class Channel(asyncio.Protocol):
             if silent_intervals == 1:
                 self.connection.call_unary(HEALTH_CHECK, b"", lambda outcome: None)
             read_count = self._read_count
-            await asyncio.sleep(PROBE_INTERVAL_S)
+            await unpatched.sleep(PROBE_INTERVAL_S)
             silent_intervals = silent_intervals + 1 if self._read_count == read_count else 0
 
     def drain(self) -> None:

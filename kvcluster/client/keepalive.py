@@ -24,6 +24,7 @@ from types import TracebackType
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.interface import Lease, LeaseInfo
 from kvcluster.errors import EtcdError, KvClusterError, LeaseNotFoundError
+from kvcluster.support.timing import unpatched
 
 
 class LeaseLost(KvClusterError):
@@ -130,11 +131,11 @@ class KeepAlive:
                     reason = str(cause) or "no response"
                     self._set_lost(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}")
                     return
-                await asyncio.sleep(min(started_s + self._ttl_s / 10, renewed_s + self._ttl_s) - loop.time())
+                await unpatched.sleep(min(started_s + self._ttl_s / 10, renewed_s + self._ttl_s) - loop.time())
                 continue
             renewed_s = started_s
             self._ttl_s = float(info.ttl_s)
-            await asyncio.sleep(self._ttl_s / 3)
+            await unpatched.sleep(self._ttl_s / 3)
 
     def _set_lost(self, reason: str) -> None:
         assert self._lost is not None

@@ -25,6 +25,7 @@ from kvcluster.client.channel import Channel
 from kvcluster.client.errors import is_endpoint_failure, is_retryable
 from kvcluster.client.pool import ChannelPool
 from kvcluster.errors import NotSupportedForLearnerError
+from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import backoff_s
 
 T = TypeVar("T")
@@ -56,7 +57,7 @@ class Backoff:
         self._failures += 1
         rounds, rest = divmod(self._failures, self._round)
         if not rest:
-            await asyncio.sleep(backoff_s(rounds, MIN_BACKOFF_S, MAX_BACKOFF_S) * SystemRandom().uniform(0.9, 1.1))
+            await unpatched.sleep(backoff_s(rounds, MIN_BACKOFF_S, MAX_BACKOFF_S) * SystemRandom().uniform(0.9, 1.1))
 
 
 def needs_leader(path: str, payload: bytes, *, is_read: bool) -> bool:

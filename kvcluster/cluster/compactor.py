@@ -19,6 +19,7 @@ from kvcluster.config import parse_duration
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import CompactedError, ConfigError, EtcdError
 from kvcluster.member import Member
+from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
@@ -80,7 +81,7 @@ async def run_compactor(compactor: Compactor, member: Member, client: EmbeddedCl
     """Compacts periodically until cancelled."""
     loop = asyncio.get_running_loop()
     while True:
-        await asyncio.sleep(compactor.interval_s)
+        await unpatched.sleep(compactor.interval_s)
         if not member.is_leader:
             compactor.clear()
             continue

@@ -8,8 +8,6 @@ Every function retries its call until it succeeds, unless it lacks the permissio
 
 from __future__ import annotations
 
-import asyncio
-
 from kvcluster.client import MemberInfo, UnaryCalls
 from kvcluster.cluster.status.members import AUTH_ERRORS
 from kvcluster.errors import (
@@ -19,6 +17,7 @@ from kvcluster.errors import (
     PeerUrlExistsError,
     TooManyLearnersError,
 )
+from kvcluster.support.timing import unpatched
 
 BACKOFF_S = 0.03
 """Less than a default tick (100 ms), so that the next step follows as soon as the cluster allows it."""
@@ -28,7 +27,7 @@ async def _back_off(error: KvClusterError | TimeoutError) -> None:
     """Waits before the next attempt. Raises the error if it is a lack of permission, which a retry cannot fix."""
     if isinstance(error, AUTH_ERRORS):
         raise error
-    await asyncio.sleep(BACKOFF_S)
+    await unpatched.sleep(BACKOFF_S)
 
 
 async def find_member(client: UnaryCalls, peer_url: str) -> MemberInfo | None:

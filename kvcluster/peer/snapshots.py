@@ -21,6 +21,7 @@ from kvcluster.member import IncomingSnapshot, decode_peer_message, encode_peer_
 from kvcluster.peer.protocol import LENGTH
 from kvcluster.raft import Message, MessageType, chunks_of
 from kvcluster.support.encoding.chunking import resize_chunks
+from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
@@ -81,7 +82,7 @@ class SnapshotSender:
                     await self._window.acquire()
                 if not self._write_message(bytes([CHUNK]), chunk):
                     raise ConnectionError("the connection is closed or congested")
-                await asyncio.sleep(0)  # lets the event loop serve others while the window is open
+                await unpatched.sleep(0)  # lets the event loop serve others while the window is open
         except OSError as error:  # includes the timeout, and a snapshot file that cannot be read
             log.warning("failed to send a snapshot to member %x: %r", message.to, error)
             self._abort()

@@ -13,7 +13,6 @@ Upstream: server/auth/simple_token.go and jwt.go.
 
 from __future__ import annotations
 
-import time
 from typing import Any, Final, Protocol
 
 from kvcluster.auth import AuthInfo, AuthStore
@@ -21,6 +20,7 @@ from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError
 from kvcluster.member import Member
 from kvcluster.support.process.user_files import read_file
+from kvcluster.support.timing import unpatched
 
 DEFAULT_TTL_S: Final = 300
 """etcd's --auth-token-ttl. A client with an expired token must authenticate again."""
@@ -110,7 +110,7 @@ class JwtTokens:
 
         if not self._private_key:
             return None
-        claims = {"username": user, "revision": revision, "exp": int(time.time() + self._ttl_s)}
+        claims = {"username": user, "revision": revision, "exp": int(unpatched.time() + self._ttl_s)}
         return jwt.encode(claims, self._private_key, algorithm=self._algorithm)
 
     def find(self, token: str) -> AuthInfo | None:
@@ -123,7 +123,7 @@ class JwtTokens:
                 self._cache.clear()
             self._cache[token] = cached
         identity, expires_s = cached
-        if time.time() >= expires_s:
+        if unpatched.time() >= expires_s:
             self._cache.pop(token, None)
             return None
         return identity if self._auth.is_current(identity) else None

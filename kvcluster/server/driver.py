@@ -29,7 +29,6 @@ import logging
 import math
 from collections.abc import Callable
 from functools import partial
-from time import monotonic
 from typing import TYPE_CHECKING, Any, Protocol
 
 from kvcluster.errors import EtcdError, LostDataError, StoppedError
@@ -38,6 +37,7 @@ from kvcluster.peer import PeerTransport
 from kvcluster.raft import LogStorage, MemoryStorage, Message, MessageType, Ready, payload_size
 from kvcluster.server.event_log import EventLog
 from kvcluster.support.process.free_memory import MemoryTrimmer
+from kvcluster.support.timing.unpatched import monotonic
 
 if TYPE_CHECKING:
     from kvcluster.rpc import RpcServices

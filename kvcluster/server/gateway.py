@@ -33,6 +33,7 @@ from kvcluster.server.gateway_json import (
 )
 from kvcluster.server.gateway_pieces import encode_pieces
 from kvcluster.server.queued_call import QueuedCall
+from kvcluster.support.timing import unpatched
 from kvcluster.wire import Backlog, CallCounts, Metadata, Methods, ServerBacklog, ServerStreamHandler, parse_timeout
 from kvcluster.wire import codes as grpc_codes
 
@@ -232,7 +233,7 @@ class Gateway:
         while True:
             async with self._converting:
                 piece = next(pieces, None)
-                await asyncio.sleep(0)
+                await unpatched.sleep(0)
             if piece is None:
                 return
             await write(piece)

@@ -34,6 +34,7 @@ from kvcluster.support.process.listening import (
 from kvcluster.support.process.paced_tls import PacedTls
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.security.tls import ReloadingTls
+from kvcluster.support.timing import unpatched
 from kvcluster.wire import CallCounts, ServerBacklog, WireLimits
 
 log = logging.getLogger(__name__)
@@ -150,7 +151,7 @@ class MixedServer:
                 accepted, _ = await self._loop.sock_accept(self._listening)
             except OSError as error:  # too many open files: some may be closed soon
                 log.warning("cannot accept a connection: %s", error.strerror)
-                await asyncio.sleep(ACCEPT_BACKOFF_S)
+                await unpatched.sleep(ACCEPT_BACKOFF_S)
                 continue
             self._tasks.start(self._serve(accepted))
 

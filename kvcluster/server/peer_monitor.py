@@ -8,12 +8,12 @@ Upstream: server/etcdserver/api/rafthttp/peer_status.go.
 
 from __future__ import annotations
 
-import time
 from dataclasses import dataclass
 
 from kvcluster.member import Member
 from kvcluster.peer import TcpPeerTransport
 from kvcluster.server.event_log import EventLog
+from kvcluster.support.timing import unpatched
 
 
 @dataclass(slots=True)
@@ -39,7 +39,7 @@ class PeerMonitor:
     def tick(self) -> None:
         member = self._member
         ids = [id for id in member.membership.members if id != member.id]
-        self._peers = {id: self._peers.get(id) or _Peer(time.monotonic()) for id in ids}
+        self._peers = {id: self._peers.get(id) or _Peer(unpatched.monotonic()) for id in ids}
         for id, peer in self._peers.items():
             self._observe(id, peer)
 
@@ -48,14 +48,14 @@ class PeerMonitor:
         peer = self._peers.get(id)
         if peer is None or peer.received_bytes != self._transport.received_bytes[id]:
             return 0.0
-        return time.monotonic() - peer.last_contact_s
+        return unpatched.monotonic() - peer.last_contact_s
 
     def _observe(self, id: int, peer: _Peer) -> None:
         member = self._member
         received_bytes = self._transport.received_bytes[id]
         has_received = received_bytes != peer.received_bytes
         if has_received:
-            peer.received_bytes, peer.last_contact_s = received_bytes, time.monotonic()
+            peer.received_bytes, peer.last_contact_s = received_bytes, unpatched.monotonic()
         is_expected = member.leader in (id, member.id)
         peer.missed_ticks = peer.missed_ticks + 1 if is_expected and not has_received else 0
         is_up = self._transport.is_up(id)

@@ -7,6 +7,7 @@ security/       certificates, TLS and mTLS
 faults/         the rule engine and the request log of fault injection
 encoding/       varints, chunks and in-memory compression
 kubeconfig      loads a kubeconfig file
+predicates      rejects results of predicates that are always true
 terminal        sanitizes terminal and log output
 junit           writes JUnit XML
 lazy            lazy exports of packages

@@ -20,6 +20,7 @@ from apiserver.client import Object
 from apiserver.controllers import Controller, ControllerContext, delete_object
 from apiserver.controllers.clouds.interface import Cloud, Instance
 from apiserver.protocols.forwarding import forward, open_port
+from kvcluster.support.timing import unpatched
 
 NODES = "nodes"
 PODS = "pods"
@@ -112,7 +113,7 @@ class LocalCloud(Cloud):
         for delay in RETRY_AFTER_S:
             with suppress(ConnectionRefusedError):
                 return await self._connect(address, port)
-            await asyncio.sleep(delay)
+            await unpatched.sleep(delay)
         return await self._connect(address, port)
 
     def _close(self, uid: str) -> None:

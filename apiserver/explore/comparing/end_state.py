@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -28,6 +27,7 @@ from apiserver.explore.differences import ObjectName
 from apiserver.objects.kinds import Resource
 from apiserver.testing.operator.redaction import REDACTED, choose_hidden_values, list_secret_values, redact
 from kvcluster.client import Event, Watcher
+from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
@@ -170,7 +170,7 @@ class StateRecorder:
         return EndState(**{name: value.copy() for name, value in vars(self._state).items()})
 
     def _read_clocks(self) -> tuple[float, float]:
-        return time.time(), self._registry.clock.now_s()
+        return unpatched.time(), self._registry.clock.now_s()
 
     async def _follow(self, watcher: Watcher) -> None:
         try:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Hashable, Sequence
-from time import monotonic
 from typing import NamedTuple
 
 from apiserver.explore.comparing.end_state import EndState
@@ -22,6 +21,7 @@ from apiserver.explore.results import FAILURES, Run, Verdict
 from apiserver.explore.running.runs import Subject
 from apiserver.testing.operator.durations import QUIET_S, SLEEP_S
 from apiserver.testing.operator.writes import is_write
+from kvcluster.support.timing.unpatched import monotonic
 
 INCOMPLETE = "in this run, the sample did not reach the state that it has in the references"
 LEASE_LOST = "leader election lost"

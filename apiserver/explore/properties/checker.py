@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from time import monotonic
 
 from apiserver.client import Object
 from apiserver.explore.comparing.masks import Masks
@@ -18,6 +17,7 @@ from apiserver.explore.reporting.progress import Progress
 from apiserver.explore.results import Alarm, Check, Exploration, ExplorationError, FieldCoverage, LeftOut, Omission, Run
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.runs import Subject
+from kvcluster.support.timing.unpatched import monotonic
 
 ALL_FIELDS_HINT = "all_fields=True (--all-fields) changes them too, and a pattern for `only` selects some."
 

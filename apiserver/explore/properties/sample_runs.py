@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from pathlib import Path
-from time import monotonic
 from typing import NamedTuple
 
 from apiserver.client import Client, ManifestError, Object
@@ -35,6 +34,7 @@ from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.operator.durations import QUIET_S, SLEEP_S
 from apiserver.testing.operator.supervisor import Habits
 from apiserver.testing.operator.writes import is_write
+from kvcluster.support.timing.unpatched import monotonic
 
 HOT_WRITES = 200
 """So many writes of one object after one step are a hot loop. The status of a rollout of 50 pods needs fewer."""

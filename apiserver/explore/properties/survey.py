@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection
 from math import inf
-from time import monotonic
 
 from apiserver.client import Client
 from apiserver.errors import StatusError
@@ -13,6 +12,7 @@ from apiserver.explore.properties.changes import Change, derive_broken, derive_c
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import name_change
 from apiserver.explore.results import Check, ExplorationError
+from kvcluster.support.timing.unpatched import monotonic
 
 FURTHER_FIELDS = 20
 """How many fields that the sample lacks are changed by default. Each costs a run, and a pod template has over a thousand."""

@@ -6,11 +6,11 @@ import sys
 import threading
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
-from time import monotonic
 from typing import TYPE_CHECKING, Protocol
 
 from apiserver.explore.results import FAILURES, Check, PlannedFault, Run
 from kvcluster.support.terminal import echo, new_console, sanitize_line
+from kvcluster.support.timing.unpatched import monotonic
 
 if TYPE_CHECKING:
     import rich.progress

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Hashable, Mapping
 from math import inf
 from typing import NamedTuple
@@ -21,6 +20,7 @@ from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.testing.operator.durations import BACKOFF_S, POLL_S, QUIET_S, SETTLED_S, SLEEP_S
 from apiserver.testing.operator.supervisor import POLLING_ROUNDS, Habits
 from kvcluster.support.process.loop_thread import Effect
+from kvcluster.support.timing import unpatched
 
 HOT_REQUESTS = 500
 """A run is in a hot loop once its request count exceeds ten times that of a reference by this number.
@@ -324,8 +324,8 @@ class FaultRun(CheckedRun):
         """After a fault at a step, a read waits for the operator: the scenario may rely on its being fast."""
         await super().before_call(effect)
         if Effect.READS in effect and self._injection.has_begun and isinstance(self._fault.at, Step):
-            while (self._injection.is_lasting or not self._is_idle) and self._waited_s < self.patience_s:  # noqa: ASYNC110
-                await asyncio.sleep(POLL_S)
+            while (self._injection.is_lasting or not self._is_idle) and self._waited_s < self.patience_s:
+                await unpatched.sleep(POLL_S)
 
     async def _finish(self) -> Outcome:
         steps, miss = self._scenario.steps, self._injection.find_miss()

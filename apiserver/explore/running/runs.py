@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
-from time import monotonic
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from apiserver.explore.cluster_copy import ClusterCopy
@@ -31,6 +30,7 @@ from apiserver.testing.operator.faster_clock import set_cluster_rate
 from apiserver.testing.operator.supervisor import LOG_LINES, Command, Habits, Supervisor
 from kvcluster.support.errors import UnusedFaultError
 from kvcluster.support.process.loop_thread import Effect
+from kvcluster.support.timing.unpatched import monotonic
 
 SLOW_POLL_S = 0.2
 """The sampling interval of a run that waits for a timer. Dozens may do so at once, beside the active ones."""

@@ -16,6 +16,7 @@ from apiserver.explore.cluster_copy import RESTART, Call, ClusterCopy
 from apiserver.explore.results import Step
 from apiserver.testing.operator.durations import QUIET_S
 from kvcluster.support.process.loop_thread import Effect
+from kvcluster.support.timing import unpatched
 
 
 class Director(Protocol):
@@ -152,7 +153,7 @@ class Scenario:
             except StatusError as error:
                 if not is_webhook_down(error) or self._director.find_time_left_s(self._director.patience_s) <= 0:
                     raise
-            await asyncio.sleep(QUIET_S)
+            await unpatched.sleep(QUIET_S)
 
     async def _wait(self, call: Call) -> object:
         """Repeats a wait until its timeout is over on the clock of the run. The first error names the whole timeout."""

@@ -10,7 +10,6 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import partial
 from math import inf
-from time import monotonic
 
 from apiserver.explore.reporting.progress import Progress
 from apiserver.explore.results import FAILURES, WARNINGS, PlannedFault, Run
@@ -19,6 +18,7 @@ from apiserver.explore.running.checked_runs import ControlRun, FaultRun, Outcome
 from apiserver.explore.running.confirmation import Case, Role
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.runs import Subject
+from kvcluster.support.timing.unpatched import monotonic
 
 CONTROLS = 3
 """The controls for each checkpoint at which a run fails. The first one lasts as long as the failed run.

@@ -27,6 +27,7 @@ from apiserver.nodes.streaming.streams import Stream, run_while_reading
 from apiserver.protocols.upgrading import choose_protocol, reject_protocol, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_websocket
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing import unpatched
 
 CHANNELS = ("stdin", "stdout", "stderr", "error", "resize")
 """The streams in a WebSocket, in the order of their numbers."""
@@ -186,7 +187,7 @@ async def _read_output(output: asyncio.StreamReader, stream: Stream | None) -> N
     """Sends output to the client. Drops it if `stream` is None, and after the client has disconnected."""
     while data := await output.read(READ_BYTES):
         if stream is None or stream.disconnected.is_set():
-            await asyncio.sleep(DROP_S)
+            await unpatched.sleep(DROP_S)
         else:
             await stream.write(data)
 

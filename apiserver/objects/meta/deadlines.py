@@ -13,9 +13,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from math import inf
-from time import monotonic
 
 from apiserver.errors import StatusError, timeout
+from kvcluster.support.timing.unpatched import monotonic
 
 
 class Deadline:

@@ -11,7 +11,6 @@ Upstream: plugin/pkg/admission.
 
 from __future__ import annotations
 
-import asyncio
 import zlib
 from collections.abc import Awaitable, Callable, Mapping
 from functools import lru_cache, partial
@@ -20,6 +19,7 @@ from apiserver.config import TOLERATION_SECONDS
 from apiserver.objects.meta import NAME_ALPHABET, Object, parse_quantity
 from apiserver.objects.placement import MIRROR, objects_of_pod, topology_labels
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
+from kvcluster.support.timing import unpatched
 
 PODS = ("pods",)
 
@@ -38,7 +38,7 @@ ACCOUNT_RETRY_S = 0.1
 """As upstream, a pod waits about a second for the controller to create its default ServiceAccount, then is denied."""
 
 
-def service_account(sleep: Callable[[float], Awaitable[None]] = asyncio.sleep) -> Plugin:
+def service_account(sleep: Callable[[float], Awaitable[None]] = unpatched.sleep) -> Plugin:
     """Builds the ServiceAccount plugin, which does not change mirror pods.
 
     It waits up to a second for the default ServiceAccount, which a controller creates in each new namespace.

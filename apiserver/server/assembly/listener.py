@@ -25,6 +25,7 @@ from apiserver.server.assembly.initial_objects import ServerNetwork
 from apiserver.server.http import Pipeline, PipelineSwitch
 from kvcluster.support.process.listening import listen_tcp, serve_tcp
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
     from apiserver.server.assembly.tls import ApiServerTls
@@ -224,7 +225,7 @@ class Listener:
 
 async def _reload_certificates(tls: ApiServerTls) -> None:
     while True:
-        await asyncio.sleep(CERTIFICATE_CHECK_S)
+        await unpatched.sleep(CERTIFICATE_CHECK_S)
         error = tls.reload_if_changed()
         if error:
             log.warning("the serving certificate was not reloaded: %s", error)

@@ -12,7 +12,6 @@ from __future__ import annotations
 import glob
 import logging
 import sys
-import time
 from concurrent.futures import Future, ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
@@ -20,6 +19,7 @@ from typing import BinaryIO
 
 from apiserver.config import AUDIT_LOG_MB, AuditConfig
 from kvcluster.support.process.private_dir import hide_from_pods
+from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
@@ -88,7 +88,7 @@ class LogFile:
 
     def _rotate(self, path: Path) -> None:
         self._file.close()
-        stamp = datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f")
+        stamp = datetime.fromtimestamp(unpatched.time(), UTC).strftime("%Y-%m-%dT%H-%M-%S.%f")
         backup = path.with_name(f"{path.stem}-{stamp}{path.suffix}")
         hide_from_pods(backup)
         path.rename(backup)
@@ -96,7 +96,7 @@ class LogFile:
         old = sorted(
             path.parent.glob(f"{glob.escape(path.stem)}-{_STAMP_GLOB}{glob.escape(path.suffix)}"), reverse=True
         )
-        oldest_s = time.time() - self._config.max_age_days * DAY_S if self._config.max_age_days else 0.0
+        oldest_s = unpatched.time() - self._config.max_age_days * DAY_S if self._config.max_age_days else 0.0
         for number, old_file in enumerate(old):
             if old_file.stat().st_mtime < oldest_s or 0 < self._config.max_backups <= number:
                 old_file.unlink()

@@ -49,6 +49,7 @@ from apiserver.server.registry import (
 )
 from apiserver.server.storage import Stored
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timers import TimerClock
 
 log = logging.getLogger(__name__)
@@ -188,7 +189,7 @@ class CrdController:
                 await self._retry_later()
 
     async def _retry_later(self) -> None:
-        await asyncio.sleep(RETRY_S)
+        await unpatched.sleep(RETRY_S)
         self._changed.set()
 
     async def _reconcile(self) -> None:
@@ -335,11 +336,11 @@ class CrdController:
                 while resources:
                     if await self._delete_remaining(_storage_version(resources)):
                         break
-                    await asyncio.sleep(RETRY_S)
+                    await unpatched.sleep(RETRY_S)
                 return await self._update(name, as_change(self._remove_finalizer))
             except Exception:
                 log.exception("removing the objects of %s", name)
-                await asyncio.sleep(RETRY_S)
+                await unpatched.sleep(RETRY_S)
 
     async def _delete_remaining(self, resource: Resource) -> bool:
         if resource.stored not in {served.stored for served in self._registry.catalog.resources(resource.group)}:

@@ -21,6 +21,7 @@ from apiserver.server.registry import Allocator, Registry, Reservation
 from apiserver.server.storage import EncodedLines, Stored, WatchCache
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timers import TimerClock
 
 log = logging.getLogger(__name__)
@@ -145,7 +146,7 @@ class ConfigurationWatch:
                     await self._subscribe()
                 await self.refresh()
             except (StatusError, KvClusterError, OSError, TimeoutError):
-                await asyncio.sleep(RETRY_S)
+                await unpatched.sleep(RETRY_S)
                 self._is_changed = True
 
 

@@ -22,6 +22,7 @@ from apiserver.errors import StatusError
 from apiserver.objects.meta import DEADLINE, Object, encode, go_quote, parse_json
 from apiserver.server.admission import CallError
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session, tls_context
+from kvcluster.support.timing import unpatched
 
 MAX_RESPONSE_BYTES = 64 * 1024 * 1024
 """The maximum response size.
@@ -95,7 +96,7 @@ class WebhookClient:
                 for _ in range(MAX_RETRIES):
                     if response.retry_after_s is None:
                         break
-                    await asyncio.sleep(response.retry_after_s)
+                    await unpatched.sleep(response.retry_after_s)
                     response = await post()
         except TimeoutError:
             reason = "context deadline exceeded"

@@ -11,7 +11,6 @@ Durations are in real time, because the client is another process.
 from __future__ import annotations
 
 from contextlib import suppress
-from time import monotonic
 
 from apiserver.errors import StatusError
 from apiserver.features import using_features
@@ -21,6 +20,7 @@ from apiserver.server.fault_injection.streams import WatchBody
 from apiserver.server.fault_injection.watches import WatchFaults
 from apiserver.server.http import Request, Response, Serve
 from apiserver.server.registry import Registry, Write, as_change
+from kvcluster.support.timing.unpatched import monotonic
 
 ROUTINE_RESOURCES = ("events", "leases")
 """The resources that clients write even when they are idle."""

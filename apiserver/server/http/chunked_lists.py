@@ -11,13 +11,13 @@ Upstream: the feature gates StreamingCollectionEncodingToJSON and StreamingColle
 
 from __future__ import annotations
 
-import asyncio
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
 from typing import NamedTuple, Protocol
 
 from apiserver.objects.meta import offload
 from apiserver.server.storage import EncodedLines, SharedChunks, Stored, end_of_chunk
+from kvcluster.support.timing import unpatched
 
 CHUNKED_LIST_BYTES = 1024 * 1024
 """The size of the stored objects above which a list is sent in chunks.
@@ -104,5 +104,5 @@ class CompressedList(ChunkedList):
             if compressed:
                 yield EncodedLines(0, compressed, 1)
             else:
-                await asyncio.sleep(0)  # as the writing of a chunk does, so that other requests are served
+                await unpatched.sleep(0)  # as the writing of a chunk does, so that other requests are served
         yield EncodedLines(0, compressor.flush(), 1)

@@ -35,6 +35,7 @@ from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.timeouts import RequestTimeout
 from apiserver.server.storage import EncodedLines
 from kvcluster.support.process.listening import acknowledged_bytes
+from kvcluster.support.timing import unpatched
 
 LINGER_S = 10.0
 LINGER_BYTES = 4 * 1024 * 1024
@@ -250,7 +251,7 @@ class Exchange:
                 await self._write(head)
                 for offset in range(0, size, CHUNK_BYTES):
                     await self._write(memoryview(response.body)[offset : offset + CHUNK_BYTES])
-                    await asyncio.sleep(0)
+                    await unpatched.sleep(0)
             return (self._content.is_eof() or await self._drain_body()) and keep_alive
         except OSError:
             return False  # the client disconnected
@@ -319,7 +320,7 @@ class Exchange:
                     connection.expires_s = loop.time() + REQUEST_TIMEOUT_S  # for this chunk
                 if lines.data:
                     await self._write(*(_chunk(lines.data) if is_chunked else (lines.data,)))
-                    await asyncio.sleep(0)
+                    await unpatched.sleep(0)
             transport = connection.transport
             if transport is not None:
                 self.lift_deadline()

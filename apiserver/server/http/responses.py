@@ -77,6 +77,7 @@ from apiserver.server.storage import (
 )
 from kvcluster.errors import EtcdError
 from kvcluster.support.errors import KvClusterError
+from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
@@ -415,7 +416,7 @@ class Responder:
             end = end_of_chunk(items, start, SLOW_CHUNK_BYTES)
             size += len(await encode_batch(items[start:end]))
             start = end
-            await asyncio.sleep(0)
+            await unpatched.sleep(0)
         api_version, kind = (
             (resource.api_version, resource.list_kind) if is_full_object else (META_VERSION, PARTIAL_LIST)
         )
@@ -494,7 +495,7 @@ async def encode_messages(resource: Resource, items: Sequence[Stored]) -> None:
     for start in range(0, len(items) - ENCODE_BATCH_SIZE, ENCODE_BATCH_SIZE):
         for stored in items[start : start + ENCODE_BATCH_SIZE]:
             protobuf_message(resource, stored)
-        await asyncio.sleep(0)
+        await unpatched.sleep(0)
 
 
 # Objects that are not stored ------------------------------------------------------------------------------------------

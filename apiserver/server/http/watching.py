@@ -50,6 +50,7 @@ from apiserver.server.storage import (
     end_of_chunk,
     join_lines,
 )
+from kvcluster.support.timing import unpatched
 
 MIN_TIMEOUT_S, MAX_TIMEOUT_S = 1800, 86_400
 """The default of kube-apiserver's --min-request-timeout, and our cap on timeoutSeconds.
@@ -167,7 +168,7 @@ class WatchBodyStream:
         is_sent = False
         while not is_sent:
             await self._sink.drain()
-            await asyncio.sleep(0)
+            await unpatched.sleep(0)
             is_sent = self.subscriber.send_backlog(self._sink.deliver)
         self._backlog_task = None
         self.subscriber.attach(self._sink.deliver, self._finish)

@@ -5,13 +5,13 @@ This applies to every resource whose objects have a TTL: the oldest objects abov
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from operator import attrgetter
 
 from apiserver.server.registry.registry import Registry
 from kvcluster.client import Client, DeleteOp
 from kvcluster.support.errors import KvClusterError
+from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +40,7 @@ async def delete_oldest(registry: Registry, kv: Client, limit: int) -> None:
 async def enforce_limit_periodically(registry: Registry, kv: Client, limit: int) -> None:
     """Enforces the limit periodically until cancelled. Retries if the store is unreachable."""
     while True:
-        await asyncio.sleep(CHECK_S)
+        await unpatched.sleep(CHECK_S)
         try:
             await delete_oldest(registry, kv, limit)
         except (KvClusterError, OSError, TimeoutError) as error:

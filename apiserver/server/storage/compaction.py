@@ -10,13 +10,13 @@ Upstream: apiserver/pkg/storage/etcd3/compact.go.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 
 from kvcluster.client import Client, Compare, PutOp, RangeOp, RangeResult
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.free_memory import return_free_memory
+from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +51,7 @@ async def compact_periodically(
     kv: Client,
     interval_s: float,
     on_compact: Callable[[int], object],
-    sleep: Callable[[float], Awaitable[object]] = asyncio.sleep,
+    sleep: Callable[[float], Awaitable[object]] = unpatched.sleep,
 ) -> None:
     """Compacts periodically until cancelled. If the store is unreachable, retries after an interval.
 

@@ -19,7 +19,6 @@ Upstream: apiserver/pkg/storage/cacher, which has a few fixed indexes, such as t
 
 from __future__ import annotations
 
-import asyncio
 import heapq
 from bisect import bisect_left, insort
 from collections import deque
@@ -32,6 +31,7 @@ from sortedcontainers import SortedList
 
 from apiserver.server.storage.changes import CacheEvent
 from apiserver.server.storage.stored import Stored
+from kvcluster.support.timing import unpatched
 
 MAX_VALUES = 64
 """The maximum number of labels under which an object is indexed.
@@ -235,7 +235,7 @@ class Indexes:
             while (index := self._find_or_create(term.indexer)) is not None and index.next_key is not None:
                 self._add_objects(index)
                 if index.next_key is not None:
-                    await asyncio.sleep(0)
+                    await unpatched.sleep(0)
 
     def _add_objects(self, index: _Index) -> None:
         """Adds the next STEP_BYTES of objects to an index."""
@@ -262,7 +262,7 @@ class Indexes:
                 left_bytes -= change.read_bytes
                 if left_bytes <= 0:
                     left_bytes = STEP_BYTES
-                    await asyncio.sleep(0)
+                    await unpatched.sleep(0)
 
     def _find_uncovered_change(self, index: _Index, after: int) -> CacheEvent | None:
         """Returns the newest change after a revision that an index does not cover."""

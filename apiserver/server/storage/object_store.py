@@ -39,6 +39,7 @@ from kvcluster.errors import (
     RequestTimeoutError,
     StoppedError,
 )
+from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import backoff_s
 
 T = TypeVar("T")
@@ -301,7 +302,7 @@ async def _retry(attempt: Callable[[], Awaitable[T]], first: Exception) -> T:
     failures, last = 0, first
     while loop.time() < deadline_s:
         failures += 1
-        await asyncio.sleep(backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S))
+        await unpatched.sleep(backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S))
         try:
             return await attempt()
         except UNCERTAIN_ERRORS as error:

@@ -30,6 +30,7 @@ from kvcluster.errors import CompactedError
 from kvcluster.support.encoding.packed import GroupCompressor, Packed
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
@@ -163,7 +164,7 @@ class StoreWatch:
                 log.exception("watching the store")
             self._reset()
             if self.generation == generation:  # the watch could not even be opened
-                await asyncio.sleep(RETRY_S)
+                await unpatched.sleep(RETRY_S)
 
     async def _watch(self) -> None:
         # A store in this process has this package's version.

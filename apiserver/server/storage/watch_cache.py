@@ -55,6 +55,7 @@ from apiserver.server.storage.watches import (
 from kvcluster.client import Event, KeyValue, prefix_end
 from kvcluster.errors import CompactedError
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing import unpatched
 
 WAIT_S = 3.0
 """The timeout of a read for a revision that the store has not reached.
@@ -416,7 +417,7 @@ class WatchCache:
                 if not is_snapshot:  # the cache may change from now on
                     candidates = iter(list(candidates))
                     is_snapshot = True
-                await asyncio.sleep(0)
+                await unpatched.sleep(0)
         return Page(items, revision)
 
     def changes_after(self, revision: int) -> list[CacheEvent] | None:
@@ -502,7 +503,7 @@ class WatchCache:
                 left_bytes -= change.read_bytes
                 if left_bytes <= 0:
                     left_bytes = indexes.STEP_BYTES
-                    await asyncio.sleep(0)
+                    await unpatched.sleep(0)
             self._check_history(position)
 
         group = self.watches.join(key, accepts, render, terms)

@@ -10,9 +10,10 @@ import mmap
 import os
 import shutil
 import subprocess
-import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
+
+from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
@@ -35,7 +36,7 @@ class FasterClock(NamedTuple):
         """Returns the variables that make a process start at the cluster's time, `now_s`, and continue at this rate."""
         return {
             "LD_PRELOAD": ":".join(filter(None, (env.get("LD_PRELOAD"), self.libfaketime))),
-            "FAKETIME": f"{round(now_s - time.time()):+d} x{self.rate:g}",
+            "FAKETIME": f"{round(now_s - unpatched.time()):+d} x{self.rate:g}",
             "FAKETIME_DONT_RESET": "1",  # children continue the clock of their parent
         }
 

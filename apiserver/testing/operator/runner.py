@@ -22,6 +22,7 @@ from apiserver.testing.operator.supervisor import LOG_LINES, Command, Habits, Su
 from kvcluster.support.process.loop_thread import AsyncFacade, SyncFacade, blocking
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.terminal import sanitize
+from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
@@ -161,7 +162,7 @@ class OperatorRunner:
                 # If the test is in no call, there is nothing to interrupt, and the next sample tries again.
                 if error is not None and self._interrupt(error):
                     self._is_exit_reported = True
-            await asyncio.sleep(POLL_S)
+            await unpatched.sleep(POLL_S)
 
     async def _find_exit(self) -> AssertionError | None:
         """Returns the error for the test if the operator has exited by itself, and otherwise None."""

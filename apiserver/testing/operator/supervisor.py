@@ -7,7 +7,7 @@ import itertools
 import os
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from time import monotonic, thread_time
+from time import thread_time
 from typing import TYPE_CHECKING, NamedTuple
 
 from apiserver.client import Object
@@ -21,6 +21,7 @@ from apiserver.testing.operator.pod.process import OperatorProcess, read_all_lin
 from apiserver.testing.operator.writes import ChangeFilter, is_write
 from kvcluster.support.security.pki import PrivateKey, make_kubeconfig_key
 from kvcluster.support.terminal import sanitize
+from kvcluster.support.timing.unpatched import monotonic
 
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster

@@ -6,8 +6,6 @@ of other users.
 
 from __future__ import annotations
 
-import asyncio
-import time
 from collections import defaultdict
 from collections.abc import Collection
 from contextlib import suppress
@@ -16,6 +14,7 @@ from typing import NamedTuple
 from apiserver.client import Client, Object, ResourceName, ServedResource, discover, is_deleting
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.testing.real.run import NAMESPACES, RUN_LABEL, Created, Inventory, Scope
+from kvcluster.support.timing import unpatched
 
 CLEANUP_S = 120.0
 """How long to wait until the objects are gone. Those that remain are named in an error.
@@ -79,7 +78,7 @@ async def delete_created(
         else:
             remaining[obj] = ""
 
-    start_s = time.monotonic()
+    start_s = unpatched.monotonic()
     delay_s = POLL_S
     while remaining:
         for obj in list(remaining):
@@ -96,13 +95,13 @@ async def delete_created(
         if not remaining:
             return
 
-        elapsed_s = time.monotonic() - start_s
+        elapsed_s = unpatched.monotonic() - start_s
         if elapsed_s > CLEANUP_S:
             reasons = "".join(f"\n  {obj}: {reason}" for obj, reason in remaining.items())
             raise TimeoutError(f"these objects remain in the real cluster after {CLEANUP_S:g} s:{reasons}")
         if elapsed_s > FINALIZER_GRACE_S:
             await _remove_finalizers(client, inventory.list_objects())
-        await asyncio.sleep(delay_s)
+        await unpatched.sleep(delay_s)
         delay_s = min(2 * delay_s, MAX_POLL_S)
 
 

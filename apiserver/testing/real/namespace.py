@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -19,6 +18,7 @@ from apiserver.testing.sync import LocalCluster
 from kvcluster.support.kubeconfig import ContextDocument
 from kvcluster.support.process.loop_thread import blocking
 from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.timing import unpatched
 
 LABELS = {"app.kubernetes.io/managed-by": "kvcluster"}
 """The labels of a test's namespace, in addition to that of the run."""
@@ -109,7 +109,7 @@ class RealNamespace:
         return copy.deepcopy(dict(self._kubeconfig))
 
     def now_s(self) -> float:
-        return time.time()
+        return unpatched.time()
 
     def end_faults(self) -> None:
         """Does nothing. A fixture may call `kube.end_faults()` after each test, which must not skip those tests."""

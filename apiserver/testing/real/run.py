@@ -6,7 +6,6 @@ last one deletes it. The process that has started the workers deletes what they 
 
 from __future__ import annotations
 
-import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing
@@ -15,6 +14,7 @@ from typing import Any, NamedTuple, NoReturn
 
 from apiserver.client import Object, ResourceName
 from kvcluster.support.process.file_locks import acquire_lock_file
+from kvcluster.support.timing import unpatched
 
 RUN_LABEL = "pytest.kvcluster/run"
 """The label of every object that the tests create. Its value is the ID of the run."""
@@ -93,7 +93,7 @@ class Inventory:
                 unlock = acquire_lock_file(self._directory / "lock")
                 break
             except BlockingIOError:
-                await asyncio.sleep(LOCK_POLL_S)
+                await unpatched.sleep(LOCK_POLL_S)
         try:
             yield
         finally:

@@ -47,6 +47,7 @@ from kvcluster.links import Links
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.reprs import format_repr
+from kvcluster.support.timing import unpatched
 
 READY_S = 20.0
 """The default timeout of a start. It covers imports and several elections on a busy host; a large WAL may need more."""
@@ -509,7 +510,7 @@ class ProcessCluster:
                         followers = sum(other.leader == row.id for other in rows)
                         if row.is_leader and row.name not in ignored and followers >= needed:
                             return row.name
-                    await asyncio.sleep(POLL_S)
+                    await unpatched.sleep(POLL_S)
         except TimeoutError:
             raise ClusterError(f"no leader with a quorum after {self._ready_s:g} s: see kvcluster status") from None
 

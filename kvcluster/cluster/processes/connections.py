@@ -10,6 +10,7 @@ from kvcluster.cluster.processes.signals import POLL_S, is_running
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, is_paused
 from kvcluster.cluster.status.members import AUTH_ERRORS, client_tls, query_members
 from kvcluster.errors import AuthFailedError, ConfigError, KvClusterError
+from kvcluster.support.timing import unpatched
 
 CONNECT_S = 20.0
 """The timeout for connecting and logging in, which needs a leader.
@@ -44,7 +45,7 @@ async def connect_as_admin(members: Sequence[MemberProcess], credentials: tuple[
                 except (AuthFailedError, ClusterError, ConfigError):
                     raise
                 except (KvClusterError, TimeoutError):  # during an election, for example
-                    await asyncio.sleep(POLL_S)
+                    await unpatched.sleep(POLL_S)
     except TimeoutError:
         problem = "no quorum confirmed the login" if login[0] else "no member responded"
         raise ClusterError(f"{problem} within {CONNECT_S:g} s: see kvcluster status") from None

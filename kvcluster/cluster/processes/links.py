@@ -17,6 +17,7 @@ from kvcluster.cluster.processes.signals import is_running, send
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir
 from kvcluster.links import Links
 from kvcluster.support.process.private_dir import write_private_file
+from kvcluster.support.timing import unpatched
 
 APPLY_TIMEOUT_S = 10.0
 """A proxy that runs applies faults at once, so this only detects one that hangs, even on a busy host."""
@@ -31,7 +32,7 @@ async def wait_applied(directory: StateDir, proxy: MemberProcess) -> None:
             while directory.wanted_links_file.exists():
                 if not is_running(proxy):
                     raise build_process_error(proxy, "has exited")
-                await asyncio.sleep(POLL_S)
+                await unpatched.sleep(POLL_S)
     except TimeoutError:
         raise build_process_error(proxy, "does not respond") from None
 

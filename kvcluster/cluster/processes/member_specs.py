@@ -6,9 +6,7 @@ previous ports.
 
 from __future__ import annotations
 
-import asyncio
 import shutil
-import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
@@ -30,6 +28,7 @@ from kvcluster.cluster.processes.state import ClusterError, MemberProcess, State
 from kvcluster.config import ServerConfig
 from kvcluster.support.process.listening import listen_tcp
 from kvcluster.support.process.user_files import read_file
+from kvcluster.support.timing import unpatched
 
 RESERVED_FLAGS = (
     *("name", "data-dir", "initial-cluster", "initial-cluster-state", "listen-client-urls", "advertise-client-urls"),
@@ -225,15 +224,15 @@ class MemberPlanner:
         """
         urls = [urlsplit(url) for spec in specs for url in (*spec.client_urls, spec.peer_url)]
         hint = f"the cluster in {self.data_dir} needs it. Is it already running?"
-        deadline_s = time.monotonic() + PORT_RELEASE_TIMEOUT_S
+        deadline_s = unpatched.monotonic() + PORT_RELEASE_TIMEOUT_S
         while True:
             try:
                 self._find_ports([url.port for url in urls if url.port], hint)
                 return
             except ClusterError:
-                if time.monotonic() > deadline_s:
+                if unpatched.monotonic() > deadline_s:
                     raise
-                await asyncio.sleep(POLL_S)
+                await unpatched.sleep(POLL_S)
 
     def _find_ports(self, wanted: Sequence[int], hint: str = "choose others with --base-port") -> list[int]:
         """Checks that the ports are free, and picks a free port for each 0. Raises ClusterError, with `hint`, if one is

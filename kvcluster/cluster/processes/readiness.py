@@ -14,6 +14,7 @@ from kvcluster.cluster.status.members import AUTH_ERRORS, QUERY_TIMEOUT_S, clien
 from kvcluster.config import find_socket_path
 from kvcluster.errors import KvClusterError, NoLeaderError
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing import unpatched
 
 PROBE_INTERVAL_S = 0.01
 """The poll interval for a member that is starting. Every start takes up to this much longer."""
@@ -92,7 +93,7 @@ async def _until_ready(member: MemberProcess, last_errors: dict[str, str]) -> No
             return
         except (OSError, KvClusterError) as error:
             last_errors[member.name] = str(error) or type(error).__name__
-            await asyncio.sleep(PROBE_INTERVAL_S)
+            await unpatched.sleep(PROBE_INTERVAL_S)
 
 
 async def _check_ready(member: MemberProcess) -> None:
@@ -122,7 +123,7 @@ async def wait_for_known_leader(member: MemberProcess) -> None:
         (row,) = await query_members([member])
         if row.leader:
             return
-        await asyncio.sleep(POLL_S)
+        await unpatched.sleep(POLL_S)
 
 
 async def wait_while_learner(member: MemberProcess) -> None:
@@ -131,7 +132,7 @@ async def wait_while_learner(member: MemberProcess) -> None:
         (row,) = await query_members([member])
         if row.state != "learner":
             return
-        await asyncio.sleep(POLL_S)
+        await unpatched.sleep(POLL_S)
 
 
 async def _until_serving(member: MemberProcess) -> None:
@@ -146,4 +147,4 @@ async def _until_serving(member: MemberProcess) -> None:
             writer.close()
             return
         except OSError:
-            await asyncio.sleep(PROBE_INTERVAL_S)
+            await unpatched.sleep(PROBE_INTERVAL_S)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import signal
-import time
 from collections.abc import Sequence
 
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir, is_alive
+from kvcluster.support.timing import unpatched
 
 GRACE_S = 3.0
 """A member exits within two seconds of SIGTERM (server/server.py). After this time it gets SIGKILL."""
@@ -53,11 +52,11 @@ async def kill_processes(processes: Sequence[MemberProcess]) -> None:
 
 async def _wait_exited(processes: Sequence[MemberProcess], timeout_s: float) -> bool:
     """Returns whether all processes exit within the timeout. It polls, because only a parent is notified of an exit."""
-    deadline_s = time.monotonic() + timeout_s
+    deadline_s = unpatched.monotonic() + timeout_s
     while any(map(is_running, processes)):
-        if time.monotonic() > deadline_s:
+        if unpatched.monotonic() > deadline_s:
             return False
-        await asyncio.sleep(POLL_S)
+        await unpatched.sleep(POLL_S)
     return True
 
 

@@ -11,6 +11,7 @@ paced_tls       backpressure for TLS connections
 private_dir     files and directories that only this user may read, and the paths that pods must not see
 file_locks      locks that are released when their process exits
 user_files      reading user-supplied paths without blocking
+fake_files      detects pyfakefs
 gc_tuning       tuning of Python's garbage collector
 free_memory     returning free memory to the operating system
 """

@@ -24,7 +24,9 @@ from typing import Any, Concatenate, ParamSpec, Protocol, Self, TypeVar, overloa
 
 from kvcluster.support.configuration.argument_types import check_types
 from kvcluster.support.configuration.arguments import check_call
+from kvcluster.support.process.fake_files import check_real_files
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing import unpatched
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -49,9 +51,7 @@ class LoopThread:
         loop_factory: Creates the event loop.
     """
 
-    def __init__(
-        self, name: str, loop_factory: Callable[[], asyncio.AbstractEventLoop] = asyncio.new_event_loop
-    ) -> None:
+    def __init__(self, name: str, loop_factory: Callable[[], asyncio.AbstractEventLoop] = unpatched.EventLoop) -> None:
         self.name = name
         self._loop_factory = loop_factory
         self._thread: threading.Thread | None = None
@@ -225,11 +225,13 @@ class SyncFacade(LoopCaller):
                 self._thread.stop()
 
     def _check_not_started(self) -> None:
+        check_real_files()
         if self._thread.loop is not None:
             raise RuntimeError(f"{self._thread.name} can be started only once; create another one")
 
     def _check_started(self) -> None:
-        """Raises RuntimeError before `start`, after `stop` and in a forked process."""
+        """Raises RuntimeError before `start`, after `stop`, in a forked process, and while pyfakefs is active."""
+        check_real_files()
         if self._thread.loop is None:
             raise RuntimeError(f"{self._thread.name} is not started; use `with` or `start()`")
         self._thread.start()

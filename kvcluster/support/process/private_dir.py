@@ -21,7 +21,6 @@ import stat
 import subprocess
 import sys
 import tempfile
-import time
 import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -29,6 +28,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from kvcluster.support.process.file_locks import HAS_FLOCK, flock
+from kvcluster.support.timing import unpatched
 
 PARENT = "kvcluster-{}~"
 """The parent of all temporary directories of a user.
@@ -82,7 +82,10 @@ def private_paths() -> list[str]:
     for entry in os.scandir(directory / _LIST) if (directory / _LIST).exists() else ():
         with suppress(OSError):  # another process has removed it
             path = os.readlink(entry)
-            if os.path.lexists(path) or entry.stat(follow_symlinks=False).st_mtime > time.time() - MISSING_PATH_TTL_S:
+            if (
+                os.path.lexists(path)
+                or entry.stat(follow_symlinks=False).st_mtime > unpatched.time() - MISSING_PATH_TTL_S
+            ):
                 paths.append(path)
             else:
                 os.unlink(entry)
@@ -270,7 +273,7 @@ def is_locked(path: Path) -> bool:
 def _remove_abandoned(path: Path) -> None:
     """Removes a file or directory if the process that created it was killed."""
     try:
-        if time.time() - path.stat().st_mtime > MIN_AGE_S and (lock := try_lock(path)) is not None:
+        if unpatched.time() - path.stat().st_mtime > MIN_AGE_S and (lock := try_lock(path)) is not None:
             try:
                 remove_dir(path) if path.is_dir() else path.unlink()
             finally:

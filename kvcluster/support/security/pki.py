@@ -29,6 +29,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from kvcluster.support.process.private_dir import open_private_file, write_private_file
 from kvcluster.support.process.user_files import read_file
+from kvcluster.support.timing import unpatched
 
 CA_DAYS = 3650
 """Ten years, as with kubeadm. After them, every certificate of the cluster must be replaced."""
@@ -153,7 +154,7 @@ def _sign(
 
 
 def _builder(subject: x509.Name, issuer: x509.Name, public_key: Any, seconds: float) -> x509.CertificateBuilder:
-    now = datetime.datetime.now(datetime.UTC)
+    now = datetime.datetime.fromtimestamp(unpatched.time(), datetime.UTC)
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -215,7 +216,7 @@ def is_valid_for(pair: KeyPair, names: Sequence[str]) -> bool:
     """Returns whether a serving certificate is valid for all these names and for 30 more days. Raises PkiError."""
     certificate, _ = load_pair(pair)
     known = _find_sans(certificate) or ()
-    in_a_month = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=30)
+    in_a_month = datetime.datetime.fromtimestamp(unpatched.time(), datetime.UTC) + datetime.timedelta(days=30)
     return certificate.not_valid_after_utc > in_a_month and all(_general_name(name) in known for name in names)
 
 

@@ -4,5 +4,6 @@ clock            injectable clocks, and exponential backoff
 timers           clocks with timers, for asyncio
 timeouts         a timeout that does not count stalls of this process
 virtual_clock    a clock that tests control
+unpatched        the system's clocks and asyncio.sleep, out of the reach of a test's mocks
 histogram        latency histograms, for metrics
 """

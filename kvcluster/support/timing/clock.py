@@ -7,8 +7,9 @@ Upstream: k8s.io/utils/clock.
 
 from __future__ import annotations
 
-import time
 from typing import Protocol
+
+from kvcluster.support.timing import unpatched
 
 
 def backoff_s(failures: int, first_s: float, last_s: float) -> float:
@@ -33,8 +34,8 @@ class SystemClock:
 
     def now_s(self) -> float:
         """Returns the wall-clock time, in seconds since the epoch."""
-        return time.time()
+        return unpatched.time()
 
     def monotonic_s(self) -> float:
         """Returns the monotonic time in seconds. Only differences are meaningful."""
-        return time.monotonic()
+        return unpatched.monotonic()

@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Protocol
 
+from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import Clock, SystemClock
 
 
@@ -61,4 +62,4 @@ class LoopClock(SystemClock):
 
     async def sleep(self, delay_s: float) -> None:
         """Waits for `delay_s` seconds."""
-        await asyncio.sleep(delay_s)
+        await unpatched.sleep(delay_s)

@@ -27,10 +27,11 @@ import asyncio
 import heapq
 import math
 import selectors
-import time
 from collections.abc import Callable
 from contextvars import copy_context
 from typing import Any, Literal, NamedTuple, Protocol
+
+from kvcluster.support.timing import unpatched
 
 TimeMode = Literal["real", "manual", "auto"]
 TIME_MODES = ("real", "manual", "auto")
@@ -55,7 +56,7 @@ MAX_TIMESTAMP_S = 253_402_300_799.0
 """The end of the year 9999, in seconds since the epoch: Kubernetes' timestamps have four digits for the year."""
 
 
-class _Loop(asyncio.SelectorEventLoop):
+class _Loop(unpatched.EventLoop):
     """An event loop that calls `when_idle` when no callback is ready and no socket has data.
 
     Attributes:
@@ -162,7 +163,7 @@ class _Timers:
 
     async def sleep(self, delay_s: float) -> None:
         if delay_s <= 0:
-            await asyncio.sleep(0)
+            await unpatched.sleep(0)
             return
         woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         timer = self.call_later(delay_s, _wake, woken)
@@ -211,7 +212,7 @@ class VirtualClock(_Timers):
         self._loop: _Loop | None = None
         self._follows_real_time = mode != "manual"
         self._max_skip_s = {"real": 0.0, "manual": SHORT_S, "auto": float("inf")}[mode]
-        self._epoch_s = time.time() if start_s is None else start_s
+        self._epoch_s = unpatched.time() if start_s is None else start_s
         self._skipped_s = 0.0
         self._began_s = 0.0
         self._rate = 1.0
@@ -253,11 +254,11 @@ class VirtualClock(_Timers):
 
     def read(self) -> ClockReading:
         """Returns the time, for `rewind`."""
-        return ClockReading(self.now_s(), time.time())
+        return ClockReading(self.now_s(), unpatched.time())
 
     def rewind(self, reading: ClockReading) -> None:
         """Undoes all advances and skips since a reading. Timers keep their delays, as when a system clock is set."""
-        passed_s = time.time() - reading.system_s if self._follows_real_time else 0.0
+        passed_s = unpatched.time() - reading.system_s if self._follows_real_time else 0.0
         self._epoch_s = reading.now_s + passed_s - self.monotonic_s()
 
     def push(self, heap: _Heap, delay_s: float, timer: _Timer) -> None:

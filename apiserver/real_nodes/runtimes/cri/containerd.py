@@ -28,6 +28,7 @@ from apiserver.real_nodes.runtimes.node_network import (
 )
 from apiserver.real_nodes.runtimes.requirements import find_busybox, find_cni_plugin_dir, search_path
 from kvcluster.support.process.private_dir import hide_from_pods
+from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
@@ -164,7 +165,7 @@ class Containerd:
             if not self._node.is_running:
                 return
             log.warning("containerd exited with code %s and will be restarted: %s", code, self._last_log_line())
-            await asyncio.sleep(RESTART_S)
+            await unpatched.sleep(RESTART_S)
             with contextlib.suppress(RuntimeFailure):
                 running = await self._run(proxy)
 

@@ -43,6 +43,7 @@ from kvcluster import pb
 from kvcluster.client import Channel, open_channel, parse_endpoints
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.private_dir import remove_dir
+from kvcluster.support.timing import unpatched
 
 POLL_S = 1.0
 """The polling interval if the runtime sends no events.
@@ -171,7 +172,7 @@ class CriRuntime:
                     return
                 if _SHIM_GONE not in failure.message or delay_s is None:
                     raise
-            await asyncio.sleep(delay_s)
+            await unpatched.sleep(delay_s)
 
     async def version(self) -> tuple[str, str]:
         response = await self._call("Version", pb.CriId(), pb.CriVersion)
@@ -208,7 +209,7 @@ class CriRuntime:
                     await self._woken.wait()
                 self._woken.clear()
                 delays_s = iter(DELAYS_AFTER_EVENT_S)
-                await asyncio.sleep(next(delays_s))
+                await unpatched.sleep(next(delays_s))
             with contextlib.suppress(RuntimeFailure):  # the kubelet reports an unresponsive runtime
                 await self._poll()
 

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from apiserver.nodes.runtime import Limits, RuntimeFailure
 from apiserver.real_nodes.runtimes.node_network.bare_node import BareNode
 from apiserver.real_nodes.runtimes.node_network.namespace import NodeNamespace
+from kvcluster.support.timing import unpatched
 
 CHECK_S = 1.0
 """The polling interval.
@@ -64,7 +65,7 @@ class MemoryLimits:
 
     async def _poll_loop(self) -> None:
         while self._limits:
-            await asyncio.sleep(CHECK_S)
+            await unpatched.sleep(CHECK_S)
             with suppress(OSError, RuntimeFailure):  # the node or the runtime does not respond
                 await self._check_once()
         self._task = None

@@ -51,6 +51,7 @@ from apiserver.testing.operator.pod.volumes import Mount, PodVolumes
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.socket_probe import Address, SocketProbe, open_diagnostics
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
@@ -336,7 +337,7 @@ class OperatorPod:
     async def _await_webhooks(self, services: PodServices) -> None:
         interval_s = WEBHOOK_POLL_S
         while self.webhook_problem:
-            await asyncio.sleep(interval_s)
+            await unpatched.sleep(interval_s)
             interval_s *= WEBHOOK_BACKOFF
             self.webhook_problem = await services.find_webhook_problem()
 

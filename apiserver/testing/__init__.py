@@ -8,6 +8,8 @@ real/             the real backend: a namespace of a real cluster
 access            what applications may use of a LocalCluster besides its public methods
 applied           the objects of the argument `apply`, which the clusters of a process share
 client_files      the kubeconfig and kubectl's cache of a fake cluster
+client_defaults   redirects the defaults of client libraries inside `env`
+connection_guard  blocks connections to the user's own clusters inside `env`
 session           restores the cluster of `kube_session` after each test
 fixture           the logic of the pytest fixtures `kube` and `kube_session`
 test_api          the methods of LocalCluster over HTTP, for tests in other languages

@@ -17,7 +17,6 @@ A new command is a method of `ObjectCommands`, and one line here. The awaitable 
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Coroutine, Iterator, MutableMapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -27,21 +26,15 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, overload
 from apiserver.client import Client, Object
 from apiserver.cluster.kubeconfig import IN_CLUSTER_VARIABLES
 from apiserver.testing.backend import AsyncKubeCluster, Backend
+from apiserver.testing.client_defaults import list_default_kubeconfigs, list_default_servers, redirecting_defaults
+from apiserver.testing.connection_guard import forbidding_connections, list_user_servers
 from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.states import Until
 from kvcluster.support.faults.handles import check_faults_and_stop
+from kvcluster.support.kubeconfig import list_servers
 from kvcluster.support.process.loop_thread import AsyncFacade, Effect, LoopCaller, SyncFacade, blocking
 from kvcluster.support.reprs import format_repr
 
-READ_AT_IMPORT = (
-    "kubernetes.config",
-    "kubernetes.config.kube_config",
-    "kubernetes.aio.config",
-    "kubernetes.aio.config.kube_config",
-    "kubernetes_asyncio.config",
-    "kubernetes_asyncio.config.kube_config",
-)
-"""Client modules that read KUBECONFIG at import time, and would otherwise keep using the user's own cluster."""
 OBJECTS = "backend.objects"
 """The path from the AsyncKubeCluster to its ObjectCommands."""
 
@@ -155,6 +148,11 @@ class KubeCluster(SyncFacade):
         the in-cluster variables, which would lead clients to another cluster if this process runs in a pod. It sets
         KUBECACHEDIR too, so that kubectl keeps a separate cache for this cluster.
 
+        The defaults that the Python client libraries keep name this cluster too, even if `load_kube_config()` was called
+        before the block. A client object that was built before the block cannot be redirected: if it opens a connection to
+        a cluster of your own kubeconfig, it gets a RuntimeError. A connection that is already open is not covered
+        (docs/testing.md). The end of the block restores everything.
+
         Args:
             service_account: An existing ServiceAccount, as "NAMESPACE/NAME". Clients then use its token and its
                 namespace, so an operator runs with its own RBAC rules. `kubeconfig_path`, `kubeconfig()`, `client()` and
@@ -179,6 +177,11 @@ class KubeCluster(SyncFacade):
                 undo.callback(setattr, cluster, "account_kubeconfig_path", outer_file)
                 cluster.account_kubeconfig_path = file
 
+            # Libraries keep defaults, and the code under test may keep clients. Both may name the user's own cluster.
+            servers = [*list_user_servers(list_default_kubeconfigs()), *list_default_servers()]
+            undo.enter_context(forbidding_connections(servers, under_test=[self.url, *list_servers(file)]))
+            undo.enter_context(redirecting_defaults(file, self._thread.run))
+
             # Some clients try the in-cluster configuration first, and would never read KUBECONFIG.
             for name in IN_CLUSTER_VARIABLES:
                 undo.enter_context(_override(os.environ, name, None))
@@ -187,11 +190,6 @@ class KubeCluster(SyncFacade):
             # kubectl would keep the discovery documents in the home directory, where they outlive the cluster.
             cache = cluster.backend.kubeconfig_path.with_name("kubectl-cache")
             undo.enter_context(_override(os.environ, "KUBECACHEDIR", str(cache)))
-
-            for name in READ_AT_IMPORT:
-                module = sys.modules.get(name)
-                if module is not None:
-                    undo.enter_context(_override(vars(module), "KUBE_CONFIG_DEFAULT_LOCATION", str(file)))
             yield file
 
     def client(self, *, user_agent: str = "") -> Client:

@@ -20,7 +20,10 @@ import json
 import os
 import ssl
 import subprocess
+from collections.abc import Sequence
+from functools import lru_cache
 from pathlib import Path
+from stat import S_ISREG
 from typing import Any, NamedTuple
 
 from kvcluster.support.process.private_dir import hide_from_pods
@@ -32,6 +35,8 @@ PLUGIN_TIMEOUT_S = 60.0
 
 It allows for a login at an identity provider. After it, loading fails with KubeconfigError.
 """
+MAX_LISTED_FILES = 16
+"""The results of `list_servers` that are kept, so that not every test parses the user's files. Others are read again."""
 
 
 class KubeconfigError(Exception):
@@ -123,6 +128,29 @@ def find_context(context: str) -> Path:
         if file.is_file() and context in _list_names(_read(file), "contexts"):
             return file
     raise KubeconfigError(f"{names}: no context named {context!r}")
+
+
+def list_servers(file: Path) -> Sequence[str]:
+    """Returns the URLs of all servers of a kubeconfig and of their proxies; none if the file is missing or invalid."""
+    try:
+        status = file.stat()
+    except OSError:
+        return ()
+    return _list_servers(file.absolute(), status.st_mtime_ns, status.st_size) if S_ISREG(status.st_mode) else ()
+
+
+@lru_cache(MAX_LISTED_FILES)
+def _list_servers(file: Path, modified_ns: int, size: int) -> Sequence[str]:
+    try:
+        entries = _read(file).get("clusters")
+    except KubeconfigError:
+        return ()
+    urls: list[str] = []
+    for entry in entries if isinstance(entries, list) else ():
+        cluster = entry.get("cluster") if isinstance(entry, dict) else None
+        if isinstance(cluster, dict):
+            urls += [str(cluster[field]) for field in ("server", "proxy-url") if cluster.get(field)]
+    return tuple(urls)
 
 
 def extract_context(file: Path, context: str = "") -> ContextDocument:

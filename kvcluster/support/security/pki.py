@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import datetime
 import ipaddress
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -161,10 +162,20 @@ def _builder(subject: x509.Name, issuer: x509.Name, public_key: Any, seconds: fl
         .issuer_name(issuer)
         .public_key(public_key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - BACKDATE)
-        .not_valid_after(now + datetime.timedelta(seconds=seconds))
+        .not_valid_before(_for_cryptography(now - BACKDATE))
+        .not_valid_after(_for_cryptography(now + datetime.timedelta(seconds=seconds)))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(public_key), critical=False)
     )
+
+
+def _for_cryptography(moment: datetime.datetime) -> datetime.datetime:
+    """Returns a UTC time in a class that cryptography accepts, even in a process that has used freezegun.
+
+    cryptography looks up the class `datetime` only once. If time was frozen then, it accepts only freezegun's subclass from
+    then on (findings/freezegun-breaks-cryptography.sh). An instance of that subclass is accepted in both cases.
+    """
+    datetime_class = getattr(sys.modules.get("freezegun.api"), "FakeDatetime", datetime.datetime)
+    return datetime_class(*moment.timetuple()[:6])
 
 
 def _key_usage(flags: set[str]) -> x509.KeyUsage:

@@ -32,8 +32,11 @@ CLAIM = {
     "metadata": {"name": "data"},
     "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
 }
-KEPT = ("apiVersion", "kind", "name", "namespace", HOST_ANNOTATION, SOCKET_ANNOTATION)
-"""What identifies an object, and the address of the kubelet, which is that of the running fleet."""
+KEPT = ("apiVersion", "kind", "name", "namespace", "pods", HOST_ANNOTATION, SOCKET_ANNOTATION)
+"""What identifies an object, the address of the running kubelet, and one entry of a Node's capacity.
+
+Without any capacity, a running node would register again too, at its next heartbeat.
+"""
 MAX_DEPTH = 3
 """The depth of the fields that are removed, such as metadata.labels.NAME and status.capacity.cpu."""
 

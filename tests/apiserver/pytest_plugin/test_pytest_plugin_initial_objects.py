@@ -16,6 +16,7 @@ import yaml
 
 from apiserver import LocalCluster, StatusError
 from apiserver.client import Object
+from apiserver.controllers.node.lifecycle import TTL
 from apiserver.protocols.kubelet_socket import HOST_ANNOTATION, SOCKET_ANNOTATION
 from tests.apiserver.pytest_plugin.runs import run_pytest
 from tests.builders import config_map, deployment
@@ -32,10 +33,10 @@ CLAIM = {
     "metadata": {"name": "data"},
     "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
 }
-KEPT = ("apiVersion", "kind", "name", "namespace", "pods", HOST_ANNOTATION, SOCKET_ANNOTATION)
-"""What identifies an object, the address of the running kubelet, and one entry of a Node's capacity.
+KEPT = ("apiVersion", "kind", "name", "namespace", "pods", TTL, HOST_ANNOTATION, SOCKET_ANNOTATION)
+"""What identifies an object, and what the components of a running cluster would repair too, a little later.
 
-Without any capacity, a running node would register again too, at its next heartbeat.
+That is some annotations of a Node, and its capacity if no entry is left.
 """
 MAX_DEPTH = 3
 """The depth of the fields that are removed, such as metadata.labels.NAME and status.capacity.cpu."""

@@ -139,7 +139,10 @@ class SessionScopes:
         # the fixture, and would outlive the test.
         self._thread.run(self._cluster.settle_briefly)
         before_setup = self._thread.run(self._cluster.save)
+        rules = self._cluster.fault_injector.faults.rules
+        rules_of_test = self._thread.run(set, rules.unchecked)
         yield
+        self._thread.run(rules.waive, except_for=rules_of_test)  # the test need not hit the fixture's faults
         after_setup = self._thread.run(self._cluster.save)
 
         # If the test has set a baseline of its own, that baseline stays until the test ends.

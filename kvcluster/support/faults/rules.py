@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager
 from random import Random
 from typing import Any, Generic, Protocol, Self, TypedDict, TypeVar
@@ -104,9 +104,9 @@ class FaultRules:
             del self.unchecked[rule]
         _raise_unused([rule.explain() for rule in ended])
 
-    def waive(self) -> None:
+    def waive(self, except_for: Container[CheckedRule] = ()) -> None:
         """Makes the present rules optional, for example because their test has failed for another reason."""
-        self.unchecked.clear()
+        self.unchecked = {rule: None for rule in self.unchecked if rule in except_for}
 
     @contextmanager
     def checking(self) -> Iterator[None]:

@@ -122,7 +122,7 @@ def test_the_error_for_an_unknown_node_names_the_known_ones(kube: LocalCluster):
 
 def test_handles_of_nodes_and_pods_are_invalid_after_a_reset(kube: LocalCluster):
     node, web = kube.node("node-0"), kube.pods("app=web")
-    with web.hold():
+    with web.hold(optional=True):
         kube.reset()
     for use in (node.fail, node.cordon, node.drain, node.remove, web.crash_loop, lambda: web.on_logs(str)):
         with pytest.raises(RuntimeError, match="get a new node handle or pod selection"):

@@ -10,12 +10,12 @@ HEALTHY = ("web", "api", "catalog", "auth")
 
 def create_broken_shop(kube: LocalCluster, pods: int) -> None:
     """Creates 3 pods, or 10 and more, with ten problems. The cluster needs a virtual clock."""
-    kube.pods("app=cart").out_of_memory()
     crashing = max(1, pods // 25)
     objects = _build_common_problems(crashing)
     if pods == 3:
         objects += _build_problems_without_pods()
     else:
+        kube.pods("app=cart").out_of_memory()
         objects += _build_problems_with_pods()
         healthy = pods - crashing - 5
         for number, name in enumerate(HEALTHY):

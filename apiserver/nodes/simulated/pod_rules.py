@@ -85,18 +85,6 @@ class PodRule:
             self.is_over = True
             self.owner.remove(self)
 
-    def affects(self, pod: Object) -> bool:
-        """Returns whether the rule can change what a pod on a working node does from now on."""
-        if not self.pods.covers(pod):
-            return False
-        if not isinstance(self.action, Override):  # a callback, which also serves the logs of a terminated pod
-            return True
-        if is_finished(pod):
-            return False
-        if self.method in START_RULES:
-            return not _are_containers_running(pod)
-        return True
-
     def explain(self) -> str:
         """Says that the rule has affected no pod, and shows some pods that exist."""
         pods = sorted(self.owner.list_pods(), key=self.pods.covers, reverse=True)
@@ -421,7 +409,7 @@ class PodRules:
         if self._faults is None or not self._faults.unchecked:
             return
         for rule in self.active:
-            if rule in self._faults.unchecked and rule.affects(pod):
+            if rule in self._faults.unchecked and _affects(rule, pod):
                 del self._faults.unchecked[rule]
 
     def check_used(self, rule: PodRule) -> None:
@@ -465,6 +453,19 @@ def _validate_exit_code(exit_code: int) -> int:
     if not 0 <= exit_code <= 255:
         raise ValueError(f"exit_code {exit_code}: it must be between 0 and 255")
     return exit_code
+
+
+def _affects(rule: PodRule, pod: Object) -> bool:
+    """Returns whether a rule can change what a pod on a working node does from now on."""
+    if not rule.pods.covers(pod):
+        return False
+    if not isinstance(rule.action, Override):  # a callback, which also serves the logs of a terminated pod
+        return True
+    if is_finished(pod):
+        return False
+    if rule.method in START_RULES:
+        return not _are_containers_running(pod)
+    return True
 
 
 def _are_containers_running(pod: Object) -> bool:

@@ -9,6 +9,7 @@ clock is virtual, so nothing waits in real time.
 
 from __future__ import annotations
 
+import math
 import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -362,7 +363,7 @@ async def _apply(cluster: Target, manifests: Sequence[Manifest]) -> tuple[list[t
         for number, manifest in enumerate(manifests):
             if ranks.get(manifest.object["kind"], len(APPLY_ORDER)) == rank:
                 await apply(number)
-        await cluster.clock.settle()  # lets policies take effect and quota usage be computed
+        await cluster.clock.settle(timeout_s=math.inf)  # lets policies take effect and quota usage be computed
     for number in range(len(manifests)):
         if any(finding.problem == "rejected" for finding in findings[number]):
             await apply(number)
@@ -386,7 +387,7 @@ async def _bind_claims_early(cluster: Target) -> None:
     ReadWriteOnce volume.
     """
     await _provide_volumes(cluster, {*map(storage_class_of, await cluster.objects.list("persistentvolumes"))})
-    await cluster.clock.settle()
+    await cluster.clock.settle(timeout_s=math.inf)
 
 
 async def _provide_volumes(cluster: Target, excluded_classes: Collection[str] = ()) -> None:

@@ -68,6 +68,7 @@ from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.argument_types import checked, checked_except
 from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.process.fake_files import check_real_files
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock
 
@@ -332,12 +333,13 @@ class AsyncLocalCluster:
         It does not wait for the nodes to become Ready, unless there are objects to apply; `wait_ready` does.
 
         Raises:
-            RuntimeError: The cluster has been started before.
+            RuntimeError: The cluster has been started before, or pyfakefs is active.
             ManifestError: The kind of an object in `apply` is unknown.
             StatusError: The server has rejected an object in `apply`.
         """
         if self.failed is not None:
             raise RuntimeError("the cluster can be started only once; create another one")
+        check_real_files()
         self._loop = asyncio.get_running_loop()
         self.failed = self._loop.create_future()
         try:

@@ -32,6 +32,11 @@ from kvcluster.support.terminal import echo, log_to_terminal
 SWEEP_STEP = "3s"
 RUN = "10s"
 """The default of --duration with and without --sweep, as in `kvcluster bench`."""
+CLEANUP_S = 60.0
+"""After Ctrl-C or SIGTERM, the command has this long to stop the cluster and to report. A second signal ends it at once.
+
+The usual two seconds are too short to draw the plots on a busy host.
+"""
 
 
 def run_load(
@@ -70,7 +75,7 @@ def run_load(
             command = partial(_run, load, [parse_condition(expression) for expression in fail_if], output)
     except (ConfigError, ValueError) as error:
         return fail(str(error), NOT_RUN)
-    return run_command(command, PlanError, LoadError, OSError, prog="apiserver", error_code=NOT_RUN)
+    return run_command(command, PlanError, LoadError, OSError, stop_s=CLEANUP_S, prog="apiserver", error_code=NOT_RUN)
 
 
 def _parse_seconds(flag: str, text: str) -> float:

@@ -26,7 +26,8 @@ from apiserver.load.client.settings import FieldChange
 from apiserver.objects.kinds import Resource
 from apiserver.server.http import parse_selection
 from apiserver.server.storage import Stored, WatchCache, encode_value
-from kvcluster.bench import PlanError
+from kvcluster.bench import LoadError, PlanError
+from kvcluster.bench.workers import STOPPED_BY_USER
 
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
@@ -200,9 +201,11 @@ class Copies:
             if changed["metadata"].get("generation") != obj["metadata"].get("generation"):
                 self._raises_generation = True
 
-    async def create(self) -> None:
-        """Stores all copies, and waits until the API server has them."""
+    async def create(self, stop: asyncio.Event | None = None) -> None:
+        """Stores all copies, and waits until the API server has them. Raises LoadError if `stop` is set meanwhile."""
         for start in range(0, self.count, CREATE_BATCH):
+            if stop is not None and stop.is_set():
+                raise LoadError(STOPPED_BY_USER)
             indexes = range(start, min(start + CREATE_BATCH, self.count))
             await asyncio.gather(*(self._store.kv.put(*self._build_copy(index)) for index in indexes))
         await self._cluster.registry.catch_up()

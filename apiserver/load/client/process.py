@@ -15,6 +15,7 @@ from apiserver.testing.operator.pod.process import ProcessUsage
 from apiserver.testing.operator.redaction import read_hidden_values, redact
 from apiserver.testing.operator.supervisor import Supervisor
 from kvcluster.bench import LoadError
+from kvcluster.bench.workers import STOPPED_BY_USER
 
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
@@ -106,7 +107,7 @@ class ClientProcess:
         self._supervisor.requests.clear()
         self._supervisor.own_requests.clear()
         if self._stop.is_set():
-            raise ClientStoppedError("stopped by the user")
+            raise ClientStoppedError(STOPPED_BY_USER)
         if (code := self._process.exit_code) is not None:
             raise ClientStoppedError(await self._add_evidence(f"the client exited with code {code}"))
 

@@ -76,12 +76,11 @@ def build_client_result(plan: Plan, startup: Startup, measurement: Measurement, 
 
     # The client's usage, which is known only on Linux.
     if client.usage.peak_rss_bytes:
-        metrics |= {
-            "cpu_us_per_object": startup.cpu_s / plan.objects * 1e6,
-            "kb_per_object": max(startup.added_rss_bytes, 0) / plan.objects / 1e3,
-            "cpu_us_per_change": measurement.client_cpu_s / changes * 1e6,
-            "peak_rss_mb": client.usage.peak_rss_bytes / 1e6,
-        }
+        metrics["cpu_us_per_change"] = measurement.client_cpu_s / changes * 1e6
+        metrics["peak_rss_mb"] = client.usage.peak_rss_bytes / 1e6
+        if startup.sync_s is not None:  # a client that has not read the objects would seem to need nothing for them
+            metrics["cpu_us_per_object"] = startup.cpu_s / plan.objects * 1e6
+            metrics["kb_per_object"] = max(startup.added_rss_bytes, 0) / plan.objects / 1e3
 
     # A backlog can grow in three places: before the client's socket, in a queue behind it, and before its writes.
     growth = max(recording.latency_growth, measurement.reaction_trend.growth())

@@ -58,7 +58,7 @@ async def run_client_load(
 
     Raises:
         PlanError: The setup or the sample is rejected, or the command cannot be started.
-        LoadError: The client exits before the changes begin, or does not watch the objects.
+        LoadError: The client does not watch the objects. Or it exits, or `stop` is set, before the changes begin.
     """
     async with _open_session(load, on_progress, stop, tune_gc=tune_gc) as session:
         return await session.measure(session.plan)
@@ -192,7 +192,7 @@ class _Session:
         await self._kill_client()
         copies = self._copies
         self._on_progress(f"Storing {copies.count:,} {copies.resource.plural} of {copies.size_bytes:,} bytes.")
-        await copies.create()
+        await copies.create(self._stop)
 
     async def _start_client(self) -> ClientProcess:
         self._client = ClientProcess(self._cluster, self._supervisor, self._copies, self._load.timeout_s, self._stop)

@@ -4,6 +4,7 @@ reads      relists after a 410, and resumes after a broken connection
 writes     also copies the generation of each Site to its status
 stuck      opens its watch, and never reads from it
 skips      continues at the newest revision after a 410, without the objects
+tails      begins at the newest revision, without the objects
 queues     reads at once, and computes for 20 ms for each event in another thread
 exits      exits at its first event
 polls      only lists
@@ -65,7 +66,7 @@ def list_sites(query=""):
 
 
 queue = ThreadPoolExecutor(1)
-revision = list_sites()
+revision = list_sites("?limit=1" if BEHAVIOR == "tails" else "")
 while BEHAVIOR == "polls":
     time.sleep(0.2)
     list_sites()

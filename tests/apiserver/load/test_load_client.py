@@ -160,6 +160,19 @@ async def test_a_client_that_never_watches_gets_one_sentence(
         await run_client_load(replace(build_load("reads"), command=command, timeout_s=timeout_s))
 
 
+async def test_a_stop_while_the_copies_are_stored_starts_no_client() -> None:
+    stop = asyncio.Event()
+    phases: list[str] = []
+
+    def on_progress(sentence: str) -> None:
+        phases.append(sentence.split()[0])
+        stop.set()
+
+    with pytest.raises(LoadError, match="stopped by the user"):
+        await run_client_load(build_load("reads"), on_progress=on_progress, stop=stop)
+    assert phases == ["Storing"]
+
+
 # ---- clients ----
 
 
@@ -210,6 +223,14 @@ async def test_a_client_that_does_not_list_after_a_410_has_skipped_changes() -> 
     result = await run_client_load(build_load("skips", incidents=["expire@0.1"]))
     assert list(result.error_messages) == [SKIPPED]
     assert result.operations + result.errors == result.metrics["changes"]
+
+
+@pytest.mark.integration
+async def test_a_client_that_never_reads_the_objects_passes_no_limit_of_its_cost_per_object() -> None:
+    result = await run_client_load(build_load("tails", duration_s=0.1))
+    assert result.operations and not result.errors
+    for metric in ("sync_ms", "kb_per_object", "cpu_us_per_object"):
+        assert judge_condition(parse_condition(f"{metric} > 1e9"), result).outcome == "Failed"
 
 
 @pytest.mark.integration

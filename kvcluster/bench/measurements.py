@@ -305,3 +305,12 @@ class WatchResult(Record):
     def violations(self) -> int:
         """The number of deliveries that break a guarantee of watches. A run with a violation has failed."""
         return self.lost + self.duplicates + self.out_of_order + self.wrong + self.undelivered
+
+    @property
+    def has_checked_nothing(self) -> bool:
+        """Whether the test has watchers, but no event was due for any of them. Such a run shows nothing about watches.
+
+        A test without writers may be meant to measure only the time to sync.
+        """
+        is_test_of_sync = self.sync_ms is not None and not self.sent
+        return self.watchers > 0 and not self.expected and not is_test_of_sync

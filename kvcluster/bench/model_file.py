@@ -21,7 +21,18 @@ _DESCRIPTIONS = {int: "a whole number", float: "a number", bool: "true or false"
 
 
 class _Loader(yaml.SafeLoader):
-    """Reads a timestamp as a string, as Kubernetes does. A manifest must remain JSON."""
+    """Reads a timestamp as a string, as Kubernetes does, because a manifest must remain JSON. Rejects repeated keys."""
+
+    def compose_mapping_node(self, anchor: Any) -> yaml.MappingNode:
+        # PyYAML keeps only the last value. A second `watchers:` would silently remove the first groups from the test.
+        node = super().compose_mapping_node(anchor)
+        names = set()
+        for key, _ in node.value:
+            if isinstance(key, yaml.ScalarNode):
+                if key.value in names:
+                    raise yaml.YAMLError(f"line {key.start_mark.line + 1} repeats the key {key.value!r}")
+                names.add(key.value)
+        return node
 
 
 _Loader.add_constructor("tag:yaml.org,2002:timestamp", lambda loader, node: node.value)

@@ -3,8 +3,8 @@
 Each workload shows only the flags that affect it; names are those of etcd's `benchmark` where the meaning is the same, and
 bench_etcd.py translates the others. The load tester is imported only when a run begins, so that `kvcluster serve` starts fast.
 
-Exit codes: 0 on success; 1 if the run was interrupted, had only errors, broke a guarantee of watches, or --fail-if is true;
-2 for invalid flags; 3 if --fail-if is inconclusive.
+Exit codes: 0 on success; 1 if the run was interrupted, had only errors, broke a guarantee of watches, checked no event, or
+--fail-if is true; 2 for invalid flags; 3 if --fail-if is inconclusive.
 
 Upstream: etcd's tools/benchmark/cmd.
 """
@@ -462,6 +462,8 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Ev
             return runs, 1
         if result.watch is not None and result.watch.violations:
             return runs, 1
+        if result.watch is not None and result.watch.has_checked_nothing:
+            return runs, fail("no event was checked, because the test wrote no key that a watcher selects", 1)
         if output["runs"] > 1:
             echo(
                 f"Run {number} of {output['runs']}: {result.throughput:,.0f} {result.unit}/s, {result.errors:,} errors"

@@ -22,7 +22,7 @@ from typing import Any, Literal, NamedTuple
 
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.doubts import collect_doubts, find_doubts
-from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, Host, ServerMetrics
+from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, Host, ServerMetrics, WatchResult
 from kvcluster.bench.records import to_json
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
@@ -138,17 +138,28 @@ def metrics_of(result: Result) -> dict[str, float]:
         metrics["rss_mb"] = sum(server.rss_mb for server in result.servers)
     metrics["generator_share"] = result.generator.cpu_share
     if watch := result.watch:
-        # The fields of these records have the names of their metrics.
-        metrics.update(vars(watch))
-        if watch.scenario is not None:
-            metrics.update(vars(watch.scenario))
-        metrics["skew_p99_ms"] = watch.skew_ms.p99
-        metrics["lag_p99"] = watch.lag_revisions.p99
-        if watch.sync_ms is not None:
-            metrics["sync_p50_ms"] = watch.sync_ms.p50
-            metrics["sync_ms"] = watch.sync_ms.max
+        metrics.update(_metrics_of_watch(watch))
     metrics.update(result.metrics)
     return {name: metrics[name] for name in METRICS if metrics.get(name) is not None}
+
+
+def _metrics_of_watch(watch: WatchResult) -> dict[str, Any]:
+    """Leaves out what the test could not measure. Such a field is 0, so a gate such as `lost > 0` would pass."""
+    metrics: dict[str, Any] = {"puts_per_s": watch.puts_per_s}
+    # The fields of these records have the names of their metrics.
+    if watch.watchers:
+        metrics.update(vars(watch))
+    if watch.scenario is not None:
+        metrics.update(vars(watch.scenario))
+        if not watch.scenario.watchers:  # no catch-up has begun
+            del metrics["backlog"], metrics["not_caught_up"]
+    if watch.watchers > 1:  # these compare the watchers with each other
+        metrics["skew_p99_ms"] = watch.skew_ms.p99
+        metrics["lag_p99"] = watch.lag_revisions.p99
+    if watch.sync_ms is not None:
+        metrics["sync_p50_ms"] = watch.sync_ms.p50
+        metrics["sync_ms"] = watch.sync_ms.max
+    return metrics
 
 
 def is_latency(metric: str) -> bool:

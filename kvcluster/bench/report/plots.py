@@ -106,14 +106,14 @@ def _draw_time_axis(axes: Any, result: Result) -> None:
 
 def plot_throughput(axes: Any, result: Result) -> None:
     timeline = _timeline(result)
-    seconds, rates = _midpoints(timeline), _rates(timeline, "ops")
+    seconds, rates, error_rates = _midpoints(timeline), _rates(timeline, "ops"), _rates(timeline, "errors")
     axes.plot(seconds, rates, color=BLUE, marker="o", markersize=3, label=result.unit)
     if any(row.errors for row in timeline):
-        axes.plot(seconds, _rates(timeline, "errors"), color=RED, marker="x", markersize=4, label="errors")
+        axes.plot(seconds, error_rates, color=RED, marker="x", markersize=4, label="errors")
         axes.legend(frameon=False)
     axes.axhline(result.throughput, color=GREY, linewidth=1, linestyle="--")
     axes.set_title(f"{result.unit} per second; dashed: {result.throughput:,.0f}/s over all", loc="left")
-    axes.set_ylim(0, 1.15 * max(result.throughput, *rates))
+    axes.set_ylim(0, 1.15 * max(result.throughput, *rates, *error_rates))
     _format_thousands(axes)
 
 

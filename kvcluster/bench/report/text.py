@@ -85,7 +85,7 @@ def _table(table: Table) -> list[str]:
 
 
 def _watch(watch: WatchResult, metrics: Mapping[str, float]) -> list[str]:
-    rare = [name for name in RARE_WATCH_METRICS if metrics[name] or watch.sync_ms is not None]
+    rare = [name for name in RARE_WATCH_METRICS if metrics.get(name) or watch.sync_ms is not None]
     lines = [
         "",
         f"Watch: {format_number(watch.watchers)} watchers on {format_number(watch.streams)} streams, "
@@ -112,7 +112,7 @@ def _metric_rows(metrics: Mapping[str, float], names: Iterable[str]) -> list[str
 
 
 def _rows(*rows: tuple[str, str]) -> list[str]:
-    width = max(len(name) for name, _ in rows) + 1
+    width = max((len(name) for name, _ in rows), default=0) + 1
     return [f"  {name + ':':<{width}}  {value}" for name, value in rows]
 
 

@@ -74,6 +74,7 @@ def plan_of(tmp_path: Path, text: str, url: str = "127.0.0.1:1") -> Plan:
     [
         ("", "the file must be a mapping"),
         ("a: [", "not valid YAML"),
+        ("watchers: [{name: a}]\nwatchers: [{name: b}]", "line 2 repeats the key 'watchers'"),
         ("watcher: []", "the file has the unknown key 'watcher'; did you mean watchers?"),
         ("watchers: [{}, {prevkv: true}]", "watchers[1] has the unknown key 'prevkv'; did you mean prev_kv?"),
         ("writers: [{x: 1}]", "the keys are rate, clients, "),
@@ -238,3 +239,16 @@ async def test_after_sigterm_the_keys_are_deleted_or_the_command_for_that_is_pri
 async def test_flags_that_the_file_replaces_are_rejected(tmp_path: Path):
     output = await run_bench("watch", "--file", str(write(tmp_path, EVERYTHING)), "--streams", "2")
     assert output.code == 2 and "--streams cannot be combined with --file" in output.err
+
+
+def test_an_entry_may_override_a_key_that_it_merges(tmp_path: Path):
+    plan = plan_of(tmp_path, "watchers: [&first {name: a, count: 3}, {<<: *first, name: b}]")
+    assert [(group.name, group.count) for group in plan.build_model().watchers] == [("a", 3), ("b", 3)]
+
+
+@pytest.mark.integration
+async def test_a_run_fails_if_its_watchers_select_no_written_key(tmp_path: Path):
+    file = write(tmp_path, "{put_total: 5, warm_up_s: 0, writers: [{first_key: 1}], watchers: [{watched: key}]}")
+    async with AsyncCluster(members=1) as cluster:
+        output = await run_bench("watch", "--file", str(file), "--endpoints", await cluster.listen())
+    assert output.code == 1 and "no event was checked" in output.err

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from kvcluster.bench import Host, Plan, Result, ServerProcess, Violation, WatchResult, build_result
+from kvcluster.bench.measurements import ScenarioResult, TimelineRow
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.report import (
     FailConditionError,
@@ -20,6 +21,7 @@ from kvcluster.bench.report import (
     parse_condition,
     read_runs,
 )
+from kvcluster.bench.report.plots import plot_throughput
 from kvcluster.bench.result import WorkerResult
 from kvcluster.errors import ConfigError
 
@@ -134,6 +136,14 @@ def test_html_report_loads_nothing_and_escapes_text():
     assert "prefers-color-scheme: dark" in page
 
 
+def test_the_plot_of_the_throughput_has_room_for_the_errors():
+    from matplotlib.figure import Figure  # noqa: PLC0415 - only the tests of plots need it
+
+    axes = Figure().subplots()
+    plot_throughput(axes, replace(make_result(), timeline=[TimelineRow(s=1, span_s=1, ops=1, errors=5000)]))
+    assert axes.get_ylim()[1] > 5000
+
+
 def test_plots_are_a_png_file(tmp_path: Path):
     draw_png(make_result(), tmp_path / "plots.png")
     assert (tmp_path / "plots.png").read_bytes().startswith(b"\x89PNG\r\n")
@@ -155,6 +165,24 @@ def test_fail_if_condition(condition: str, is_met: bool):
     """A condition on a metric that the result does not have counts as met, so that the command fails."""
     failure = parse_condition(condition).failure(make_result())
     assert (failure is not None) == is_met
+
+
+@pytest.mark.parametrize(
+    ("metric", "unmeasured", "measured"),
+    [
+        ("lost", WatchResult(), WatchResult(watchers=1)),
+        ("relists", WatchResult(), WatchResult(watchers=1)),
+        ("skew_p99_ms", WatchResult(watchers=1), WatchResult(watchers=2)),
+        ("not_caught_up", WatchResult(scenario=ScenarioResult()), WatchResult(scenario=ScenarioResult(watchers=1))),
+    ],
+)
+def test_no_condition_passes_on_what_a_watch_test_has_not_measured(
+    metric: str, unmeasured: WatchResult, measured: WatchResult
+):
+    condition, result = parse_condition(f"{metric} > 0"), make_result()
+    assert condition.failure(replace(result, watch=measured)) is None
+    assert condition.failure(replace(result, watch=unmeasured)) == f"{metric} > 0: this run has no {metric}"
+    assert "Watch: " in build_text(replace(result, watch=unmeasured))
 
 
 def test_run_without_operations_passes_no_condition_on_latency():

@@ -21,7 +21,7 @@ from apiserver.load.client.results import judge_condition
 from kvcluster.bench import Curve, LoadError, PlanError, Step, Sweep
 from kvcluster.bench.plan import CLIENT_WORKLOAD
 from kvcluster.bench.report import FailCondition, SweepReport, format_step, format_step_header, parse_condition
-from kvcluster.bench.workers import STOPPED_BY_USER
+from kvcluster.bench.result import STOPPED_BY_USER
 from kvcluster.cli import bench, bench_sweep
 from kvcluster.cli.bench_compare import INCONCLUSIVE, report_verdicts
 from kvcluster.cli.running import UsageError, run_command

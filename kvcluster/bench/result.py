@@ -33,6 +33,8 @@ SATURATED = 0.9
 """Below 1, because a worker's own queueing distorts latencies before it is fully busy."""
 REQUIRED_KEYS = ("workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
 """The keys that the JSON of every version has."""
+STOPPED_BY_USER = "stopped by the user"
+"""The value of `Result.interrupted` after Ctrl-C or SIGTERM."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -33,7 +33,7 @@ from kvcluster.bench.engine.preparation import DRIVERS, prepared
 from kvcluster.bench.environment import describe_host, find_server_version, metrics_sources
 from kvcluster.bench.leader import target_leader
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
-from kvcluster.bench.result import Result, WorkerResult, build_result
+from kvcluster.bench.result import STOPPED_BY_USER, Result, WorkerResult, build_result
 from kvcluster.bench.server_metrics import MetricsScraper
 from kvcluster.bench.usage import CpuUsage
 from kvcluster.bench.worker import run_worker
@@ -62,7 +62,6 @@ It is well above their grace period for responses. After it, the run stops waiti
 """
 PROGRESS_LAG_S = 0.1
 """Progress is reported this long after the workers' ticks, so that their messages have arrived."""
-STOPPED_BY_USER = "stopped by the user"
 START_METHOD = "forkserver" if "forkserver" in multiprocessing.get_all_start_methods() else "spawn"
 """The multiprocessing start method. The imports cost 0.5 s of CPU: once with a fork server, otherwise per worker."""
 

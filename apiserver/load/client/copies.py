@@ -27,7 +27,7 @@ from apiserver.objects.kinds import Resource
 from apiserver.server.http import parse_selection
 from apiserver.server.storage import Stored, WatchCache, encode_value
 from kvcluster.bench import LoadError, PlanError
-from kvcluster.bench.workers import STOPPED_BY_USER
+from kvcluster.bench.result import STOPPED_BY_USER
 
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
@@ -59,7 +59,14 @@ def read_sample(source: Manifests) -> Object:
         raise PlanError(f"the sample cannot be read: {error}") from None
     if len(objects) != 1:
         raise PlanError(f"the sample must be one object, but it has {len(objects)}; put all others into the setup")
-    return objects[0]
+    sample = objects[0]
+    # We read these fields before the API server validates the sample.
+    metadata = sample.get("metadata") or {}
+    if not isinstance(metadata, Mapping) or not isinstance(metadata.get("annotations") or {}, Mapping):
+        raise PlanError("the sample's metadata and annotations must be mappings")
+    if sample["kind"] == "Pod" and not isinstance(sample.get("spec") or {}, Mapping):
+        raise PlanError("the sample's spec must be a mapping")
+    return sample
 
 
 class Copies:

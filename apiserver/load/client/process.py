@@ -15,7 +15,7 @@ from apiserver.testing.operator.pod.process import ProcessUsage
 from apiserver.testing.operator.redaction import read_hidden_values, redact
 from apiserver.testing.operator.supervisor import Supervisor
 from kvcluster.bench import LoadError
-from kvcluster.bench.workers import STOPPED_BY_USER
+from kvcluster.bench.result import STOPPED_BY_USER
 
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster

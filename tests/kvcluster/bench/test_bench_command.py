@@ -18,7 +18,7 @@ import pytest
 from apiserver import LocalCluster
 from kvcluster import AsyncCluster, cli
 from kvcluster.bench import Plan, Result, build_result
-from kvcluster.bench.plan import CHOICES
+from kvcluster.bench.plan import WorkloadName
 from kvcluster.cli.bench import WORKLOADS
 from tests.kvcluster.cli.conftest import Output, RunInvalid
 from tests.waiting import WAIT_S
@@ -161,7 +161,7 @@ async def test_an_unreachable_server_gives_one_line_and_exit_code_1():
 
 def test_the_flags_match_the_fields_of_the_plan():
     """Every flag is a field of Plan, with the same default, but kube-watch takes its server from the kubeconfig."""
-    assert sorted(WORKLOADS) == sorted(get_args(CHOICES["workload"]))
+    assert sorted(WORKLOADS) == sorted(get_args(WorkloadName))
     for workload, (_, fields) in WORKLOADS.items():
         plan = Plan(workload=workload)
         for name, (_, default, _) in fields.items():

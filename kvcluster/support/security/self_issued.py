@@ -58,6 +58,13 @@ def _may_sign_for_servers(authority: x509.Certificate) -> bool:
         elif isinstance(value, x509.ExtendedKeyUsage):
             if ExtendedKeyUsageOID.SERVER_AUTH not in value:
                 return False
-        elif isinstance(value, x509.NameConstraints) or extension.critical and not isinstance(value, x509.SubjectAlternativeName):
+        elif _is_unsupported(extension):
             return False
     return is_ca
+
+
+def _is_unsupported(extension: x509.Extension[x509.ExtensionType]) -> bool:
+    """Returns whether an extension of a CA may restrict it in a way that this module does not check."""
+    if isinstance(extension.value, x509.NameConstraints):
+        return True
+    return extension.critical and not isinstance(extension.value, x509.SubjectAlternativeName)

@@ -62,7 +62,10 @@ def describe_removal(plan: Plan) -> str | None:
         # The end of a range is exclusive, and the colon follows the digits in ASCII.
         keys = [f"{plan.prefix}{0:0{digits}}", f"{plan.prefix}{count - 1:0{digits}}:"]
     command = ["etcdctl", "--endpoints", ",".join(plan.endpoints), "del", *keys]
-    return f"The keys of the test are still in the store. To remove them: {shlex.join(command)}"
+    return (
+        "The keys of the test are still in the store. "
+        f"This command deletes them, and any other key in their range: {shlex.join(command)}"
+    )
 
 
 async def find_other_key(plan: Plan) -> str | None:

@@ -230,7 +230,7 @@ async def test_after_sigterm_the_keys_are_deleted_or_the_command_for_that_is_pri
             out, err = await process.communicate()
         assert process.returncode == 1 and b"stopped by the user" in out
         if not flags:
-            *_, start, end = shlex.split(err.decode().partition("To remove them: ")[2])
+            *_, start, end = shlex.split(err.decode().partition("in their range: ")[2])
             await client.delete(start.encode(), end.encode())
         assert not (await client.range(b"ours/", prefix_end(b"ours/"))).kvs
 

@@ -92,3 +92,13 @@ def test_an_unclear_deployment_is_rejected_in_one_sentence(kube: LocalCluster, n
     kube.apply([*installation(), deployment("twin", "mirror"), deployment("lost", "absent")])
     with pytest.raises(ValueError, match=f"^{message}"):
         kube.explore(scenario, operator=mirror(), deployment=name)
+
+
+@pytest.mark.slow
+def test_a_scenario_that_only_returns_a_coroutine_is_an_error(kube: LocalCluster):
+    async def create_site(cluster: LocalCluster) -> None:
+        await cluster.aio.apply(BLOG)
+
+    kube.apply(installation())
+    with pytest.raises(ExplorationError, match="the scenario has returned a coroutine"):
+        kube.explore(lambda cluster: create_site(cluster), operator=mirror())

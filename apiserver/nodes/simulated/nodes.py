@@ -265,11 +265,21 @@ class SimulatedNodes:
                     with suppress(StatusError, ServerUnreachableError):  # the registration then retries, or raises
                         await self._take_over(node, stored)
                         return
+                if self._may_be_registered:
+                    await self._ensure_lease_namespace()
                 await self._register(node)
 
         async with asyncio.TaskGroup() as group:
             for node in self._nodes.values():
                 group.create_task(register(node))
+
+    async def _ensure_lease_namespace(self) -> None:
+        """A registration would wait for the server to create it again, which never happens while the clock stands still."""
+        with suppress(StatusError, ServerUnreachableError):  # the registration retries, or reports the problem
+            with ignoring("NotFound"):
+                await self._client.get("namespaces", LEASE_NAMESPACE)
+                return
+            await self._client.create("namespaces", {"metadata": {"name": LEASE_NAMESPACE}})
 
     async def _take_over(self, node: SimulatedNode, stored: Object) -> None:
         """Continues a node of an earlier fleet. A new registration would undo what users have changed in its objects."""
@@ -278,7 +288,8 @@ class SimulatedNodes:
         if annotations.items() - (stored["metadata"].get("annotations") or {}).items():
             stored = await self._client.patch(NODES, node.name, {"metadata": {"annotations": annotations}})
         node.registration.reported_s = self._clock.monotonic_s()
-        await node.registration.renew(stored)
+        with ignoring("NotFound"):  # a user has deleted the namespace of the Leases; the next heartbeat tries again
+            await node.registration.renew(stored)
         await self.publish_devices(node, preserve_existing=True)
         self._renew_after(node, draw_renewal_delay_s(self._random))
 

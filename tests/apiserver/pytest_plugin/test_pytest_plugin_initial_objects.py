@@ -99,7 +99,9 @@ def check_restore(arguments: dict[str, Any], choose: Callable[[Object], Edit | N
         kube.reset()
         kube.settle()
         second = read_objects(kube)
-    assert sorted(second) == sorted(first)
+    # A running server repairs the IPAddress of a Service after ten seconds, and a new server does that at its start.
+    repaired = {name for name in second.keys() - first.keys() if second[name]["kind"] == "IPAddress"}
+    assert sorted(second.keys() - repaired) == sorted(first)
     for name in first:
         assert second[name] == first[name], name
 
@@ -111,6 +113,18 @@ def check_restore(arguments: dict[str, Any], choose: Callable[[Object], Edit | N
 )
 def test_a_restore_keeps_what_was_done_to_all_initial_objects(cluster: str, edit: Edit):
     check_restore(CLUSTERS[cluster], lambda obj: edit)
+
+
+def test_nodes_are_restored_without_the_namespace_of_their_leases():
+    with LocalCluster(time="manual", nodes=2) as kube:
+        kube.node("node-1").remove()
+        kube.delete("namespace/kube-node-lease")
+        kube.set_baseline()
+        snapshot = kube.snapshot()
+        kube.reset()
+        assert kube.get("namespace/kube-node-lease") is None
+        kube.restore(snapshot)  # it registers the removed node again
+        kube.wait("node/node-1", "Ready")
 
 
 @pytest.mark.slow

@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 from apiserver.errors import StatusError, ignoring
@@ -25,6 +26,7 @@ from apiserver.objects.kinds.apiextensions.crd_status import (
     DELETION_DONE,
     DELETION_IN_PROGRESS,
     FINALIZER,
+    INSTALLING,
     Names,
     accept_names,
     approval_condition,
@@ -178,7 +180,7 @@ class CrdController:
             try:
                 await self._changed.wait()
                 if self._delay_s:
-                    await self._clock.sleep(self._delay_s)
+                    await self._wait_for_delay()
                 self._changed.clear()
                 await self._reconcile()
             except StatusError as error:
@@ -187,6 +189,33 @@ class CrdController:
             except Exception:
                 log.exception("custom resources")
                 await self._retry_later()
+
+    async def _wait_for_delay(self) -> None:
+        """Waits for `delay_s`. Meanwhile, each new CRD gets its first conditions, which say that it is not established yet.
+
+        Kubernetes writes them within milliseconds. `kubectl wait` fails at once on a CRD that has no conditions.
+        """
+        is_over = asyncio.Event()
+
+        def finish() -> None:
+            is_over.set()
+            self._changed.set()
+
+        timer = self._clock.call_later(self._delay_s, finish)
+        try:
+            while not is_over.is_set():
+                self._changed.clear()
+                new_crds = [crd for crd in self._crds if not (crd.get("status") or {}).get("conditions")]
+                statuses = self._statuses(self._crds) if new_crds else {}
+                for crd in new_crds:
+                    status = statuses[crd["metadata"]["uid"]]
+                    if is_condition_true({"status": status}, "Established"):
+                        set_condition(status, INSTALLING, self._now())
+                    with suppress(StatusError):  # The reconciliation writes the status again, and reports the error.
+                        await self._write_status(crd, status)
+                await self._changed.wait()
+        finally:
+            timer.cancel()
 
     async def _retry_later(self) -> None:
         await unpatched.sleep(RETRY_S)

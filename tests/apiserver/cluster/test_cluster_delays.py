@@ -90,6 +90,23 @@ def test_a_new_crd_is_not_served_at_once_and_its_cache_starts_cold(age_s: float,
         runner.run(check())
 
 
+def test_a_new_crd_has_conditions_before_it_is_established():
+    """Without conditions, `kubectl wait --for condition=Established` would fail instead of waiting."""
+    clock = VirtualClock("manual")
+
+    async def check() -> None:
+        async with AsyncLocalCluster(nodes=0, time=clock, delays="realistic") as cluster:
+            client, crds = cluster.client(), "apiextensions.k8s.io/v1/customresourcedefinitions"
+            await client.create(crds, CRD)
+            for expected in ("Installing", "InitialNamesAccepted"):
+                await clock.advance(0.06)
+                conditions = (await client.get(crds, "things.example.com"))["status"]["conditions"]
+                assert [condition["reason"] for condition in conditions] == ["NoConflicts", expected]
+
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(check())
+
+
 @pytest.mark.parametrize("time", ["manual", "auto"])
 def test_the_methods_of_a_cluster_outlast_the_delays_of_a_crd(time: TimeMode):
     thing = {"apiVersion": "example.com/v1", "kind": "Thing", "metadata": {"name": "a"}}

@@ -33,6 +33,7 @@ DELETION_PENDING = _condition(
     "Terminating", "True", "InstanceDeletionPending",
     "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon",
 )  # fmt: skip
+INSTALLING = _condition("Established", "False", "Installing", "the initial names have been accepted")
 DELETION_IN_PROGRESS = _condition(
     "Terminating", "True", "InstanceDeletionInProgress", "CustomResource deletion is in progress"
 )

@@ -8,13 +8,14 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from glob import escape
 
-from apiserver.nodes.simulated.shell.process import UNKNOWN, Process
+from apiserver.nodes.simulated.shell.process import UNKNOWN, LimitError, Process, quote
 from apiserver.nodes.simulated.shell.syntax import (
     ALL_ARGUMENTS,
     NAME,
     Arithmetic,
     Commands,
     Literal,
+    OtherParameter,
     Parameter,
     Substitution,
     Word,
@@ -24,6 +25,8 @@ INTEGER = re.compile(r"[-+]?(?:0|[1-9][0-9]{0,17})")
 """The numbers on which all shells agree: they fit in 64 bits, and cannot be octal."""
 MAX_EXPRESSION = 100
 """The value of a longer arithmetic expression is unknown. The limit protects Python's stack."""
+MAX_FIELDS = 10_000
+"""The words that one expansion may yield. A script that needs more is assumed to run forever."""
 
 _SEPARATORS = re.compile(r"[ \t\n]+")
 _DEPENDS_ON_FILES = re.compile(r"[*?]|\[[^\[]+\]|^~")
@@ -61,7 +64,11 @@ class Expander:
 
     def text(self, word: Word) -> str:
         """Expands a word that is not split, such as the value of an assignment."""
-        return "".join(text for text, _ in self._pieces(word))
+        self._process.depth += 1  # Expansions call this method for their inner words, which uses Python's stack too.
+        try:
+            return "".join(text for text, _ in self._pieces(word))
+        finally:
+            self._process.depth -= 1
 
     def pattern(self, word: Word) -> str:
         """Expands a pattern of `case`, for fnmatch."""
@@ -69,29 +76,34 @@ class Expander:
 
     def fields(self, words: Iterable[Word]) -> list[str]:
         """Expands words, and splits the results of unquoted expansions at white space."""
-        fields: list[str] = []
+        fields: list[list[str]] = []  # each as its chunks
         for word in words:
             if word == ALL_ARGUMENTS:
-                self._process.run.spend(characters=sum(len(argument) + 1 for argument in self._process.arguments))
-                fields += self._process.arguments[1:]
+                arguments = self._process.arguments[1:]
+                self._process.run.spend(characters=sum(map(len, arguments)), items=len(arguments) + 1)
+                fields += [[argument] for argument in arguments]
                 continue
             is_open = False  # whether the next piece continues the last field
             for text, is_quoted in self._pieces(word):
                 chunks = [text] if is_quoted else _SEPARATORS.split(text)
+                self._process.run.spend(items=len(chunks) - 1)
                 for index, chunk in enumerate(chunks):
                     is_open = is_open and index == 0
                     if not (chunk or is_quoted):
                         continue
                     if not is_open:
-                        fields.append("")
+                        fields.append([])
                         is_open = True
-                    fields[-1] += chunk
+                    fields[-1].append(chunk)
                     if not is_quoted and (_DEPENDS_ON_FILES.search(chunk) or _BRACE_EXPANSION.search(chunk)):
-                        fields[-1] += UNKNOWN
-        return fields
+                        fields[-1].append(UNKNOWN)
+        if len(fields) > MAX_FIELDS:
+            raise LimitError
+        return ["".join(chunks) for chunks in fields]
 
     def _pieces(self, word: Word) -> Iterator[tuple[str, bool]]:
         """Yields the expanded parts of a word, and whether each is quoted."""
+        self._process.run.spend(items=len(word))
         for part in word:
             match part:
                 case Literal():
@@ -100,6 +112,9 @@ class Expander:
                     text = self._substitute(self._process, part.body).rstrip("\n")
                 case Arithmetic():
                     text = self._calculate(self.text(part.expression).strip())
+                case OtherParameter():
+                    self._process.run.assume(f"the expansion {quote(part.text)} succeeds")
+                    text = UNKNOWN
                 case Parameter():
                     value = self._parameter(part)
                     if not isinstance(value, str):
@@ -151,7 +166,7 @@ class Expander:
                 return " ".join(process.arguments[1:])
             case "!":
                 return next(reversed(process.jobs), UNKNOWN)
-            case "" | "$" | "-":
+            case "$" | "-":
                 return UNKNOWN
         return process.variable(name)
 
@@ -169,6 +184,7 @@ class Expander:
 
     def _unknown_value(self, expression: str) -> str:
         """The expression may assign to its variables, as `i += 1` does, so they become unknown too."""
+        self._process.run.assume(f"the expansion {quote(f'$(({expression}))')} succeeds")
         for name in re.findall(r"[A-Za-z_]\w*", expression):
             self._process.variables[name] = UNKNOWN
         return UNKNOWN

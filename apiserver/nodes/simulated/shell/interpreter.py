@@ -39,11 +39,21 @@ MAX_DEPTH = 24
 """Commands and calls that are nested more deeply are not understood. The limit protects Python's stack."""
 MAX_ITERATIONS = 2000
 """A `while` loop that has not ended after this many iterations is assumed to be infinite, and writes nothing more."""
+MAX_PATTERN = 100
+"""A longer pattern of `case` is not evaluated, because compiling it would block the event loop."""
 
 _SHELLS = {"sh": Dialect.ANY, "dash": Dialect.DASH, "ash": Dialect.BUSYBOX, "bash": Dialect.BASH, "zsh": Dialect.BASH}
 _SH_OF_IMAGE = {"busybox": Dialect.BUSYBOX, "alpine": Dialect.BUSYBOX, "debian": Dialect.DASH, "ubuntu": Dialect.DASH}
-_FLAGS = {"e": "errexit", "u": "nounset", "x": "xtrace", "a": "allexport", "c": "command", "l": "login"}
-_OPTIONS = frozenset(("errexit", "nounset", "xtrace", "allexport", "pipefail"))
+_FLAGS = {
+    "e": "errexit",
+    "u": "nounset",
+    "x": "xtrace",
+    "a": "allexport",
+    "E": "errtrace",
+    "c": "command",
+    "l": "login",
+}
+_OPTIONS = frozenset(("errexit", "nounset", "xtrace", "allexport", "errtrace", "pipefail"))
 _WRAPPERS = frozenset(("busybox", "nohup", "tini", "dumb-init"))
 """The programs that run their arguments as a command, and exit with its status."""
 _DEVICES = {"/dev/stdin": STDIN, "/dev/stdout": STDOUT, "/dev/stderr": STDERR}
@@ -142,27 +152,36 @@ def _run_shell(parent: Process, words: list[str]) -> None:
 
 
 def _read_options(shell: Process, arguments: list[str]) -> list[str] | None:
-    """Applies options such as `-eu -o pipefail`. Returns the other arguments, or None if an option is unknown."""
-    arguments = list(arguments)
+    """Applies options such as `-eu -o pipefail`. Returns the other arguments, or None if an option is unknown.
+
+    The known options apply in any case, so that an unknown one cannot hide a failure, as in `set -fe`.
+    """
+    arguments, are_all_known = list(arguments), True
     while arguments and arguments[0].startswith(("-", "+")):
         argument = arguments.pop(0)
         if argument in ("--", "-"):
             break
         if argument in ("--login", "--noprofile", "--norc"):
             continue
+        if argument.startswith("--"):
+            return None
         for flag in argument[1:]:
             option = _FLAGS.get(flag)
-            if flag == "o" and arguments and arguments[0] in _OPTIONS:
-                option = arguments.pop(0)
+            if flag == "o" and arguments:
+                name = arguments.pop(0)
+                option = name if name in _OPTIONS else None
             if option is None:
-                return None
+                are_all_known = False
+                continue
+            if option == "errtrace" and shell.dialect is not Dialect.BASH:
+                shell.run.assume("`sh` has the option errtrace, which dash lacks")
             if option == "pipefail" and shell.dialect in (Dialect.DASH, Dialect.ANY):
                 shell.run.assume("`sh` has the option pipefail, which older versions of dash lack")
             if argument.startswith("-"):
                 shell.options.add(option)
             else:
                 shell.options.discard(option)
-    return arguments
+    return arguments if are_all_known else None
 
 
 def _run_script(shell: Process, script: str, *, is_complete: bool = True) -> None:
@@ -267,7 +286,7 @@ def _run_pipeline(shell: Process, stages: list[syntax.Command]) -> None:
 
 
 def _run(shell: Process, command: syntax.Command) -> None:
-    shell.run.spend(steps=1)
+    shell.run.spend(steps=1, characters=len(shell.variables))  # Many commands copy the variables.
     if shell.depth >= MAX_DEPTH:
         raise UnsupportedError(f"more than {MAX_DEPTH} levels of nesting")
     shell.depth += 1
@@ -290,7 +309,9 @@ def _run(shell: Process, command: syntax.Command) -> None:
                 _run_for(shell, command)
             case syntax.Case():
                 _run_case(shell, command)
-            case syntax.Function(name, function_body):
+            case syntax.Function(name, function_body, has_keyword):
+                if has_keyword and shell.dialect in (Dialect.DASH, Dialect.ANY):
+                    shell.run.assume("`sh` has the keyword `function`, which dash lacks")
                 shell.functions[name] = function_body
                 shell.status = 0
             case syntax.Redirected(inner, redirections):
@@ -326,7 +347,9 @@ def _run_case(shell: Process, command: syntax.Case) -> None:
     subject = expander.text(command.subject)
     for patterns, body in command.branches:
         for pattern in map(expander.pattern, patterns):
-            if pattern != "*" and (UNKNOWN in subject + pattern or "[:" in pattern or "[^" in pattern):
+            shell.run.spend(steps=1, characters=len(subject))
+            is_too_complex = len(pattern) > MAX_PATTERN or "[:" in pattern or "[^" in pattern
+            if pattern != "*" and (UNKNOWN in subject + pattern or is_too_complex):
                 is_match = shell.run.guess_status(f"case {subject} in {pattern})") == 0
             else:
                 is_match = fnmatchcase(subject, pattern)
@@ -580,9 +603,6 @@ def _assign_unknown(command: str, shell: Process, arguments: list[str]) -> int:
 def _set(shell: Process, arguments: list[str]) -> int:
     operands = _read_options(shell, arguments)
     if operands is None or not arguments:
-        # Another option must not hide -e, as in `set -Eeuo pipefail`.
-        if arguments and arguments[0].startswith("-") and "e" in arguments[0]:
-            shell.options.add("errexit")
         return shell.run.guess_status(" ".join(["set", *arguments]))
     if operands or "--" in arguments:
         shell.arguments = [shell.arguments[0], *operands]
@@ -624,6 +644,10 @@ def _local(shell: Process, arguments: list[str]) -> int:
 
 
 def _unset(shell: Process, arguments: list[str]) -> int:
+    if arguments[:1] == ["-f"]:
+        for name in arguments[1:]:
+            shell.functions.pop(name, None)
+        return 0
     shell.variables |= dict.fromkeys(arguments)
     shell.exported -= set(arguments)
     return 0
@@ -633,7 +657,7 @@ def _trap(shell: Process, arguments: list[str]) -> int:
     """Only the trap for EXIT matters, because the node decides how a container reacts to a signal."""
     if len(arguments) < 2:
         return shell.run.guess_status(" ".join(["trap", *arguments]))
-    if {"EXIT", "0"} & set(arguments[1:]):
+    if {"EXIT", "0"} & {signal.upper() for signal in arguments[1:]}:
         shell.exit_trap = "" if arguments[0] == "-" else arguments[0]
     if "ERR" in arguments[1:]:
         shell.run.assume("the trap for ERR does nothing")

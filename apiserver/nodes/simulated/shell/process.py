@@ -20,6 +20,8 @@ MAX_STEPS = 10_000
 """The commands of one run, which blocks the event loop. A script that needs more is assumed to run forever."""
 MAX_CHARACTERS = 4 * 1024 * 1024
 """All text that one run expands or writes. A script that needs more is assumed to run forever."""
+CHARACTERS_PER_ITEM = 10
+"""What a part of a word or a copied variable counts towards MAX_CHARACTERS, because even an empty one takes time."""
 MAX_COMMAND_CHARACTERS = 60
 """A longer command is truncated in a message."""
 
@@ -99,7 +101,7 @@ class BlockedError(Exception):
 
 
 class LimitError(Exception):
-    """Ends a run that has reached MAX_STEPS or MAX_CHARACTERS."""
+    """Ends a run that has reached a limit such as MAX_STEPS."""
 
 
 class Run:
@@ -115,9 +117,9 @@ class Run:
         self._steps = 0
         self._characters = 0
 
-    def spend(self, *, steps: int = 0, characters: int = 0) -> None:
+    def spend(self, *, steps: int = 0, characters: int = 0, items: int = 0) -> None:
         self._steps += steps
-        self._characters += characters
+        self._characters += characters + items * CHARACTERS_PER_ITEM
         if self._steps > MAX_STEPS or self._characters > MAX_CHARACTERS:
             raise LimitError
 
@@ -161,6 +163,7 @@ class Process:
         self.last_substitution = 0  # the status of the last command substitution
 
     def fork(self) -> Process:
+        self.run.spend(items=len(self.variables) + len(self.functions) + sum(map(len, self.hidden)))
         child = copy(self)
         child.files = dict(self.files)
         child.variables = dict(self.variables)

@@ -18,7 +18,8 @@ _REDIRECTION = re.compile(r"([0-9]?)(&>>?|<<<|<<-|<<|>>|>&|<&|>\||<>|<|>)")
 _FUNCTION = re.compile(rf"({NAME.pattern})[ \t]*\([ \t]*\)|function[ \t]+({NAME.pattern})(?:[ \t]*\(\))?")
 _PARAMETER = re.compile(rf"{NAME.pattern}|[0-9?#@*!$-]")
 _BRACED_PARAMETER = re.compile(rf"({NAME.pattern}|[0-9]{{1,3}}|[?#@*!$])(:?[-=+?]|(?=\}}))")
-_BASH_COMMAND = re.compile(r"\[\[\s.*?\s\]\]|\(\(.*?\)\)|\w+\+?=\([^()]*\)", re.DOTALL)
+# The search for the closing brackets is bounded, because it is repeated for each command that lacks them.
+_BASH_COMMAND = re.compile(r"\[\[\s.{0,1000}?\s\]\]|\(\(.{0,1000}?\)\)|\w+\+?=\([^()]*\)", re.DOTALL)
 _BASH_ONLY = re.compile(r"\|&|;&|;;&|[<>]?\(")
 _WORD_ENDS = " \t\n;&|()<>"
 _LIST_ENDS = frozenset(("", ")", ";;", "then", "elif", "else", "fi", "do", "done", "esac", "}"))
@@ -41,12 +42,19 @@ class Literal(NamedTuple):
 
 
 class Parameter(NamedTuple):
-    """`$name`, or `${name:-word}` and the like. The name is "" for a form that is not understood."""
+    """`$name`, or `${name:-word}` and the like."""
 
     name: str
     is_quoted: bool
     operator: str = ""
     word: Word = ()
+
+
+class OtherParameter(NamedTuple):
+    """A form that is not evaluated, such as `${name//a/b}`. The shell may reject it, as dash rejects this one."""
+
+    text: str
+    is_quoted: bool
 
 
 class Substitution(NamedTuple):
@@ -59,7 +67,7 @@ class Arithmetic(NamedTuple):
     is_quoted: bool
 
 
-Part = Literal | Parameter | Substitution | Arithmetic
+Part = Literal | Parameter | OtherParameter | Substitution | Arithmetic
 Word = tuple[Part, ...]
 
 # Commands -------------------------------------------------------------------------------------------------------------
@@ -120,8 +128,11 @@ class Case(NamedTuple):
 
 
 class Function(NamedTuple):
+    """`name() …`, or with the keyword of bash, `function name …`."""
+
     name: str
     body: Command
+    has_keyword: bool
 
 
 class Redirected(NamedTuple):
@@ -269,7 +280,7 @@ class Parser:
             return BashCommand(match[0])
         if match := self._match(_FUNCTION):
             self._skip_newlines()
-            return Function(match[1] or match[2], self._command())
+            return Function(match[1] or match[2], self._command(), has_keyword=bool(match[2]))
         if self._accept("("):
             return Group(self._body(")"), is_subshell=True)
         if self._accept("{"):
@@ -443,10 +454,13 @@ class Parser:
             self._expect(")")
             return Substitution(body, is_quoted)
         if self._text.startswith("{", self._at):
+            start = self._at - 1
             self._at += 1
             match = self._match(_BRACED_PARAMETER)
             word = self._enclosed("}", is_quoted=is_quoted)
-            return Parameter(match[1], is_quoted, match[2], word) if match else Parameter("", is_quoted)
+            if match is None:
+                return OtherParameter(self._text[start : self._at], is_quoted)
+            return Parameter(match[1], is_quoted, match[2], word)
         if self._text.startswith("'", self._at) and not is_quoted:
             raise UnsupportedError('the syntax "$\'"')
         match = self._match(_PARAMETER)

@@ -119,11 +119,30 @@ def test_a_script_exits_as_if_its_unknown_programs_succeed_and_says_when_that_ma
         ('[ "$(cat /ready)" = yes ]', "`[ … = yes ]` succeeds"),
         ("diff <(ls) b", 'the rest of the script succeeds, because the syntax "<(" is not understood'),
         ("set -u; echo $DB_PORT", "$DB_PORT is set"),
+        ("x=a; echo ${x//a/b}", "the expansion `${x//a/b}` succeeds"),
+        ("x=abc; echo $((x + 1))", "the expansion `$((x + 1))` succeeds"),
+        ("function f { :; }; f", "`sh` has the keyword `function`, which dash lacks"),
+        ("set -E", "`sh` has the option errtrace, which dash lacks"),
+        ("f() { :; }; unset -f f; f", "`f` succeeds"),
     ],
 )
 def test_a_success_that_is_not_certain_names_its_assumption(script, assumption):
     prediction = predict(["sh", "-c", script], ENVIRONMENT)
     assert prediction.end.exit_code == 0 and assumption in prediction.assumptions
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["-c", "set -Eeuo pipefail; false | true; true"],
+        ["-Eeuo", "pipefail", "-c", "false | true; true"],
+        ["-c", "set -o noglob -o errexit; false; true"],
+        ["-c", "set -fu; echo $UNSET"],
+        ["-c", "trap 'exit 1' exit"],
+    ],
+)
+def test_a_less_common_option_or_spelling_does_not_hide_a_failure(arguments):
+    assert predict(["bash", *arguments], ENVIRONMENT).end.exit_code == 1
 
 
 @pytest.mark.parametrize(
@@ -138,6 +157,11 @@ def test_a_success_that_is_not_certain_names_its_assumption(script, assumption):
         "$(" * 500,
         "seq 999999999999",
         'set -- a; while :; do set -- "$@" "$@"; done',
+        "f() echo " + "${a:=" * 20 + "$(f)" + "}" * 20 + "; f",
+        pytest.param("for i in $(seq 5000); do : " + "$e" * 1000 + "; done", marks=pytest.mark.integration),
+        'a=-e; for i in $(seq 14); do a="$a $a"; done; set $a',
+        "a=[; for i in $(seq 17); do a=$a$a; done; case x in $a) ;; esac",
+        "export $(printf 'v%s=1 ' $(seq 1000)); for i in $(seq 2000); do : & done",
     ],
 )
 def test_a_script_that_needs_too_much_is_given_up(script):

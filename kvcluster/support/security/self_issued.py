@@ -8,8 +8,6 @@ Where the rules of Go's crypto/x509 are complex, we reject: for a CA with name c
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
-
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
@@ -17,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from kvcluster.support.security.trust import split_certificates
+from kvcluster.support.timing import unpatched
 
 MIN_RSA_BITS = 1024
 """The smallest key of a CA, as in Go and in the other connections (trust.py)."""
@@ -41,7 +40,7 @@ def is_issued_by_bundle(certificate_der: bytes, ca_bundle: bytes) -> bool:
 
 
 def _may_sign_for_servers(authority: x509.Certificate) -> bool:
-    if not authority.not_valid_before_utc <= datetime.now(UTC) <= authority.not_valid_after_utc:
+    if not authority.not_valid_before_utc.timestamp() <= unpatched.time() <= authority.not_valid_after_utc.timestamp():
         return False
     key = authority.public_key()
     if isinstance(key, rsa.RSAPublicKey) and key.key_size < MIN_RSA_BITS:

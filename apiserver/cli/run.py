@@ -17,19 +17,12 @@ from apiserver.cli.options import UpOptions
 from apiserver.cli.running import fail
 from apiserver.cli.up import PROCESSES_STOP_S, RunningCluster, run_cluster
 from apiserver.client import Client
-from apiserver.cluster.kubeconfig import IN_CLUSTER_VARIABLES
+from apiserver.cluster.kubeconfig import build_client_variables
 from kvcluster.cli.wrapped_command import check_command, run_wrapped
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.terminal import echo
 
-PATH_VARIABLES = ("KUBECONFIG", "KUBE_CONFIG_PATH", "K8S_AUTH_KUBECONFIG")
-"""The variables that name a kubeconfig: for most clients, for Terraform's providers, and for Ansible."""
-OVERRIDING_VARIABLES = (
-    *IN_CLUSTER_VARIABLES, "KUBERNETES_MASTER", "KUBE_CONFIG_PATHS", "KUBE_CTX", "KUBE_HOST", "K8S_AUTH_CONTEXT",
-    "K8S_AUTH_HOST", "HELM_KUBEAPISERVER", "HELM_KUBECONTEXT",
-)  # fmt: skip
-"""With these variables, a client would use another cluster than that of the kubeconfig. The command does not get them."""
 DIAGNOSIS_S = 10.0
 """The timeout of the report after a failure. It takes milliseconds, unless the command has left the store without a quorum."""
 MAX_LINES = 40
@@ -60,11 +53,8 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
 
 
 def _build_environment(running: RunningCluster, kubectl_cache: Path) -> dict[str, str]:
-    environment = {name: value for name, value in os.environ.items() if name not in OVERRIDING_VARIABLES}
-    for name in PATH_VARIABLES:
-        environment[name] = str(running.kubeconfig)
-    # kubectl would keep the discovery documents in the home directory, where they outlive the cluster.
-    environment["KUBECACHEDIR"] = str(kubectl_cache)
+    variables = {**os.environ, **build_client_variables(running.kubeconfig, kubectl_cache)}
+    environment = {name: value for name, value in variables.items() if value is not None}
     if running.test_url:
         environment["KVCLUSTER_TEST_URL"] = running.test_url
     return environment

@@ -14,6 +14,23 @@ from kvcluster.support.process.user_files import read_file
 NAME = "kvcluster"
 IN_CLUSTER_VARIABLES = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT")
 """The in-cluster variables. If they are set, clients assume that they run in a pod, and use that pod's cluster."""
+PATH_VARIABLES = ("KUBECONFIG", "KUBE_CONFIG_PATH", "K8S_AUTH_KUBECONFIG")
+"""The variables that name a kubeconfig: for most clients, for Terraform's providers, and for Ansible."""
+OVERRIDING_VARIABLES = (
+    *IN_CLUSTER_VARIABLES, "KUBERNETES_MASTER", "KUBE_CONFIG_PATHS", "KUBE_CTX", "KUBE_HOST", "K8S_AUTH_CONTEXT",
+    "K8S_AUTH_HOST", "HELM_KUBEAPISERVER", "HELM_KUBECONTEXT",
+)  # fmt: skip
+"""With these variables, a client would use another cluster than that of the kubeconfig."""
+
+
+def build_client_variables(kubeconfig: Path, kubectl_cache: Path) -> dict[str, str | None]:
+    """Returns the environment variables that lead clients to the cluster of a kubeconfig. None means: unset it."""
+    variables: dict[str, str | None] = dict.fromkeys(OVERRIDING_VARIABLES)
+    for name in PATH_VARIABLES:
+        variables[name] = str(kubeconfig)
+    # kubectl would keep the discovery documents in the home directory, where they outlive the cluster.
+    variables["KUBECACHEDIR"] = str(kubectl_cache)
+    return variables
 
 
 def build_kubeconfig(url: str, credentials: Credentials = Credentials(), namespace: str = "default") -> dict[str, Any]:

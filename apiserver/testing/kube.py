@@ -24,7 +24,7 @@ from types import MethodType
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, overload
 
 from apiserver.client import Client, Object
-from apiserver.cluster.kubeconfig import IN_CLUSTER_VARIABLES
+from apiserver.cluster.kubeconfig import build_client_variables
 from apiserver.testing.backend import AsyncKubeCluster, Backend
 from apiserver.testing.client_defaults import list_default_kubeconfigs, list_default_servers, redirecting_defaults
 from apiserver.testing.connection_guard import forbidding_connections, list_user_servers
@@ -144,9 +144,10 @@ class KubeCluster(SyncFacade):
     def env(self, *, service_account: str | None = None) -> Iterator[Path]:
         """Points KUBECONFIG at this cluster inside a `with` block.
 
-        Use it for subprocesses and client libraries that load their configuration from the environment. It also unsets
-        the in-cluster variables, which would lead clients to another cluster if this process runs in a pod. It sets
-        KUBECACHEDIR too, so that kubectl keeps a separate cache for this cluster.
+        Use it for subprocesses and client libraries that load their configuration from the environment. It sets the same
+        variables as `apiserver run`: also those of Terraform and Ansible, and KUBECACHEDIR, so that kubectl keeps a separate
+        cache for this cluster. It unsets the variables that would lead clients to another cluster, such as
+        KUBERNETES_SERVICE_HOST and HELM_KUBEAPISERVER.
 
         The defaults that the Python client libraries keep name this cluster too, even if `load_kube_config()` was called
         before the block. A client object that was built before the block cannot be redirected: if it opens a connection to
@@ -182,14 +183,9 @@ class KubeCluster(SyncFacade):
             undo.enter_context(forbidding_connections(servers, under_test=[self.url, *list_servers(file)]))
             undo.enter_context(redirecting_defaults(file, self._thread.run))
 
-            # Some clients try the in-cluster configuration first, and would never read KUBECONFIG.
-            for name in IN_CLUSTER_VARIABLES:
-                undo.enter_context(_override(os.environ, name, None))
-            undo.enter_context(_override(os.environ, "KUBECONFIG", str(file)))
-
-            # kubectl would keep the discovery documents in the home directory, where they outlive the cluster.
             cache = cluster.backend.kubeconfig_path.with_name("kubectl-cache")
-            undo.enter_context(_override(os.environ, "KUBECACHEDIR", str(cache)))
+            for name, value in build_client_variables(file, cache).items():
+                undo.enter_context(_override(os.environ, name, value))
             yield file
 
     def client(self, *, user_agent: str = "") -> Client:

@@ -181,3 +181,14 @@ def test_the_cluster_of_an_outer_block_is_under_test_too(kube: LocalCluster, clu
         with pytest.raises(RuntimeError, match=BLOCKED):
             connect_to(clusters[0])
     connect_to(clusters[0])
+
+
+def test_no_variable_leads_terraform_ansible_or_helm_to_another_cluster(
+    kube: LocalCluster, monkeypatch: pytest.MonkeyPatch
+):
+    for name in ("KUBE_CONFIG_PATH", "K8S_AUTH_KUBECONFIG", "HELM_KUBEAPISERVER", "KUBE_HOST"):
+        monkeypatch.setenv(name, "production")
+    with kube.env() as path:
+        assert os.environ["KUBE_CONFIG_PATH"] == os.environ["K8S_AUTH_KUBECONFIG"] == str(path)
+        assert "HELM_KUBEAPISERVER" not in os.environ and "KUBE_HOST" not in os.environ
+    assert os.environ["KUBE_CONFIG_PATH"] == os.environ["HELM_KUBEAPISERVER"] == "production"

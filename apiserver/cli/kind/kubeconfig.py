@@ -181,6 +181,9 @@ def _write(path: Path, root: yaml.MappingNode) -> None:
         with suppress(FileNotFoundError, PermissionError):
             old = path.stat()
             os.fchown(file.fileno(), old.st_uid, old.st_gid)
+        # The file has the user's other credentials. Without this, a power failure could leave an empty file in its place.
+        file.flush()
+        os.fsync(file.fileno())
 
 
 # -- YAML nodes ---------------------------------------------------------------------------------------------------------

@@ -74,7 +74,7 @@ class ContainerTracker:
         pulls: The backoff between pulls.
         resources: The resources of the current container.
         resize_s: The earliest time of the next resize, or None during a resize.
-        post_start: The state of the postStart hook.
+        post_start: The state of the postStart hook; "" if there is none, or if it has succeeded.
         termination: Set while the container is being stopped.
         kill_deadline_s: Set if the container must stop although the pod continues.
     """
@@ -115,7 +115,7 @@ class ContainerTracker:
         self.starts = BackOff()
         self.pulls = BackOff()
         self.pull_failure: tuple[float, WaitingState] | None = None
-        self.post_start: Literal["", "due", "running"] = ""
+        self.post_start: Literal["", "due", "running", "failed"] = ""
         self.termination: Termination | None = None
         self.kill_deadline_s: float | None = None
         self.probes: list[ProbeState] = []
@@ -166,12 +166,12 @@ class ContainerTracker:
 
     @property
     def has_run(self) -> bool:
-        """Whether it is running or has run. Until its first postStart hook has returned, it is still being created."""
+        """Whether it is running or has run. Until its first postStart hook has succeeded, it is still being created."""
         return self.previous is not None or self.has_exited or (self.is_running and not self.post_start)
 
     @property
     def is_started(self) -> bool:
-        """Whether it is running, its postStart hook has returned, and its startup probe has succeeded."""
+        """Whether it is running, its postStart hook has succeeded, and its startup probe has succeeded."""
         return self.is_running and not self.post_start and self.result("startup", default=True)
 
     @property

@@ -162,7 +162,8 @@ class RunningContainers:
             if tracker.termination is not None and tracker.termination.step == "hook":
                 tracker.termination.step = "ready"
             return
-        tracker.post_start = ""
+        # After a failure, the container must not become ready while it is being stopped.
+        tracker.post_start = "" if failure is None else "failed"
         if failure is not None:
             self._context.record("Warning", "FailedPostStartHook", "PostStartHook failed", tracker)
             self._kill(tracker, "FailedPostStartHook", self.grace_s)

@@ -29,7 +29,13 @@ from apiserver.nodes.simulated.annotations import (
     exit_code_of,
     seconds_of,
 )
-from apiserver.nodes.simulated.command_outcomes import ENDLESS, Exit, command_of, predict_container
+from apiserver.nodes.simulated.command_outcomes import (
+    ENDLESS,
+    Exit,
+    command_of,
+    predict_container,
+    predict_probe_failure,
+)
 from apiserver.nodes.simulated.image_names import is_missing, not_found
 from apiserver.nodes.simulated.shell import SERVERS
 
@@ -127,6 +133,9 @@ def find_behaviors(pod: Object, rules: Iterable[ScopedOverride], done: Container
         )
     for container in spec.get("ephemeralContainers") or ():
         behaviors[container["name"]] = _behavior_of(pod, container, ENDLESS)
+    for container in (*spec["containers"], *(spec.get("initContainers") or ())):
+        if predict_probe_failure(pod, container, "readiness") is not None:
+            behaviors[container["name"]] = behaviors[container["name"]]._replace(is_ready=False)
     annotations = pod["metadata"].get("annotations")
     if annotations and any(name.startswith(PREFIX) for name in annotations):
         behaviors |= {name: _apply_annotations(pod, behaviors[name], is_server=unknown is ENDLESS) for name in main}

@@ -4,6 +4,7 @@
     sleep infinity, nginx          runs forever, as other servers do
     sh -c "sleep 5 && exit 1"      exits after 5 s with exit code 1
     sh -c "./migrate; exit 1"      fails, whatever ./migrate does
+    ["sleep 5"]                    cannot start, because no program has this name
     ./migrate                      unknown: it is assumed to succeed, or to be a server
 
 The package `shell` interprets the command. This module tells it what is known about the container.
@@ -19,7 +20,7 @@ from typing import NamedTuple
 from apiserver.client import Object
 from apiserver.nodes.pods import DownwardApiSource, expand, field_value, hostname_of
 from apiserver.nodes.runtime import short_name
-from apiserver.nodes.simulated.shell import UNKNOWN, Environment, Input, Output, Result, run_command
+from apiserver.nodes.simulated.shell import UNKNOWN, Environment, Input, Output, Result, is_standard, run_command
 
 MAX_ALTERNATIVES = 8
 """How many unknown conditions of a failing script are tried with the opposite status. Each try interprets the script."""
@@ -44,6 +45,8 @@ class Exit(NamedTuple):
 
 
 ENDLESS = Exit(inf)
+START_ERROR = Exit(0.0, 128, "StartError")
+"""The exit that a runtime reports if it does not find the program."""
 
 
 class Prediction(NamedTuple):
@@ -87,8 +90,31 @@ def environment_of(pod: Object, container: Object, started_s: float | None = Non
 
 def predict_container(pod: Object, container: Object) -> Prediction:
     """Predicts a container's command. The container must have one."""
+    if container.get("command") and _is_command_line(container["command"][0]):
+        return Prediction(START_ERROR, (), may_serve=False, failing="")
     environment = environment_of(pod, container)
     return predict(_expand(command_of(container), environment.variables), environment)
+
+
+def _is_command_line(program: str) -> bool:
+    """Returns whether the name of a program includes its arguments, as in the mistake `command: ["sleep 5"]`."""
+    words = program.split()
+    is_windows_path = "\\" in program.partition(" ")[0]  # such as C:\Program Files\app.exe
+    return len(words) > 1 and is_standard(words[0]) and not is_windows_path
+
+
+def predict_probe_failure(pod: Object, container: Object, kind: str) -> Exit | None:
+    """Returns the exit of an exec probe that fails or times out without any assumption, or None for any other probe.
+
+    `kind` is "startup", "readiness" or "liveness".
+    """
+    probe = container.get(f"{kind}Probe") or {}
+    words = (probe.get("exec") or {}).get("command")
+    if not words:
+        return None
+    end, assumptions, _, _ = predict_container(pod, {**container, "command": words, "args": ()})
+    has_failed = end.exit_code != 0 or end.after_s > (probe.get("timeoutSeconds") or 1)
+    return end if has_failed and not assumptions else None
 
 
 def predict(words: Sequence[str], environment: Environment) -> Prediction:

@@ -48,7 +48,7 @@ from apiserver.nodes.runtime import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
 from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, validate_annotations
-from apiserver.nodes.simulated.command_outcomes import Exit, environment_of, predict
+from apiserver.nodes.simulated.command_outcomes import START_ERROR, Exit, environment_of, predict, predict_probe_failure
 from apiserver.nodes.simulated.image_names import not_found
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pod_references import PodReferenceChecker
@@ -328,8 +328,10 @@ class PodRun:
         """Marks the containers whose exit time has come as exited. Returns whether there were any."""
         running = [container for container in self._containers.values() if container.state == "running"]
         exited = [(container, *end[1:]) for container in running if (end := self._exit_of(container))[0] <= now_s]
-        message = annotation_of(self.state_machine.pod, TERMINATION_MESSAGE) if exited else ""
         for container, exit_code, reason in exited:
+            message = annotation_of(self.state_machine.pod, TERMINATION_MESSAGE)
+            if reason == START_ERROR.reason:
+                message = _describe_missing_program(self.state_machine.trackers[container.name].spec["command"])
             self._containers[container.id] = container._replace(
                 state="exited", finished_s=now_s, exit_code=exit_code, reason=reason, message=message
             )
@@ -346,14 +348,17 @@ class PodRun:
     def _report_containers(self, now_s: float) -> None:
         """Reports the containers and their probe results to the state machine."""
         self.state_machine.on_runtime_change(self._sandboxes, list(self._containers.values()), now_s)
+        pod = self.state_machine.pod
         for name, tracker in self.state_machine.trackers.items():
             if tracker.is_running:
                 is_ready = self._behaviors[name].is_ready
-                if is_ready and any(_find_unknown_port(tracker.spec, probe.kind) for probe in tracker.probes):
+                if is_ready and any(_find_probe_failure(pod, tracker.spec, probe.kind) for probe in tracker.probes):
                     continue  # The state machine runs the probe and gets the error.
                 tracker.set_probe_results(is_ready=is_ready)
                 if not is_ready and name not in self._unready:
-                    self._record("Warning", "Unhealthy", UNHEALTHY, name)
+                    failure = _find_exec_failure(pod, tracker.spec, "readiness")
+                    message = UNHEALTHY if failure is None else f"Readiness probe failed: {failure.message}"
+                    self._record("Warning", "Unhealthy", message, name)
                 (self._unready.discard if is_ready else self._unready.add)(name)
 
     # ------------------------------------------------------------------------------------------------ actions
@@ -382,7 +387,8 @@ class PodRun:
                     return
                 self._start(action, now_s)
             case "probe":
-                result = _find_unknown_port(self.state_machine.trackers[action.name].spec, action.detail)
+                spec = self.state_machine.trackers[action.name].spec
+                result = _find_probe_failure(self.state_machine.pod, spec, action.detail)
             case "stop":
                 self._stop(action, now_s)
             case "hook":
@@ -523,6 +529,25 @@ class PodRun:
     def _record(self, type: str, reason: str, message: str, container: str = "") -> None:
         path = self.state_machine.path_of(container) if container else ""
         self._context.recorder.event(self.state_machine.pod, type, reason, message, field_path=path)
+
+
+def _find_probe_failure(pod: Object, container: Object, kind: str) -> ActionFailure | None:
+    """Returns the failure of a probe that cannot succeed, whatever the image contains, or None."""
+    return _find_unknown_port(container, kind) or _find_exec_failure(pod, container, kind)
+
+
+def _find_exec_failure(pod: Object, container: Object, kind: str) -> ActionFailure | None:
+    """Returns the failure of a probe whose command is known to fail, or None."""
+    end = predict_probe_failure(pod, container, kind)
+    if end is None:
+        return None
+    if end == START_ERROR:
+        return ActionFailure(PROBE_ERROR, _describe_missing_program(container[f"{kind}Probe"]["exec"]["command"]))
+    return ActionFailure("", f"command exited with code {end.exit_code}" if end.exit_code else "command timed out")
+
+
+def _describe_missing_program(command: list[str]) -> str:
+    return f'exec: "{command[0]}": executable file not found in $PATH'
 
 
 def _find_unknown_port(container: Object, kind: str) -> ActionFailure | None:

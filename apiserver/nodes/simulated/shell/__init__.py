@@ -14,6 +14,6 @@ Specification: POSIX.1-2017, "Shell Command Language".
 
 from apiserver.nodes.simulated.shell.interpreter import run_command
 from apiserver.nodes.simulated.shell.process import STDOUT, UNKNOWN, Environment, Input, Output, Result
-from apiserver.nodes.simulated.shell.programs import SERVERS
+from apiserver.nodes.simulated.shell.programs import SERVERS, is_standard
 
-__all__ = ["SERVERS", "STDOUT", "UNKNOWN", "Environment", "Input", "Output", "Result", "run_command"]
+__all__ = ["SERVERS", "STDOUT", "UNKNOWN", "Environment", "Input", "Output", "Result", "is_standard", "run_command"]

@@ -292,6 +292,7 @@ def run(
                 raise UsageError(str(error)) from error
             async with cluster:
                 environment = {**os.environ, **cluster.environment(), STATE_DIR_VARIABLE: state_dir}
+                environment.pop("ETCDCTL_DISCOVERY_SRV", None)  # etcdctl would prefer that domain's cluster to ours
                 return await run_wrapped(command, environment, TERMINATE_S)
 
     errors = (KvClusterError, OSError, ValueError)

@@ -78,6 +78,13 @@ def test_a_failed_command_has_its_exit_code_and_a_diagnosis(home: Path) -> None:
 
 
 @pytest.mark.integration
+def test_etcdctl_cannot_discover_another_cluster(home: Path) -> None:
+    script = 'echo "${ETCDCTL_DISCOVERY_SRV:-unset}"'
+    with wrap(home, *STORE, "--", "sh", "-c", script, ETCDCTL_DISCOVERY_SRV="example.com") as wrapper:
+        assert wrapper.communicate(timeout=WAIT_S) == ("unset\n", "")
+
+
+@pytest.mark.integration
 def test_the_command_gets_each_signal_once(home: Path) -> None:
     with wrap(home, *STORE, "--", sys.executable, "-c", REPORT_SIGNALS) as wrapper:
         assert read_line(wrapper) == "ready"

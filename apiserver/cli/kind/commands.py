@@ -137,7 +137,7 @@ def create_cluster(clusters: Clusters, name: str, config: str, image: str, wait:
     with _failing_to("create cluster"):
         cluster_config = read_config(_read_config_file(config), name, image)
         name = cluster_config.name
-        order = Order(cluster_config, _read_options(), parse_duration("--wait", wait))
+        order = Order(cluster_config, _read_options(), parse_duration("wait", wait))
         files = kubeconfigs.list_files(kubeconfig)
         kubeconfigs.check_free(files, name)
 

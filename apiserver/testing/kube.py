@@ -17,7 +17,8 @@ A new command is a method of `ObjectCommands`, and one line here. The awaitable 
 from __future__ import annotations
 
 import os
-from collections.abc import Coroutine, Iterator, MutableMapping
+import threading
+from collections.abc import Callable, Coroutine, Iterator, MutableMapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from types import MethodType
@@ -75,6 +76,39 @@ def _override(names: MutableMapping[str, Any], name: str, value: str | None) -> 
         names.pop(name, None)
         if before is not None:
             names[name] = before
+
+
+class _EnvBlocks:
+    """The `env()` blocks of all clusters of this process, which are undone in the reverse order of their starts.
+
+    Blocks in two threads or tasks can overlap without being nested. If the older block were undone at its own end, it would
+    restore the user's KUBECONFIG while the newer block still runs. So it is undone when the newer block has ended too.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.RLock()
+        self._started: list[ExitStack] = []
+        self._ended: set[ExitStack] = set()
+
+    @contextmanager
+    def open(self, redirect: Callable[[ExitStack], Path]) -> Iterator[Path]:
+        """Calls `redirect` with the stack that will undo its changes, and yields its result."""
+        with self._lock, ExitStack() as stack:
+            kubeconfig = redirect(stack)
+            undo = stack.pop_all()
+            self._started.append(undo)
+        try:
+            yield kubeconfig
+        finally:
+            with self._lock:
+                self._ended.add(undo)
+                while self._started and self._started[-1] in self._ended:
+                    newest = self._started.pop()
+                    self._ended.remove(newest)
+                    newest.close()
+
+
+_ENV_BLOCKS = _EnvBlocks()
 
 
 class KubeCluster(SyncFacade):
@@ -169,8 +203,9 @@ class KubeCluster(SyncFacade):
             ValueError: `service_account` is malformed.
         """
         cluster = self._inner
-        file = self.kubeconfig_path
-        with ExitStack() as undo:
+
+        def redirect(undo: ExitStack) -> Path:
+            file = self.kubeconfig_path
             if service_account is not None:
                 file = self._thread.run(cluster.write_account_kubeconfig, service_account)
                 # The blocks can be nested, so the end of this block selects the account of the outer one again.
@@ -186,7 +221,10 @@ class KubeCluster(SyncFacade):
             cache = cluster.backend.kubeconfig_path.with_name("kubectl-cache")
             for name, value in build_client_variables(file, cache).items():
                 undo.enter_context(_override(os.environ, name, value))
-            yield file
+            return file
+
+        with _ENV_BLOCKS.open(redirect) as kubeconfig:
+            yield kubeconfig
 
     def client(self, *, user_agent: str = "") -> Client:
         """Creates an asyncio client that connects over HTTP, for use in the caller's event loop.

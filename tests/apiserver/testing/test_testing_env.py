@@ -9,6 +9,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -181,6 +182,21 @@ def test_the_cluster_of_an_outer_block_is_under_test_too(kube: LocalCluster, clu
         with pytest.raises(RuntimeError, match=BLOCKED):
             connect_to(clusters[0])
     connect_to(clusters[0])
+
+
+def test_blocks_that_overlap_restore_the_developers_cluster_only_when_both_have_ended(
+    kube: LocalCluster, clusters: tuple[LocalCluster, LocalCluster]
+):
+    own = clusters[0]
+    with ExitStack() as first_task, ExitStack() as second_task:
+        first_task.enter_context(kube.env())
+        second_task.enter_context(kube.env())
+        first_task.close()
+        assert os.environ["KUBECONFIG"] == str(kube.kubeconfig_path)
+        with pytest.raises(RuntimeError, match=BLOCKED):
+            connect_to(own)
+    assert os.environ["KUBECONFIG"] == str(own.kubeconfig_path)
+    connect_to(own)
 
 
 def test_no_variable_leads_terraform_ansible_or_helm_to_another_cluster(

@@ -52,7 +52,7 @@ plugins:
 
 nav:
   - Home: [index.md, installation.md, comparison.md]
-  - Tutorials: [testing.md, explore.md, explore-kubebuilder.md, explore-kopf.md, store.md, bench.md, load.md, watch-experiments.md, teaching.md]
+  - Tutorials: [testing.md, explore.md, explore-kubebuilder.md, explore-kopf.md, store.md, bench.md, load.md, teaching.md]
   - How-to guides:
       - faults.md
       - versions.md
@@ -102,4 +102,4 @@ nav:
       - limits.md
       - glossary.md
       - releasing.md
-  - Explanation: [security.md, how-it-is-tested.md, decisions/index.md]
+  - Explanation: [security.md, how-it-is-tested.md, watch-experiments.md, decisions/index.md]

@@ -145,6 +145,20 @@ SCRIPTS = {
         retry kubectl apply -f $EXAMPLES/web.yaml
         kubectl rollout status deployment/web
     """,
+    "around a suite": """
+        kvcluster run --members 1 -- etcdctl put greeting hello
+        apiserver run -- kubectl get nodes
+        PATH=$(apiserver kind):$PATH
+        kind create cluster --name smoke-$$
+        kubectl get nodes || failed=1
+        kind delete cluster --name smoke-$$
+        [ -z "$failed" ]
+    """,
+    "load test of a client": """
+        apiserver load --sample $EXAMPLES/load/clients/pod.yaml --objects 10 --rate 10 --duration 0.5s \\
+            -- kubectl get pods --watch >report || [ $? = 3 ]  # on a busy host, the result is inconclusive
+        grep 'time to read them all' report
+    """,
     "try": """
         apiserver try $EXAMPLES/web.yaml $EXAMPLES/faulty_operators/site{-crd,}.yaml
     """,
@@ -309,13 +323,19 @@ def test_tutorial_explore_kubebuilder(directory: Path):
     assert "1 passed" in check_one_property(directory, "explore-kubebuilder.md", flags)
 
 
-def test_tutorial_explore_kopf(directory: Path):
-    """kopf is installed for the operator alone, so that it changes no version under test."""
-    shutil.copytree(ROOT / "examples/kopf_operator", directory, dirs_exist_ok=True)
-    install = [sys.executable, "-m", "pip", "install", "--quiet", "--target", directory / "libraries"]
+@pytest.fixture(scope="module")
+def libraries(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A directory with kopf and the official client. Only the examples use it, so that it changes no version under test."""
+    target = tmp_path_factory.mktemp("libraries")
+    install = [sys.executable, "-m", "pip", "install", "--quiet", "--target", target]
     subprocess.run([*install, "--constraint", ROOT / "constraints.txt", "kopf", "kubernetes"], check=True)
-    (directory / "bin").symlink_to("libraries/bin")
-    flags = "--env PYTHONPATH=$PWD/libraries --only cleanup:site/blog:object"
+    return target
+
+
+def test_tutorial_explore_kopf(directory: Path, libraries: Path):
+    shutil.copytree(ROOT / "examples/kopf_operator", directory, dirs_exist_ok=True)
+    (directory / "bin").symlink_to(libraries / "bin")
+    flags = f"--env PYTHONPATH={libraries} --only cleanup:site/blog:object"
     assert "1 passed" in check_one_property(directory, "explore-kopf.md", flags)
 
 
@@ -327,6 +347,12 @@ def test_tutorial_store(directory: Path):
 def test_tutorial_bench(directory: Path):
     commands = "".join(snippets("bench.md", "sh")[:2]).replace("kvcluster up", "kvcluster up --base-port 0")
     assert "1,000,000 of 1,000,000 events delivered" in run(directory, f"{commands}kvcluster down")
+
+
+def test_tutorial_load(directory: Path, libraries: Path):
+    shutil.copytree(ROOT / "examples/load", directory / "examples/load")
+    command = snippets("load.md", "sh")[0].replace("--duration 5s", f"--duration 1s --env PYTHONPATH={libraries}")
+    assert "time to read them all" in run(directory, f"{command.rstrip()} || [ $? = 3 ]  # 3 is inconclusive")
 
 
 def test_tutorial_teaching(directory: Path):

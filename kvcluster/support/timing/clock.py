@@ -32,9 +32,9 @@ class SystemClock:
 
     __slots__ = ()
 
-    def now_s(self) -> float:
-        """Returns the wall-clock time, in seconds since the epoch."""
-        return unpatched.time()
+    # Each write reads this clock, so there is no method around the function.
+    now_s = staticmethod(unpatched.time)
+    """Returns the wall-clock time, in seconds since the epoch."""
 
     def monotonic_s(self) -> float:
         """Returns the monotonic time in seconds. Only differences are meaningful."""

@@ -50,8 +50,8 @@ async def test_blocking_clients_and_subprocesses_work_inside_a_coroutine():
         with kube.env():
             config.load_kube_config()
             listed = await asyncio.to_thread(subprocess.check_output, ["kubectl", "get", "nodes"], text=True)
-        assert "node-0" in listed
-        assert len(blocking_clients.CoreV1Api().list_node().items) == 1
+            assert "node-0" in listed
+            assert len(blocking_clients.CoreV1Api().list_node().items) == 1
         await kube.aio.apply(POD)
         assert await kube.aio.wait("pod/web", "Running")
         async with kube.client() as client:

@@ -223,7 +223,7 @@ def test_members_can_be_added_promoted_and_removed():
 
 def test_clusters_have_a_method_for_each_command():
     """`kvcluster kill m0` is `etcd.kill("m0")` for a Cluster, and `cluster.faults.kill("m0")` for the others."""
-    others = {"serve", "up", "down", "bench", "snapshot"}  # these do not act on one running cluster
+    others = {"serve", "up", "run", "down", "bench", "snapshot"}  # these do not act on one running cluster
     files = {"env", "logs"}  # only processes have files
     for name in app.commands.keys() - others - files:
         method = name.replace("-", "_")

@@ -121,6 +121,11 @@ from kvcluster.support.process.loop_thread import SyncFacade
 """,
     "kvcluster.support.configuration.settings": "from apiserver.config import AuditConfig",
     "kvcluster.bench": ETCD + "import asyncio",
+    "kvcluster.bench.model_file": ETCD
+    + """
+import pathlib
+pathlib.Path("slow-watchers.yaml").write_text("{writers: [{rate: 10}], watchers: [{name: slow, read_rate: 1}]}")
+""",
     "kvcluster.bench.workers": ETCD,
     "kvcluster.support.faults.handles": """
 import apiserver

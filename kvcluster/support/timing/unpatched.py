@@ -24,7 +24,7 @@ monotonic: Callable[[], float]
 """Returns the monotonic time in seconds."""
 _read_wall_clock: Callable[[], float]
 
-if sys.platform == "win32":  # it has no clock_gettime. A partial at least hides the function from freezegun.
+if not hasattr(_time, "clock_gettime"):  # as on Windows. A partial at least hides the function from freezegun.
     monotonic = partial(_time.monotonic)
     _read_wall_clock = partial(_time.time)
 else:

@@ -9,11 +9,11 @@ from pathlib import Path
 
 from apiserver.cli import serve_flags
 from apiserver.cli.running import fail
+from apiserver.cli.script_directory import write_and_print
 from apiserver.config import ApiServerConfig, features_of
-from apiserver.envtest.assets import build_scripts, choose_directory, default_parent, write_scripts
+from apiserver.envtest.assets import build_scripts, choose_directory, default_parent
 from kvcluster.cli import flags as etcd_flags
 from kvcluster.support.errors import ConfigError
-from kvcluster.support.terminal import echo
 
 
 def run_envtest(flags: Sequence[str], parent: Path | None) -> int:
@@ -26,12 +26,7 @@ def run_envtest(flags: Sequence[str], parent: Path | None) -> int:
         return fail(str(error), 2)
     scripts = build_scripts(flags, etcd_help=etcd_flags.help_text(), server_help=serve_flags.help_text())
     directory = choose_directory(parent or default_parent("envtest"), version, scripts)
-    try:
-        write_scripts(directory, scripts)
-    except OSError as error:
-        return fail(f"cannot write to {directory}: {error.strerror}; choose another directory with --bin-dir", 1)
-    echo(str(directory))
-    return 0
+    return write_and_print(directory, scripts)
 
 
 def _check_flags(flags: Sequence[str]) -> str:

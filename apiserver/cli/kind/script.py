@@ -6,9 +6,9 @@ import os
 from pathlib import Path
 
 from apiserver.cli.running import fail
-from apiserver.envtest.assets import build_python_script, choose_directory, default_parent, write_scripts
+from apiserver.cli.script_directory import write_and_print
+from apiserver.envtest.assets import build_python_script, choose_directory, default_parent
 from kvcluster.cluster import default_state_dir
-from kvcluster.support.terminal import echo
 
 
 def run_kind(parent: Path | None) -> int:
@@ -19,9 +19,4 @@ def run_kind(parent: Path | None) -> int:
     state_dir = (default_state_dir() / "kind").absolute()
     scripts = {"kind": build_python_script("-m", "apiserver.cli.kind", str(state_dir))}
     directory = choose_directory(parent or default_parent("kind"), "kind", scripts)
-    try:
-        write_scripts(directory, scripts)
-    except OSError as error:
-        return fail(f"cannot write to {directory}: {error.strerror}; choose another directory with --bin-dir", 1)
-    echo(str(directory))
-    return 0
+    return write_and_print(directory, scripts)

@@ -44,10 +44,12 @@ def kube() -> Iterator[LocalCluster]:
 def test_a_deleted_namespace_stays_for_five_seconds(kube: LocalCluster):
     kube.create(NAMESPACE)
     kube.delete("namespace/shop", wait=False)
-    kube.advance(4)
+    kube.advance(3.9)  # a manual clock skips the last second of a wait by itself
+    kube.settle()
     with pytest.raises(StatusError, match="object is being deleted"):
         kube.create(NAMESPACE)
-    kube.advance(2)
+    kube.advance(1.2)
+    kube.settle()
     kube.create(NAMESPACE)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
 from apiserver.diagnosis.verdicts import name_of
@@ -73,6 +74,11 @@ class Difference(NamedTuple):
         return self.kind, self.name, self.path
 
     @property
+    def mask(self) -> str:
+        """The argument of `--mask` that silences this difference."""
+        return f"{self.name.kind.lower()}/{self.name.name}:{self.path}".removesuffix(":")
+
+    @property
     def is_derived(self) -> bool:
         """Whether the object is of a kind, such as Pod, whose differences are often just consequences of others."""
         return self.name.group_kind in DERIVED_KINDS
@@ -113,3 +119,16 @@ PRESENCE_VARIES = "only some references have it"
 COUNT_VARIES = "the number differs between the references"
 WRITES_VARY = "the number of creates and deletes differs between the references"
 DISAGREEMENTS = (VALUE_VARIES, PART_VARIES, ORDER_VARIES, KEYS_VARY, PRESENCE_VARIES, COUNT_VARIES, WRITES_VARY)
+
+
+def overlaps(difference: Difference, others: Iterable[Difference]) -> bool:
+    """Returns whether another difference is in the same field, or in one above or below it."""
+    return any(
+        other.name == difference.name
+        and (_is_within(other.path, difference.path) or _is_within(difference.path, other.path))
+        for other in others
+    )
+
+
+def _is_within(path: str, outer: str) -> bool:
+    return not outer or path == outer or path.startswith((f"{outer}.", f"{outer}["))

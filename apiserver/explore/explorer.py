@@ -9,7 +9,6 @@ from typing import Any
 
 from apiserver.client import Object
 from apiserver.explore.cluster_copy import ClusterCopy
-from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.planning.selection import Plan, Selection, order_for_execution
 from apiserver.explore.properties.checker import Checker
 from apiserver.explore.properties.samples import Sample
@@ -25,6 +24,7 @@ from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.runs import ReferenceRun, Subject
 from apiserver.explore.running.schedule import Schedule
 from apiserver.explore.steps import build_scenario
+from apiserver.explore.tolerances import Tolerances
 from apiserver.testing.operator.pod.operator_pod import describe_limitations
 from apiserver.testing.operator.supervisor import build_command
 from kvcluster.support.timing.unpatched import monotonic
@@ -57,7 +57,7 @@ def explore(
     began_s = monotonic()
     command, checked_masks, entries = (
         build_command(operator, env or {}, clock_rate)._replace(deployment=deployment),
-        Masks(masks),
+        Tolerances(masks),
         read_accepted(accepted),
     )
     _check_limits(jobs, patience_s, budget_s)
@@ -148,7 +148,7 @@ class _Faults:
         notes: Remarks about the plan and the references.
     """
 
-    def __init__(self, pool: ClusterPool, masks: Masks, selection: Selection, *, has_budget: bool) -> None:
+    def __init__(self, pool: ClusterPool, masks: Tolerances, selection: Selection, *, has_budget: bool) -> None:
         self.references: list[Run] = []
         self.plan = Plan([], [], [])
         self.order: list[PlannedFault] = []

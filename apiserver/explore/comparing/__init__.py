@@ -12,5 +12,5 @@ values            what the references have in common in one string or number
 expectations      what they have in common in maps and lists
 copies            the fields that repeat a random value, such as a password
 lifetimes         tells an object that was made again from a surplus one that is gone
-deletion          what may rightly differ once a sample has been deleted
+assessment        sorts the differences of a run with a fault into violations and warnings
 """

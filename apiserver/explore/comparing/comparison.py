@@ -27,7 +27,7 @@ from apiserver.explore.comparing.lifetimes import (
     is_transient,
     read_lifetimes,
 )
-from apiserver.explore.comparing.masks import Masks, summarize_path
+from apiserver.explore.comparing.masks import summarize_path
 from apiserver.explore.comparing.names import NamePatterns, learn_patterns
 from apiserver.explore.differences import (
     COUNT_VARIES,
@@ -38,6 +38,7 @@ from apiserver.explore.differences import (
     NotCompared,
     ObjectName,
 )
+from apiserver.explore.tolerances import Tolerances
 from apiserver.objects.kinds import Resource
 
 DELETION = "metadata.deletionTimestamp"
@@ -81,16 +82,16 @@ class ExpectedState:
     Args:
         references: The states of runs without a fault at one step. With only one, a value such as a password or a cluster
             IP cannot be recognized as random.
-        masks: The user's exclusions from the comparison.
+        tolerances: The user's exclusions from the comparison.
         patterns: The operator's random names, if other runs have shown them. By default, these references do.
     """
 
     def __init__(
-        self, references: Sequence[EndState], masks: Masks | None = None, patterns: NamePatterns | None = None
+        self, references: Sequence[EndState], tolerances: Tolerances | None = None, patterns: NamePatterns | None = None
     ) -> None:
-        self._masks = masks or Masks()
+        self.tolerances = tolerances or Tolerances()
         self.patterns = patterns or learn_patterns(references)
-        self._references = [StableState(state, self.patterns, self._masks) for state in references]
+        self._references = [StableState(state, self.patterns, self.tolerances) for state in references]
         self._lifetimes = [*map(read_lifetimes, self._references)]
         self._written = {name for reference in self._references for name in reference.written}
         self._resources = {kind: resource for state in references for kind, resource in state.resources.items()}
@@ -107,7 +108,7 @@ class ExpectedState:
 
     def compare(self, state: EndState) -> Comparison:
         """Returns how a state differs from the references."""
-        run = StableState(state, self.patterns, self._masks)
+        run = StableState(state, self.patterns, self.tolerances)
         lifetimes = read_lifetimes(run)
         findings = list(self._compare_copies(run))
         for name in _sort(self._written | run.written):
@@ -124,6 +125,11 @@ class ExpectedState:
         for finding in dict.fromkeys(findings):
             lists.get(finding.kind, comparison.differences).append(self._complete(finding, run))
         return comparison
+
+    def list_deleted(self, state: EndState) -> set[ObjectName]:
+        """Returns the stable names of the objects that a run has deleted."""
+        run = StableState(state, self.patterns, self.tolerances)
+        return {run.names[change.name] for change in state.history if not change.is_create}
 
     def not_compared(self) -> list[NotCompared]:
         """Returns what `compare` leaves out of the objects that the references have written."""

@@ -18,11 +18,11 @@ from typing import Any, NamedTuple
 from apiserver.client import Object
 from apiserver.diagnosis.differences import join_path
 from apiserver.explore.comparing.end_state import SECRET, EndState
-from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.comparing.names import NamePatterns, StableNames
 from apiserver.explore.comparing.times import Period
 from apiserver.explore.comparing.tokens import Token, Tokenizer, is_terminating_pod
 from apiserver.explore.differences import ObjectName
+from apiserver.explore.tolerances import Tolerances
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Type, canonical_quantity
 from apiserver.testing.operator.redaction import decode_secret
@@ -112,9 +112,9 @@ class StableState:
         left_out: The written objects that are not compared, with the reasons.
     """
 
-    def __init__(self, state: EndState, patterns: NamePatterns, masks: Masks) -> None:
+    def __init__(self, state: EndState, patterns: NamePatterns, tolerances: Tolerances) -> None:
         self.state = state
-        self._masks = masks
+        self.tolerances = tolerances
         self._names = StableNames(state, patterns)
         self._trees: dict[ObjectName, list[Branch]] = {}
         self.names = {
@@ -125,7 +125,7 @@ class StableState:
         self.left_out: set[tuple[ObjectName, str]] = set()
         for name, stable in self.names.items():
             obj = state.objects.get(name)
-            if not (reason := masks.find_reason(name) or masks.find_reason(stable)):
+            if not (reason := tolerances.find_reason(name) or tolerances.find_reason(stable)):
                 self.written.update([stable] if name in state.written else ())
                 reason = "" if obj is None else _find_exemption(name, obj)
             if reason and name in state.written:
@@ -146,7 +146,7 @@ class StableState:
         """Returns the objects of a group as trees. `resource` has their schema."""
         if name not in self._trees:
             objects = self.groups.get(name, ())
-            self._trees[name] = [_TreeBuilder(self, self._masks, name, obj, resource).build() for obj in objects]
+            self._trees[name] = [_TreeBuilder(self, self.tolerances, name, obj, resource).build() for obj in objects]
         return self._trees[name]
 
     @cached_property
@@ -162,7 +162,7 @@ class StableState:
                 if starts and obj.get("status", {}).get("phase") == "Running":
                     for used in (used for start in starts.values() for used in start.inputs):
                         source = self._names.translate(used.source)
-                        if not self._masks.find_reason(source):
+                        if not self.tolerances.find_reason(source):
                             counts[name, source, used.is_refreshed] += used.is_outdated(self.state.objects)
         return counts
 
@@ -177,11 +177,11 @@ def _find_exemption(name: ObjectName, obj: Object) -> str:
 
 class _TreeBuilder:
     def __init__(
-        self, run: StableState, masks: Masks, name: ObjectName, obj: Object, resource: Resource | None
+        self, run: StableState, tolerances: Tolerances, name: ObjectName, obj: Object, resource: Resource | None
     ) -> None:
         self._state = run.state
         self._tokenizer = run.tokenizer
-        self._masks = masks
+        self.tolerances = tolerances
         self._name = name
         self._object = obj
         self._resource = resource
@@ -195,7 +195,7 @@ class _TreeBuilder:
         return self._build_branch(obj, "", (), is_secret=False)
 
     def _build_node(self, value: Any, path: str, keys: _Keys, *, is_secret: bool) -> Node:
-        if reason := self._masks.find_reason(self._name, path):
+        if reason := self.tolerances.find_reason(self._name, path):
             return Ignored(reason)
         if isinstance(value, dict | list):
             return self._build_branch(value, path, keys, is_secret=is_secret)

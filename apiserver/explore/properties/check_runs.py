@@ -12,8 +12,8 @@ from collections.abc import Hashable, Sequence
 from typing import NamedTuple
 
 from apiserver.explore.comparing.end_state import EndState
-from apiserver.explore.differences import VALUE_VARIES, Difference, NotCompared
-from apiserver.explore.properties.goals import Judge, Start, Target, has_stuck_pod
+from apiserver.explore.differences import Difference
+from apiserver.explore.properties.goals import SampleStates, Start, Target, has_stuck_pod
 from apiserver.explore.properties.sample_runs import STEP_ERRORS, SampleRun
 from apiserver.explore.properties.scripts import Goal, Script, Stage
 from apiserver.explore.properties.wording import build_wait, complain, drop_consequences, format_steps
@@ -88,7 +88,7 @@ class CheckRun(SampleRun[bool]):
     def __init__(
         self,
         subject: Subject,
-        judge: Judge,
+        judge: SampleStates,
         pause_s: float,
         watched: frozenset[str],
         queue: Queue,
@@ -121,7 +121,6 @@ class CheckRun(SampleRun[bool]):
                 noise = await self._reach(Goal.SAMPLE, is_patient=True)
             is_complete = noise is not None and not any(difference.kind == "missing" for difference in noise)
             self._noise = frozenset(difference.key for difference in noise or ())
-            self._judge.excused |= {NotCompared(one.name, one.path, VALUE_VARIES): None for one in noise or ()}
         self.has_begun = True
         task = self._task or await self._take_next()
         if task is not None and not is_complete:
@@ -180,7 +179,7 @@ class CheckRun(SampleRun[bool]):
         return (self._watched or frozenset()) - self._operator.watched
 
     def _find(self, goal: Goal, state: EndState, target: Target | None = None) -> list[Difference]:
-        violations = self._judge.find_violations(goal, state, self._start, target)
+        violations = self._judge.assess(goal, state, self._start, target).violations
         return [violation for violation in violations if violation.key not in self._noise]
 
     async def _reach(

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from apiserver.client import Object
-from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.planning.selection import Selection
 from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.properties.scripts import name_convergence, write_life_cycle
@@ -17,6 +16,7 @@ from apiserver.explore.reporting.progress import Progress
 from apiserver.explore.results import Alarm, Check, Exploration, ExplorationError, FieldCoverage, LeftOut, Omission, Run
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.runs import Subject
+from apiserver.explore.tolerances import Tolerances
 from kvcluster.support.timing.unpatched import monotonic
 
 ALL_FIELDS_HINT = "all_fields=True (--all-fields) changes them too, and a pattern for `only` selects some."
@@ -39,7 +39,7 @@ class Checker:
         pool: ClusterPool,
         subject: Subject,
         samples: Sequence[Sample],
-        masks: Masks,
+        masks: Tolerances,
         selection: Selection,
         *,
         all_fields: bool,
@@ -170,7 +170,7 @@ class Checker:
                     f"The operator reports a problem in each run that creates {study.sample.label}: {study.warning}"
                 )
             if study.judge is not None and own:
-                not_compared += [*study.judge.expected.not_compared(), *list(study.judge.excused)]
+                not_compared += study.judge.list_not_compared()
         missing = [LeftOut(check, reason) for check in self.planned if check not in results]
         return exploration._replace(
             references=[*(one.run for study in self._studies for one in study.references), *exploration.references],

@@ -33,6 +33,11 @@ class Drift(NamedTuple):
     field: str
     step: Object | None
 
+    @property
+    def path(self) -> str:
+        """The edited field, for `Tolerances.is_excluded`."""
+        return self.field
+
 
 def derive_drifts(references: Sequence[EndState], dependents: Collection[ObjectName]) -> Iterator[Drift]:
     """Yields a deletion for each dependent, and an edit if its kind has a field that its operator surely cares about.

@@ -8,13 +8,14 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from apiserver.client import Object, is_deleting
+from apiserver.explore.comparing.assessment import Assessment
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import POD, EndState
-from apiserver.explore.comparing.masks import Masks
-from apiserver.explore.differences import Difference, NotCompared, ObjectName
+from apiserver.explore.differences import Difference, NotCompared, ObjectName, overlaps
 from apiserver.explore.properties.history import CONSEQUENCE, MARK, find_excuse
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
+from apiserver.explore.tolerances import Tolerances
 
 NAMED_BY_SPEC = "two objects share it, and its name may follow from a value that is in both of their specs"
 
@@ -41,7 +42,7 @@ class Start(NamedTuple):
     state: EndState
 
 
-class Judge:
+class SampleStates:
     """Knows the states of one sample. Several threads may use it.
 
     Args:
@@ -49,7 +50,7 @@ class Judge:
         empty: The states of the references before they created it.
         references: Their states afterwards.
         own_resources: The resources that the operator has written in them.
-        masks: The user's exclusions from the comparison.
+        tolerances: The user's exclusions from the comparison.
 
     Attributes:
         excused: The differences that were seen, but depend on history.
@@ -61,23 +62,23 @@ class Judge:
         empty: Sequence[EndState],
         references: Sequence[EndState],
         own_resources: Collection[str],
-        masks: Masks,
+        tolerances: Tolerances,
     ) -> None:
         self.sample = sample
         self.empty = empty
         self.references = references
         self.own_resources = set(own_resources)
-        self.expected = ExpectedState(references, masks)
-        self.excused: dict[NotCompared, None] = {}
-        self._expected_empty = ExpectedState(empty, masks, self.expected.patterns)
-        self._masks = masks
+        self.expected = ExpectedState(references, tolerances)
+        self._ignored: dict[NotCompared, None] = {}
+        self._expected_empty = ExpectedState(empty, tolerances, self.expected.patterns)
+        self.tolerances = tolerances
         self._controlled = _list_controlled(sample, references[0])
         self._named_by_spec = _find_named_by_spec(sample, references[0], self._controlled)
 
     def learn_target(self, states: Sequence[EndState]) -> Target:
         """Returns the goal of a change. One state is enough for a pass, since the sample's references show what is random."""
         effects = self.expected.compare(states[0]).differences
-        return Target(states, ExpectedState(states, self._masks, self.expected.patterns), effects)
+        return Target(states, ExpectedState(states, self.tolerances, self.expected.patterns), effects)
 
     def list_effects(self, differences: Iterable[Difference]) -> list[Difference]:
         """Returns the differences from the sample's state that are more than the change itself."""
@@ -92,15 +93,13 @@ class Judge:
         is_desired = bool(difference.path) and not difference.path.startswith(("metadata", "status"))
         return difference.name == self.sample.name and is_desired
 
-    def find_violations(
-        self, goal: Goal, state: EndState, start: Start, target: Target | None = None
-    ) -> list[Difference]:
+    def assess(self, goal: Goal, state: EndState, start: Start, target: Target | None = None) -> Assessment:
         """Returns what keeps a state from meeting a goal."""
         effects = target.effects if target else ()
         violations = []
         for difference in self._compare(goal, state, start, target):
             if goal is Goal.BESIDE and difference.name in self._named_by_spec & start.state.objects.keys():
-                self.excused[NotCompared(difference.name, "", NAMED_BY_SPEC)] = None
+                self._ignored[NotCompared(difference.name, "", NAMED_BY_SPEC)] = None
                 continue
             excuse = find_excuse(difference, self.own_resources, is_affected=overlaps(difference, effects))
             if excuse == MARK and goal is Goal.UNCHANGED and "template" in difference.path:
@@ -109,8 +108,12 @@ class Judge:
             if not excuse or (excuse == CONSEQUENCE and goal is Goal.UNDISTURBED):
                 violations.append(difference)
             elif excuse != CONSEQUENCE:
-                self.excused[NotCompared(difference.name, difference.path, excuse)] = None
-        return violations
+                self._ignored[NotCompared(difference.name, difference.path, excuse)] = None
+        return Assessment(tuple(violations))
+
+    def list_not_compared(self) -> list[NotCompared]:
+        """Returns what the references leave open, and the differences that were ignored so far."""
+        return [*self.expected.not_compared(), *self._ignored.copy()]
 
     def has_moved_others(self, state: EndState, start: Start, noise: Collection[Hashable] = ()) -> bool:
         """Returns whether another object than the sample has changed during the check, in more than a time.
@@ -121,7 +124,7 @@ class Judge:
             one.name != self.sample.name
             and one.key not in noise
             and not find_excuse(one, self.own_resources, is_affected=False)
-            for one in compare_within_run(start.state, state, self._masks)
+            for one in compare_within_run(start.state, state, self.tolerances)
         )
 
     def compare_changed(self, state: EndState, target: Target) -> list[Difference]:
@@ -148,10 +151,12 @@ class Judge:
                 differences = self.expected.compare(state).differences
                 return [one for one in differences if one.kind != "surplus" and one.name not in shared]
             case Goal.UNCHANGED:
-                return compare_with_times(start.state, state, self._masks)
+                return compare_with_times(start.state, state, self.tolerances)
             case Goal.UNDISTURBED | Goal.INTACT:
                 names = start.state.objects.keys() - start.empty.objects.keys()
-                differences = compare_within_run(_restrict(start.state, names), _restrict(state, names), self._masks)
+                differences = compare_within_run(
+                    _restrict(start.state, names), _restrict(state, names), self.tolerances
+                )
                 return [
                     one
                     for one in differences
@@ -160,9 +165,9 @@ class Judge:
         return []
 
 
-def compare_within_run(before: EndState, after: EndState, masks: Masks) -> list[Difference]:
+def compare_within_run(before: EndState, after: EndState, tolerances: Tolerances) -> list[Difference]:
     """Returns what has changed in one run. With `before` as the only reference, random values count too."""
-    comparison = ExpectedState([before], masks).compare(after)
+    comparison = ExpectedState([before], tolerances).compare(after)
     # A rollout creates each new pod before it deletes an old one, so by their numbers, the pods only look transient.
     lost = {change.name.group_kind for change in after.history[len(before.history) :]
             if not change.is_create and change.name in before.objects}  # fmt: skip
@@ -174,29 +179,16 @@ def compare_within_run(before: EndState, after: EndState, masks: Masks) -> list[
     return [*comparison.differences, *comparison.recreated, *replaced]
 
 
-def compare_with_times(before: EndState, after: EndState, masks: Masks) -> list[Difference]:
+def compare_with_times(before: EndState, after: EndState, tolerances: Tolerances) -> list[Difference]:
     """Like `compare_within_run`, but a new time counts too. Only a status and the metadata may record when it was checked."""
-    differences = compare_within_run(before, after, masks)
-    literal = ExpectedState([replace(before, periods=[])], masks).compare(replace(after, periods=[])).differences
+    differences = compare_within_run(before, after, tolerances)
+    literal = ExpectedState([replace(before, periods=[])], tolerances).compare(replace(after, periods=[])).differences
     times = [
         one
         for one in literal
         if one.kind == "field" and not one.path.startswith(("metadata", "status")) and not one.is_derived
     ]
     return [*differences, *(one for one in times if not overlaps(one, differences))]
-
-
-def overlaps(difference: Difference, others: Iterable[Difference]) -> bool:
-    """Returns whether another difference is in the same field, or in one above or below it."""
-    return any(
-        other.name == difference.name
-        and (_is_within(other.path, difference.path) or _is_within(difference.path, other.path))
-        for other in others
-    )
-
-
-def _is_within(path: str, outer: str) -> bool:
-    return not outer or path == outer or path.startswith((f"{outer}.", f"{outer}["))
 
 
 def _restrict(state: EndState, names: Collection[ObjectName]) -> EndState:

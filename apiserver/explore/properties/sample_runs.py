@@ -15,8 +15,8 @@ from apiserver.client import Client, ManifestError, Object
 from apiserver.errors import StatusError
 from apiserver.explore.cluster_copy import RESTART
 from apiserver.explore.comparing.end_state import EndState
-from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.differences import ObjectName
+from apiserver.explore.kopf import find_failing_handler
 from apiserver.explore.properties.changes import REJECTIONS
 from apiserver.explore.properties.contacts import find_contact
 from apiserver.explore.properties.goals import compare_with_times, compare_within_run, is_warming_up
@@ -25,11 +25,11 @@ from apiserver.explore.properties.wording import format_steps
 from apiserver.explore.results import ExplorationError, Run, Verdict
 from apiserver.explore.running.checked_runs import LOOP_RATE
 from apiserver.explore.running.durations import START_S
-from apiserver.explore.running.kopf_retries import find_failing_handler
 from apiserver.explore.running.runs import BaseRun, RejectedSampleError, Result, Subject
 from apiserver.explore.running.scenario import is_webhook_down
 from apiserver.explore.running.states import State
 from apiserver.explore.steps import parse_step
+from apiserver.explore.tolerances import Tolerances
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.operator.durations import QUIET_S, SLEEP_S
 from apiserver.testing.operator.supervisor import Habits
@@ -302,7 +302,9 @@ class WatchRun(SampleRun[Watching]):
 
     role = "convergence"
 
-    def __init__(self, subject: Subject, sample: Sample, pause_s: float, masks: Masks, *, is_reported: bool) -> None:
+    def __init__(
+        self, subject: Subject, sample: Sample, pause_s: float, masks: Tolerances, *, is_reported: bool
+    ) -> None:
         super().__init__(subject, sample, pause_s)
         self.is_suspect = False
         self._masks = masks

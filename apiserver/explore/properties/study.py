@@ -11,10 +11,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.properties.check_runs import Attempt, CheckRun, Queue, Task
 from apiserver.explore.properties.dependents import derive_drifts
-from apiserver.explore.properties.goals import Judge, Target, has_stuck_pod
+from apiserver.explore.properties.goals import SampleStates, Target, has_stuck_pod
 from apiserver.explore.properties.sample_runs import Recording, RecordingRun, Watching, WatchRun
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Script, block, create_directly, name_convergence, write_scripts
@@ -23,6 +22,7 @@ from apiserver.explore.results import FAILURES, PROPERTIES, Check, FieldCoverage
 from apiserver.explore.running.baseline import REFERENCES
 from apiserver.explore.running.pool import AnyRun, ClusterPool
 from apiserver.explore.running.runs import RejectedSampleError, Subject
+from apiserver.explore.tolerances import Tolerances
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.operator.writes import is_write
 
@@ -64,7 +64,7 @@ class Study:
         pool: ClusterPool,
         subject: Subject,
         sample: Sample,
-        masks: Masks,
+        masks: Tolerances,
         survey: Survey,
         pause_s: float,
         *,
@@ -78,7 +78,7 @@ class Study:
         self.obstacle = ""
         self.warning = ""
         self.references: list[Recording] = []
-        self.judge: Judge | None = None
+        self.judge: SampleStates | None = None
         self.learned_pause_s = 0.0
         self._pool = pool
         self._subject = subject
@@ -256,11 +256,11 @@ class Study:
         states = [reference.state for reference in self.references]
         own = {request.resource for reference in self.references for request in reference.requests if is_write(request)}
         empty = [reference.empty for reference in self.references]
-        self.judge = Judge(self.sample, empty, states, {*own, self.sample.plural}, self._masks)
+        self.judge = SampleStates(self.sample, empty, states, {*own, self.sample.plural}, self._masks)
         drifts = [
             drift
             for drift in derive_drifts(states, self.references[0].list_dependents())
-            if not self._masks.find_reason(drift.name, drift.field)  # its check could not fail
+            if not self._masks.is_excluded(drift.name, drift.path)  # its check could not fail
         ]
         self.scripts = write_scripts(self.sample, self.survey.changes, self.survey.broken, drifts, self.survey.main)
 

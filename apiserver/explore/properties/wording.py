@@ -8,8 +8,8 @@ from typing import Any
 from apiserver.client import Object
 from apiserver.diagnosis.differences import join_path
 from apiserver.explore.comparing.end_state import SECRET, EndState
-from apiserver.explore.differences import Difference
-from apiserver.explore.properties.goals import Judge, overlaps
+from apiserver.explore.differences import Difference, overlaps
+from apiserver.explore.properties.goals import SampleStates
 from apiserver.explore.properties.samples import Sample, identify, name_in_step
 from apiserver.explore.properties.scripts import Goal, Script, Stage
 from apiserver.explore.reporting.layout import limit
@@ -20,7 +20,7 @@ MAX_NAMES = 2
 """The objects that one sentence names. The differences follow it anyway."""
 
 
-def drop_consequences(differences: Sequence[Difference], judge: Judge) -> Sequence[Difference]:
+def drop_consequences(differences: Sequence[Difference], judge: SampleStates) -> Sequence[Difference]:
     """Returns the differences in what the operator writes, if there are any. Pods and statuses follow from those."""
     own = [one for one in differences if one.resource in judge.own_resources]
     desired = [

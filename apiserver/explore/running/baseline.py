@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from apiserver.explore.comparing.comparison import ExpectedState, ReferencesDisagreeError
 from apiserver.explore.comparing.end_state import EndState
-from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.differences import NotCompared
 from apiserver.explore.planning.points import Trace
 from apiserver.explore.results import ExplorationError, Run, Step
+from apiserver.explore.tolerances import Tolerances
 from apiserver.testing.operator.permissions import list_missing_rules
 from apiserver.testing.operator.writes import is_write
 
@@ -74,7 +74,7 @@ class Baseline:
         ExplorationError: The operator has written nothing, or the references end with different objects.
     """
 
-    def __init__(self, references: Sequence[Reference], masks: Masks) -> None:
+    def __init__(self, references: Sequence[Reference], masks: Tolerances) -> None:
         if not any(is_write(request) for reference in references for request in reference.run.requests):
             if missing := list_missing_rules(references[0].run.requests):
                 raise ExplorationError(f"the operator wrote nothing, and was denied: {'; '.join(map(str, missing))}")
@@ -120,7 +120,7 @@ class Baseline:
         return notes
 
 
-def _expect(checkpoints: Sequence[Checkpoint], masks: Masks) -> ExpectedState | None:
+def _expect(checkpoints: Sequence[Checkpoint], masks: Tolerances) -> ExpectedState | None:
     states = [checkpoint.state for checkpoint in checkpoints if checkpoint.state is not None]
     return ExpectedState(states, masks) if len(states) == len(checkpoints) else None
 

@@ -6,14 +6,14 @@ from collections.abc import Hashable, Mapping
 from math import inf
 from typing import NamedTuple
 
+from apiserver.explore.comparing.assessment import assess_step
 from apiserver.explore.comparing.comparison import Comparison
-from apiserver.explore.comparing.deletion import allow_for_deletion
 from apiserver.explore.differences import Difference
+from apiserver.explore.kopf import find_failing_handler
 from apiserver.explore.planning.selection import REQUEST_ERRORS
 from apiserver.explore.results import PlannedFault, Run, Step, Verdict
 from apiserver.explore.running.baseline import Baseline
 from apiserver.explore.running.durations import START_S, SUSPECT_SHARE
-from apiserver.explore.running.kopf_retries import find_failing_handler
 from apiserver.explore.running.runs import BaseRun, Subject
 from apiserver.explore.running.states import Event, State
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
@@ -152,9 +152,11 @@ class CheckedRun(BaseRun[Outcome]):
             state, expected = await self._read_state(), self._baseline.expected[self.checkpoint]
             comparison = expected.compare(state) if expected else Comparison([], [], [])
             steps = self._scenario.steps
-            if self._subject.is_derived and steps and steps[-1].title.startswith("delete"):
+            if expected and self._subject.is_derived and steps and steps[-1].title.startswith("delete"):
                 may_be_unaware = self._has_hurried and self.checkpoint == self._baseline.end
-                comparison = allow_for_deletion(comparison, state, may_be_unaware=may_be_unaware)
+                equivalent = self._baseline.expected[0] if may_be_unaware else None
+                found = assess_step(expected, state, has_deleted_sample=True, equivalent=equivalent)
+                comparison = Comparison(list(found.violations), [], [one.difference for one in found.warnings])
             self._compared = (moment, comparison)
         return self._compared[1]
 

@@ -12,8 +12,8 @@ import pytest
 from apiserver.client import Object
 from apiserver.explore.comparing.comparison import Comparison, ExpectedState, ReferencesDisagreeError
 from apiserver.explore.comparing.end_state import EndState
-from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.differences import ObjectName
+from apiserver.explore.tolerances import Tolerances
 from tests.apiserver.explore.recorded_states import (
     Action,
     Play,
@@ -105,7 +105,7 @@ def test_kinds_of_one_name_in_two_groups_are_different_objects(play: Play):
     reference, only_core = play(core, custom), play(core)
     assert differences(ExpectedState([reference]), play(custom)) == ["service/blog is missing"]
     assert differences(ExpectedState([reference]), only_core) == ["service.example.com/blog is missing"]
-    assert differences(ExpectedState([reference], Masks(["service.example.com/blog"])), only_core) == []
+    assert differences(ExpectedState([reference], Tolerances(["service.example.com/blog"])), only_core) == []
 
 
 def test_objects_with_generated_names_are_counted_and_compared_one_by_one(play: Play):
@@ -145,7 +145,7 @@ def test_references_with_different_objects_disagree_and_the_object_is_not_compar
         expected.check_agreement()
     assert [*map(expected.compare, references)] == [EQUAL, EQUAL]
     assert [*map(str, expected.not_compared())] == ["configmap/c: the number differs between the references"]
-    ExpectedState(references, Masks(["configmap/c"])).check_agreement()
+    ExpectedState(references, Tolerances(["configmap/c"])).check_agreement()
 
 
 def test_the_state_of_the_copy_of_the_cluster_is_not_compared(play: Play):

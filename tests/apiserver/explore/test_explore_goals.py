@@ -9,11 +9,11 @@ from datetime import datetime, timedelta
 import pytest
 
 from apiserver.client import Object
-from apiserver.explore.comparing.masks import Masks
-from apiserver.explore.properties.goals import NAMED_BY_SPEC, Judge, Start
+from apiserver.explore.kopf import find_failing_handler
+from apiserver.explore.properties.goals import NAMED_BY_SPEC, SampleStates, Start
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
-from apiserver.explore.running.kopf_retries import find_failing_handler
+from apiserver.explore.tolerances import Tolerances
 from tests.apiserver.explore.recorded_states import Play, manifest, player, site
 
 pytestmark = pytest.mark.integration
@@ -30,22 +30,22 @@ def play() -> Iterator[Play]:
 
 def test_a_larger_number_in_a_status_is_a_violation_unless_it_counts_events(play: Play):
     empty = play()
-    judge = Judge(SAMPLE, [empty], [play(site(members=2, reconciles=2))], {"sites"}, Masks())
+    judge = SampleStates(SAMPLE, [empty], [play(site(members=2, reconciles=2))], {"sites"}, Tolerances())
     state = play(site(members=3, activeRuns=1, reconciles=5, restartCount=1))
-    violations = judge.find_violations(Goal.SAMPLE, state, Start(empty, empty))
+    violations = judge.assess(Goal.SAMPLE, state, Start(empty, empty)).violations
     assert [violation.path for violation in violations] == ["status.activeRuns", "status.members"]
 
 
 def test_a_field_about_the_past_must_follow_the_change_on_which_it_depends(play: Play):
     empty = play()
-    judge = Judge(SAMPLE, [empty], [play(site(lastImage="web:1", lastAction="Create"))], {"sites"}, Masks())
+    judge = SampleStates(SAMPLE, [empty], [play(site(lastImage="web:1", lastAction="Create"))], {"sites"}, Tolerances())
     target = judge.learn_target([play(site(lastImage="web:2", lastAction="Create"))])
     state = play(site(lastImage="web:1", lastAction="Update"))
-    violations = judge.find_violations(Goal.CHANGED, state, Start(empty, empty), target)
+    violations = judge.assess(Goal.CHANGED, state, Start(empty, empty), target).violations
     assert [violation.path for violation in violations] == ["status.lastImage"]
 
 
-def judge_beside(play: Play, spec: Object, name: str, *, is_controller: bool = True) -> tuple[Judge, set[str]]:
+def judge_beside(play: Play, spec: Object, name: str, *, is_controller: bool = True) -> tuple[SampleStates, set[str]]:
     """Creates the sample after another object that already has its ConfigMap. Returns the violated objects too."""
 
     def build_config(owner: Object) -> Object:
@@ -56,9 +56,9 @@ def judge_beside(play: Play, spec: Object, name: str, *, is_controller: bool = T
     empty, sample, earlier = play(), site(spec=spec), site({"name": "other-blog"}, spec)
     references = [play(sample, build_config) for _ in range(2)]
     schema = {"properties": {"spec": {"properties": {"users": {"additionalProperties": {}}}}}}
-    judge = Judge(SAMPLE._replace(schema=schema), [empty], references, {"sites", "configmaps"}, Masks())
+    judge = SampleStates(SAMPLE._replace(schema=schema), [empty], references, {"sites", "configmaps"}, Tolerances())
     start = Start(empty, play(earlier, build_config))
-    violations = judge.find_violations(Goal.BESIDE, play(earlier, build_config, sample), start)
+    violations = judge.assess(Goal.BESIDE, play(earlier, build_config, sample), start).violations
     return judge, {str(violation.name) for violation in violations}
 
 
@@ -83,7 +83,9 @@ def test_a_shared_dependent_whose_name_may_follow_from_the_spec_is_reported_as_n
 ):
     judge, violated = judge_beside(play, spec, name)
     assert not violated
-    assert [(one.name.name, one.path, one.reason) for one in judge.excused] == [(name, "", NAMED_BY_SPEC)]
+    assert [(one.name.name, one.path, one.reason) for one in judge.list_not_compared()[-1:]] == [
+        (name, "", NAMED_BY_SPEC)
+    ]
 
 
 def test_a_new_time_in_a_dependent_is_no_effect_to_recover_from(play: Play):
@@ -95,11 +97,11 @@ def test_a_new_time_in_a_dependent_is_no_effect_to_recover_from(play: Play):
         return build
 
     empty, before = play(), play(site(), build_config(0))
-    judge, start = Judge(SAMPLE, [empty], [before], {"sites", "configmaps"}, Masks()), Start(empty, before)
+    judge, start = SampleStates(SAMPLE, [empty], [before], {"sites", "configmaps"}, Tolerances()), Start(empty, before)
     assert not judge.has_moved_others(play(site(), build_config(1)), start)
     broken = play(site(), build_config(1, "missing:1"))
     assert judge.has_moved_others(broken, start)
-    noise = {difference.key for difference in judge.find_violations(Goal.SAMPLE, broken, start)}
+    noise = {difference.key for difference in judge.assess(Goal.SAMPLE, broken, start).violations}
     assert not judge.has_moved_others(broken, start, noise)
 
 

@@ -11,9 +11,9 @@ import pytest
 from apiserver.client import Object
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
-from apiserver.explore.comparing.masks import Masks
 from apiserver.explore.comparing.times import Period
 from apiserver.explore.differences import ObjectName
+from apiserver.explore.tolerances import Tolerances
 from tests.apiserver.explore.recorded_states import site
 from tests.builders import node
 
@@ -177,7 +177,7 @@ def test_of_a_long_value_only_the_part_that_differs_is_shown():
 
 def test_what_is_not_compared_is_listed_with_its_reason():
     references = [state_with(site(id=word, at="2026-01-02T03:04:05Z", tries=1, size=1)) for word in ("ab", "cd")]
-    gaps = ExpectedState(references, Masks(["status.tries"])).not_compared()
+    gaps = ExpectedState(references, Tolerances(["status.tries"])).not_compared()
     assert [(str(gap), gap.is_routine) for gap in gaps] == [
         ("site/blog: metadata.generation: it counts writes or attempts", True),
         ("site/blog: spec: it is empty, which equals an absent field", True),
@@ -193,11 +193,11 @@ def test_what_is_not_compared_is_listed_with_its_reason():
      ("status.tr", 2), ("pod/*", 2), ("site.example.com/blog", 0), ("site.example.org/blog", 2)],
 )  # fmt: skip
 def test_masks_of_the_user(mask: str, count: int):
-    expected = ExpectedState([state_with(site(size=1, tries={"a": 1}))], Masks([mask]))
+    expected = ExpectedState([state_with(site(size=1, tries={"a": 1}))], Tolerances([mask]))
     assert len(expected.compare(state_with(site(size=2, tries={"a": 2}))).differences) == count
 
 
 @pytest.mark.parametrize("mask", ["", "site/", "site:", "status.a b", "status[", 3])
 def test_an_invalid_mask_is_rejected(mask: Any):
     with pytest.raises(ValueError, match="expected KIND/NAME, KIND/NAME:FIELD or FIELD"):
-        Masks([mask])
+        Tolerances([mask])

@@ -10,6 +10,14 @@ from typing import Any
 from apiserver.client import Object
 from apiserver.explore.comparing.end_state import EndState
 
+STATUS_KEY = "kopf"
+"""The field of a status in which kopf keeps its records."""
+
+
+def is_own_finalizer(name: str) -> bool:
+    """Returns whether a finalizer is the one that kopf adds by default, or did in its first versions."""
+    return name in ("kopf.zalando.org/KopfFinalizerMarker", "KopfFinalizerMarker")
+
 
 def find_failing_handler(state: EndState) -> str:
     """Returns a sentence about a handler that kopf is going to retry; "" if there is none."""
